@@ -41,7 +41,7 @@ pub(crate) struct ServerArgs {
 pub(crate) struct WorkerArgs {
     #[command(subcommand)]
     pub(crate) verb: Option<worker::WorkerVerb>,
-    /// Server addresses; one is enough if the others are reachable from here [default: from
+    /// Server addresses; one is enough, because the worker learns the others [default: from
     /// --address or the current context]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     server: Vec<String>,

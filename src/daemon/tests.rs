@@ -55,7 +55,13 @@ async fn connect_worker(address: &str, message: FromWorker) -> LeaderLink {
 
 /// Returns the next message, or `None` if the peer disconnects.
 async fn next(session: &mut LeaderLink) -> Option<ToWorker> {
-    tokio::time::timeout(TIMEOUT, session.incoming.recv()).await.expect("a message arrives in time")
+    loop {
+        let message = tokio::time::timeout(TIMEOUT, session.incoming.recv()).await;
+        let message = message.expect("a message arrives in time");
+        if !matches!(message, Some(ToWorker::Members(_))) {
+            return message;
+        }
+    }
 }
 
 /// Builds a registration request.
@@ -237,7 +243,7 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
     wait_until(&server, |status| !status.quorate).await;
     while let Ok(message) = session.incoming.try_recv() {
         assert!(
-            matches!(message, ToWorker::NotLeader { .. }),
+            matches!(message, ToWorker::NotLeader { .. } | ToWorker::Members(_)),
             "sent without a quorum: {message:?}"
         );
     }

@@ -13,10 +13,7 @@ use quorate_wire::worker_credential::WorkerKeys;
 use tokio::time::Instant;
 
 use super::discovery;
-use crate::servers::{Link, Servers};
-
-/// The timeout for connecting and authenticating, after which the next server is tried.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+use crate::servers::{CONNECT_MAX, Link, Servers};
 
 /// How often a refusal by the same server is logged. The worker retries about once a second.
 const WARN_EVERY: Duration = Duration::from_secs(60);

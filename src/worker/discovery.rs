@@ -6,22 +6,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use quorate_model::workflow::Resources;
 use quorate_model::{FormatVersion, Name};
 use quorate_raft::codec::{self, Credentials, Endpoint, FrameError, Service};
 use quorate_raft::{ClusterId, platform};
-use quorate_runtime::output::replicas::{self, FileConnection};
+use quorate_runtime::output::replicas::FileConnection;
 use quorate_runtime::protocol::link;
 use quorate_runtime::protocol::messages::{FromWorker, fit_report};
 
 use crate::capacity::default_slots;
 use crate::identity::Profile;
-use crate::servers::{Link, Servers};
-
-/// The connect timeout, after which the next server is tried.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+use crate::servers::{CONNECT_MAX, Link, Servers, first_success};
 
 /// How long one address of a name may stay silent before the next one is tried beside it.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(200);
@@ -33,19 +28,11 @@ pub(super) async fn dial_any<T, E: From<FrameError>, F: Future<Output = Result<T
     dial: impl Fn(String) -> F,
     is_outage: impl Fn(&E) -> bool,
 ) -> Result<T, E> {
-    let mut addresses = platform::resolve(name).await.map_err(FrameError::Io)?.into_iter();
-    let (mut dialing, mut failure) = (FuturesUnordered::new(), None);
-    loop {
-        dialing.extend(addresses.next().map(|address| Box::pin(dial(address))));
-        match tokio::time::timeout(NEXT_ADDRESS_AFTER, dialing.next()).await {
-            Ok(Some(Ok(connection))) => return Ok(connection),
-            Ok(Some(Err(error))) => {
-                failure = failure.filter(|known| !is_outage(known)).or(Some(error))
-            }
-            Ok(None) => return Err(failure.unwrap_or_else(|| FrameError::Left.into())),
-            Err(_) => {}
-        }
-    }
+    let addresses = platform::resolve(name).await.map_err(FrameError::Io)?;
+    let attempts: Vec<F> = addresses.into_iter().map(dial).collect();
+    first_success(attempts, NEXT_ADDRESS_AFTER).await.map_err(|errors| {
+        errors.into_iter().min_by_key(is_outage).unwrap_or_else(|| FrameError::Left.into())
+    })
 }
 
 /// The servers known at startup. Each of them can redirect to the leader.
@@ -68,6 +55,22 @@ impl SeedServers {
         Self { addresses, endpoint, refused_by: Arc::default() }
     }
 
+    async fn open(&self, address: &str, service: Service) -> io::Result<FileConnection> {
+        let dial = |address: String| async move {
+            let connection = codec::dial(&address, &self.endpoint, service, CONNECT_MAX).await?;
+            if connection.cluster == ClusterId::NONE {
+                return Err(io::Error::other("the server has not joined a cluster yet").into());
+            }
+            Ok(connection)
+        };
+        let is_outage = |error: &FrameError| !matches!(error, FrameError::Refused(_));
+        let connection = dial_any(address, dial, is_outage).await;
+        self.report(address, connection.as_ref().err());
+        connection.map_err(|error| {
+            if let FrameError::Io(cause) = error { cause } else { io::Error::other(error) }
+        })
+    }
+
     /// Logs a refusal once. A worker with a wrong key would otherwise retry in silence.
     fn report(&self, address: &str, error: Option<&FrameError>) {
         let mut refused_by = self.refused_by.lock().unwrap_or_else(PoisonError::into_inner);
@@ -88,30 +91,17 @@ impl Servers for SeedServers {
     }
 
     async fn connect(&self, address: &str) -> io::Result<Link> {
-        let dial = |address: String| async move {
-            let connection =
-                codec::dial(&address, &self.endpoint, Service::Worker, CONNECT_MAX).await?;
-            if connection.cluster == ClusterId::NONE {
-                return Err(io::Error::other("the server has not joined a cluster yet").into());
-            }
-            Ok(connection)
-        };
-        let is_outage = |error: &FrameError| !matches!(error, FrameError::Refused(_));
-        let connection = dial_any(address, dial, is_outage).await;
-        self.report(address, connection.as_ref().err());
-        let connection = connection.map_err(|error| {
-            if let FrameError::Io(cause) = error { cause } else { io::Error::other(error) }
-        })?;
-        Ok(session_link(connection))
+        self.open(address, Service::Worker).await.map(session_link)
     }
 
     async fn files(&self, address: &str) -> io::Result<FileConnection> {
-        replicas::connect(address, &self.endpoint).await.map_err(io::Error::other)
+        self.open(address, Service::Files).await
     }
 }
 
 /// Starts to exchange session messages over an authenticated connection.
 pub(super) fn session_link(connection: FileConnection) -> Link {
+    let cluster = connection.cluster;
     let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
         if let FromWorker::Report { report, .. } = message {
             fit_report(report, format);
@@ -135,7 +125,7 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
             (isolation.0, version.0) = (None, None);
         }
     });
-    Link { to_leader: link.outgoing, from_leader: link.incoming, format: link.format }
+    Link { to_leader: link.outgoing, from_leader: link.incoming, format: link.format, cluster }
 }
 
 /// Builds a worker's profile. The name defaults to the hostname, and the default number of slots

@@ -12,7 +12,7 @@ use crate::agent::AgentCommand;
 use crate::remote::{Chore, JanitorHandle, Submissions};
 use crate::status::Probe;
 
-/// How long a stopping worker waits for its last reports to be committed.
+/// How long a stopping worker waits for its last reports, if no leader renews the lease.
 const REPORTS_MAX: Duration = Duration::from_secs(2);
 
 /// How long a stopping worker waits until its finished jobs are removed from their engines.
@@ -72,8 +72,8 @@ impl WorkerHandle {
         if !is_drained {
             tracing::error!("some tasks did not exit; shutting down without releasing the lease");
         } else {
-            let recorded = tokio::time::timeout(REPORTS_MAX, self.probe.outbox.emptied()).await;
-            if recorded.is_err() {
+            let recorded = self.probe.outbox.emptied();
+            if !self.probe.lease_handle.await_commit(REPORTS_MAX, recorded).await {
                 tracing::warn!(
                     reports = self.probe.outbox.len(),
                     "shutting down with uncommitted reports"

@@ -1,17 +1,17 @@
 //! The worker's identity: its profile and its persisted registration.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
-use std::thread;
+use std::path::Path;
 
 use quorate_model::workflow::Resources;
 use quorate_model::{Name, Registration};
 use quorate_raft::platform;
 
 use super::keeper::boot_id;
+use super::state_file::StateFile;
 
 /// The name of the registration file.
 const FILE: &str = "registration";
@@ -40,12 +40,9 @@ pub struct Profile {
 /// A worker that loses the file in a power failure also registers as new. That costs one lease
 /// period, and if the old worker had `continue` tasks, an operator must confirm that it is gone.
 /// The file is therefore fsynced promptly.
-#[derive(Debug)]
 pub(crate) struct Identity {
-    path: PathBuf,
+    file: StateFile,
     known: Option<Registration>,
-    /// Whether `known` has been written to the file.
-    is_kept: bool,
     /// Idempotency key of the next registration request. If the response is lost, the key
     /// identifies the retry, even after a worker restart. It includes the boot id, so that another
     /// machine with a copy of this disk cannot use it.
@@ -79,7 +76,8 @@ impl Identity {
         };
         let (known, question) = found.unzip();
         let question = question.unwrap_or_else(new_question);
-        Ok(Self { path, known, is_kept: known.is_some(), question })
+        let warning = "cannot save the registration; a restart will register a new worker";
+        Ok(Self { file: StateFile::new(path, warning), known, question })
     }
 
     /// The registration, if there is one.
@@ -99,52 +97,25 @@ impl Identity {
 
     /// Stores the registration that the cluster granted.
     pub(crate) fn store(&mut self, given: Registration) {
-        if self.known != Some(given) {
-            (self.known, self.is_kept) = (Some(given), false);
-            self.rotate_key();
+        if self.known == Some(given) {
+            return self.persist();
         }
-        self.persist();
+        self.known = Some(given);
+        self.rotate_key();
+        let (Registration { worker, epoch }, question) = (given, self.question.clone());
+        self.file.replace(move |inode| format!("{worker} {epoch} {inode} {question}\n"));
     }
 
-    /// Writes the registration to disk unless it is already there.
-    pub(crate) fn persist(&mut self) {
-        let Some(known) = self.known.filter(|_| !self.is_kept) else { return };
-        match self.write(known) {
-            Ok(()) => self.is_kept = true,
-            Err(error) => {
-                tracing::warn!(
-                    %error,
-                    "cannot save the registration; a restart will register a new worker"
-                );
-            }
-        }
-    }
-
-    fn write(&self, Registration { worker, epoch }: Registration) -> io::Result<()> {
-        let temporary = self.path.with_extension("new");
-        let mut file = File::create(&temporary)?;
-        let inode = file.metadata()?.ino();
-        let question = &self.question;
-        file.write_all(format!("{worker} {epoch} {inode} {question}\n").as_bytes())?;
-        fs::rename(&temporary, &self.path)?;
-        let directory = self.path.parent().map(File::open).transpose()?;
-        // Sync in the background: the session renews the lease and must not wait for the disk.
-        let warn = |error| tracing::warn!(%error, "cannot fsync the registration file");
-        let sync = move || {
-            let synced = file.sync_all().and_then(|()| directory.map_or(Ok(()), |d| d.sync_all()));
-            synced.unwrap_or_else(warn);
-        };
-        thread::Builder::new().spawn(sync).map(drop).unwrap_or_else(warn);
-        Ok(())
+    /// Writes the registration to disk if an earlier write has failed.
+    pub(crate) fn persist(&self) {
+        self.file.retry();
     }
 
     /// Discards the registration because the cluster does not know it or has superseded it.
     pub(crate) fn forget(&mut self) {
-        (self.known, self.is_kept) = (None, false);
+        self.known = None;
         self.rotate_key();
-        if let Err(error) = fs::remove_file(&self.path) {
-            tracing::warn!(%error, "cannot remove the old registration file");
-        }
+        self.file.remove();
     }
 }
 
@@ -167,6 +138,8 @@ fn whole(bytes: &[u8], inode: u64) -> Option<(Registration, String)> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use quorate_model::{Epoch, WorkerId};
 
     use super::*;
@@ -179,10 +152,12 @@ mod tests {
         let given = Registration { worker: WorkerId(17), epoch: Epoch(20) };
         identity.store(given);
         let question = identity.idempotency_key().to_owned();
+        drop(identity);
         let mut identity = Identity::open(dir.path()).unwrap();
         assert_eq!((identity.known(), identity.idempotency_key()), (Some(given), &*question));
         identity.forget();
         assert_ne!(identity.idempotency_key(), question);
+        drop(identity);
         assert_eq!(Identity::open(dir.path()).unwrap().known(), None);
     }
 

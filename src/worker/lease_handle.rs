@@ -1,19 +1,27 @@
 //! The worker's registration and lease, shared by the session, the agent and the keeper.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_model::{Dispatch, DurationMs, Epoch};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::keeper::{KeeperRequest, KeeperSender, LeaseGrant};
 use super::lease::{BUSY_INTERVAL, Lease, Refusal};
 use super::sys;
 use crate::sys::BootNs;
 
-/// How long a restarting worker waits for its extension.
+/// How long a restarting worker waits for its extension if no leader renews the lease.
 const EXTEND_MAX: Duration = Duration::from_secs(1);
+
+/// How long a stopping worker waits for a commit by a leader that renews the lease.
+const COMMIT_MAX: Duration = Duration::from_secs(6);
+
+/// How often that wait checks whether the leader still renews the lease.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The lease, if there is one, and the keeper that enforces it.
 ///
@@ -25,6 +33,8 @@ pub(crate) struct LeaseHandle {
     /// Asks the session to request an extension.
     pub(crate) restarting: Notify,
     extended: Notify,
+    /// Whether a leader answers the renewals on time.
+    is_answered: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -88,8 +98,30 @@ impl LeaseHandle {
     pub(crate) async fn request_extension(&self) {
         let extended = self.extended.notified();
         self.restarting.notify_one();
-        if tokio::time::timeout(EXTEND_MAX, extended).await.is_err() {
+        if !self.await_commit(EXTEND_MAX, extended).await {
             tracing::info!("no leader extended the lease; restart before it expires");
+        }
+    }
+
+    /// Records whether a leader answers the renewals on time.
+    pub(crate) fn set_answered(&self, is_answered: bool) {
+        self.is_answered.store(is_answered, Ordering::Relaxed);
+    }
+
+    /// Returns whether `commit` completes in time. The wait exceeds `least` only while a leader
+    /// renews the lease, so a slow disk on the servers gets its time at no cost to the lease.
+    pub(crate) async fn await_commit(&self, least: Duration, commit: impl Future) -> bool {
+        let late = async {
+            let end = Instant::now() + COMMIT_MAX;
+            tokio::time::sleep(least).await;
+            while self.is_answered.load(Ordering::Relaxed) && Instant::now() < end {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = commit => true,
+            () = late => false,
         }
     }
 

@@ -42,6 +42,7 @@ mod identity;
 pub mod isolation;
 mod keepalive;
 pub mod keeper;
+mod known_servers;
 pub(crate) mod lease;
 mod lease_handle;
 mod local_format;
@@ -55,6 +56,7 @@ mod replicator;
 mod retention;
 mod servers;
 mod session;
+mod state_file;
 mod status;
 pub mod sys;
 mod task;
@@ -82,13 +84,14 @@ use env::BaseEnv;
 use identity::Identity;
 use isolation::{Isolator, Policy};
 use keeper::Keepers;
+use known_servers::KnownServers;
 use logs::Logs;
 use outbox::Outbox;
 use project::Stager;
 use remote::{Engine, Requests};
 use replicator::{DurableCopier, Replicator};
 use retention::{ServerAdvisor, prune_logs};
-use session::{Session, TrackedServers};
+use session::Session;
 use status::Probe;
 use workspace::Workspaces;
 use workspace::directory::ATTEMPTS;
@@ -239,7 +242,10 @@ impl Worker {
     pub fn start(mut options: WorkerOptions) -> Result<WorkerHandle, StartError> {
         prepare_process();
         options.dir = create_dir(&options.dir)?;
-        options.servers = Arc::new(TrackedServers::new(options.servers));
+        // An embedded worker always starts with its own node, and need not save the members.
+        let saved_in = options.node.is_none().then_some(&*options.dir);
+        let known = Arc::new(KnownServers::open(options.servers, saved_in));
+        options.servers = Arc::<KnownServers>::clone(&known);
         let host = options.host()?;
         let (engines, requests) = (options.engines(&host), Arc::<Requests>::default());
         let kinds = remote::advertised(&engines, &options.remote);
@@ -282,12 +288,11 @@ impl Worker {
         let agent = run_agent(Agent::new(setup, jobs), command_receiver, lock).map_err(failed)?;
         #[rustfmt::skip]
         let replicator = Replicator {
-            logs: Arc::clone(&logs), servers: Arc::clone(&servers), node,
-            containment: containment.clone(),
+            logs: Arc::clone(&logs), servers, node, containment: containment.clone(),
         };
         #[rustfmt::skip]
         let session = Session {
-            servers, profile, identity, requests, kinds, containment, isolator,
+            servers: known, profile, identity, requests, kinds, containment, isolator,
             lease_handle: Arc::clone(&lease_handle),
             outbox: Arc::clone(&outbox),
             logs: Arc::clone(&logs),

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_raft::{DiskPressure, DiskUsage};
+use quorate_raft::{DiskPressure, DiskUsage, platform};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -36,7 +36,10 @@ pub(super) async fn watch(
     let mut room = DiskPressure::Ample;
     let mut rests_until: Option<Instant> = None;
     while !shortage.is_closed() {
-        match DiskUsage::of(&dir) {
+        // The session shares this runtime, which may have only one thread.
+        let measured = dir.clone();
+        let Ok(usage) = platform::blocking(move || DiskUsage::of(&measured)).await else { return };
+        match usage {
             Ok(usage) => room = usage.room(room),
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }

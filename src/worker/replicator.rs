@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::logs::Logs;
 use super::logs::queue::WAITING_MAX;
-use crate::servers::Servers;
+use crate::servers::{Servers, any_server};
 use crate::workspace::directory::{AttemptDir, Named, open_to_read};
 
 pub(crate) use durable::DurableCopier;
@@ -186,8 +186,10 @@ enum ReplicationError {
 struct PeerSet<'a> {
     servers: &'a dyn Servers,
     nodes: Vec<Peer>,
-    /// Connections by node id. `None` marks a node that has failed in this round.
-    lines: BTreeMap<u64, Option<FileConnection>>,
+    /// A working address that no node advertises, such as a load balancer's. It is the last resort.
+    detour: Option<String>,
+    /// Connections by address. `None` marks a node that has failed in this round.
+    lines: BTreeMap<String, Option<FileConnection>>,
     /// Whether copies are fsynced and exempt from the size limit, because later tasks need them.
     is_durable: bool,
 }
@@ -195,31 +197,51 @@ struct PeerSet<'a> {
 impl<'a> PeerSet<'a> {
     /// Gets the nodes of the cluster, except `own`, from the first server that responds.
     async fn find(servers: &'a dyn Servers, own: Option<u64>) -> Result<Self, String> {
-        let mut reason = "no server address is known".to_owned();
-        for address in servers.file_addresses() {
-            let asked = async {
-                let mut line = servers.files(&address).await?;
-                let answer =
-                    ask::<Vec<Peer>>(&mut line, &FileRequest::Neighbours, ANSWER_MAX).await;
-                answer.map_err(io::Error::other)
-            };
-            match asked.await {
+        let list = |address: String| async move {
+            let mut line = servers.files(&address).await?;
+            let nodes = ask::<Vec<Peer>>(&mut line, &FileRequest::Neighbours, ANSWER_MAX).await;
+            match nodes.map_err(io::Error::other)? {
                 // A node that is still joining knows no members.
-                Ok(nodes) if nodes.is_empty() => reason = format!("{address} is not a member yet"),
-                Ok(mut nodes) => {
-                    nodes.retain(|neighbour| Some(neighbour.node) != own);
-                    return Ok(Self { servers, nodes, lines: BTreeMap::new(), is_durable: false });
-                }
-                Err(error) => reason = format!("{address}: {error}"),
+                nodes if nodes.is_empty() => Err(io::Error::other("not a member yet")),
+                nodes => Ok((address, nodes)),
             }
-        }
-        Err(reason)
+        };
+        let (address, mut nodes) = any_server(servers.addresses(), list).await?;
+        // An embedded worker could reach its own node that way, which shares its disk.
+        let is_detour = own.is_none() && nodes.iter().all(|node| node.address != address);
+        nodes.retain(|neighbour| Some(neighbour.node) != own);
+        let detour = is_detour.then_some(address);
+        Ok(Self { servers, nodes, detour, lines: BTreeMap::new(), is_durable: false })
     }
 
-    fn ranked(&self, run: RunId) -> Vec<Peer> {
+    /// Returns the addresses that can take the copies of a run, the best first.
+    fn ranked(&self, run: RunId) -> Vec<String> {
         let mut nodes = self.nodes.clone();
         nodes.sort_by_cached_key(|neighbour| rank(run, neighbour.node));
-        nodes
+        let nodes = nodes.into_iter().map(|node| node.address);
+        let mut addresses: Vec<_> = nodes.chain(self.detour.clone()).collect();
+        addresses.sort_by_cached_key(|address| self.servers.has_failed(address));
+        addresses
+    }
+
+    /// Connects to the first address in `left` that answers, and removes it from the list.
+    async fn connect(&mut self, left: &mut Vec<String>) -> Result<String, String> {
+        left.retain(|address| !matches!(self.lines.get(address), Some(None)));
+        if left.is_empty() {
+            return Err("every node has failed".to_owned());
+        }
+        let (servers, open) = (self.servers, Vec::from_iter(self.lines.keys().cloned()));
+        let connect = |address: String| {
+            let is_open = open.contains(&address);
+            async move {
+                let line = if is_open { None } else { Some(servers.files(&address).await?) };
+                Ok((address, line))
+            }
+        };
+        let (address, line) = any_server(left.clone(), connect).await?;
+        self.lines.entry(address.clone()).or_insert(line);
+        left.retain(|other| *other != address);
+        Ok(address)
     }
 
     /// Sends an attempt to the first node that accepts all of it. An attempt that is already copied
@@ -248,19 +270,22 @@ impl<'a> PeerSet<'a> {
             );
             return Ok(());
         }
-        let mut refusal = String::new();
-        for to in self.ranked(task.run) {
+        let (mut left, mut refusal) = (self.ranked(task.run), None);
+        loop {
+            let to = match self.connect(&mut left).await {
+                Ok(to) => to,
+                Err(reason) => return Err(ReplicationError::Refused(refusal.unwrap_or(reason))),
+            };
             match self.deliver_to(&to, task, attempt, files.to_vec()).await {
-                Err(ReplicationError::Refused(reason)) => refusal = reason,
+                Err(ReplicationError::Refused(reason)) => refusal = Some(reason),
                 settled => return settled,
             }
         }
-        Err(ReplicationError::Refused(refusal))
     }
 
     async fn deliver_to(
         &mut self,
-        to: &Peer,
+        to: &str,
         task: TaskId,
         attempt: Attempt,
         files: Vec<Named>,
@@ -287,38 +312,36 @@ impl<'a> PeerSet<'a> {
 
     /// Sends a request to each node in turn until one accepts it.
     async fn send_to_first(&mut self, run: RunId, request: &FileRequest) -> Result<(), String> {
-        let mut refusal = String::new();
-        for to in self.ranked(run) {
+        let (mut left, mut refusal) = (self.ranked(run), None);
+        loop {
+            let to = match self.connect(&mut left).await {
+                Ok(to) => to,
+                Err(reason) => return Err(refusal.unwrap_or(reason)),
+            };
             match self.send_request(&to, request).await {
                 Ok(()) => return Ok(()),
-                Err(error) => refusal = error.to_string(),
+                Err(error) => refusal = Some(error.to_string()),
             }
         }
-        Err(refusal)
     }
 
-    /// Sends a request to one node. A node that fails is skipped for the rest of the round.
+    /// Sends a request to a connected node. A node that fails is skipped for the rest of the round.
     async fn send_request(
         &mut self,
-        to: &Peer,
+        to: &str,
         request: &FileRequest,
     ) -> Result<(), ReplicationError> {
-        let line = match self.lines.remove(&to.node) {
-            Some(known) => known,
-            None => self.servers.files(&to.address).await.ok(),
-        };
-        self.lines.insert(to.node, None);
-        let unavailable = || ReplicationError::Refused(format!("{} is unavailable", to.address));
-        let mut line = line.ok_or_else(unavailable)?;
+        let line = self.lines.get_mut(to).and_then(Option::take);
+        let mut line = line.ok_or_else(|| ReplicationError::Refused(format!("{to} has failed")))?;
         let timeout = if self.is_durable { PROJECT_ANSWER_MAX } else { ANSWER_MAX };
         let answer = ask::<Result<(), String>>(&mut line, request, timeout).await;
         let answer = match answer.map_err(|error| ReplicationError::Refused(error.to_string()))? {
             Ok(()) => Ok(()),
             // The released answer has only text.
             Err(why) if why == FOREIGN_ATTEMPT => Err(ReplicationError::Foreign),
-            Err(why) => return Err(ReplicationError::Refused(format!("{}: {why}", to.address))),
+            Err(why) => return Err(ReplicationError::Refused(format!("{to}: {why}"))),
         };
-        self.lines.insert(to.node, Some(line));
+        self.lines.insert(to.to_owned(), Some(line));
         answer
     }
 }

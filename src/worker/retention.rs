@@ -94,7 +94,7 @@ fn last_change(file: &Path, cluster: ClusterId, now: Duration) -> io::Result<Opt
 impl Advisor for ServerAdvisor {
     async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String> {
         let (mut reason, mut is_old) = ("no server address is known".to_owned(), false);
-        for address in self.servers.file_addresses() {
+        for address in self.servers.addresses() {
             match self.ask_one(&address, &runs).await {
                 Ok(Some(verdicts)) => return Ok(verdicts),
                 Ok(None) => is_old = true,

@@ -13,42 +13,46 @@
 //! killing tasks at expiry. Nothing here waits for the disk or for a task.
 
 mod dial;
+mod handshake;
+mod members;
 mod renewals;
-mod tracked;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
-use quorate_model::{Containment, DurationMs, Epoch, Registration, WorkerId, WorkerKinds};
+use quorate_model::{Containment, FormatVersion, Outcome, WorkerKinds};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use quorate_wire::read::{Read, ReadError};
+use quorate_wire::token::ATTEMPT_VARIABLES;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::agent::AgentCommand;
 use super::identity::{Identity, Profile};
 use super::isolation::Isolator;
+use super::known_servers::KnownServers;
 use super::lease::Lease;
 use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
 use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::remote::Requests;
-use super::servers::{Link, Servers, complete_order};
+use super::servers::{Link, complete_order};
 use super::status::Counters;
 use super::sys;
 use crate::sys::BootNs;
 use dial::Dial;
 use renewals::Renewals;
 
-pub(crate) use tracked::TrackedServers;
+/// The timeout of a registration. It needs a log entry, which may wait for an election and for
+/// several fsyncs. No lease runs out meanwhile.
+const ANSWER_MAX: Duration = Duration::from_secs(12);
 
-/// The connect timeout. A slower server could not renew the lease in time.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
-
-/// The timeout of a registration. It needs a log entry, which may have to wait for an election.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// The first timeout for resuming, which leaves time for another try. It doubles after each miss.
+const RESUME_MAX: Duration = Duration::from_secs(3);
 
 /// How long to wait for the leader to close the connection after a release.
 const RELEASE_MAX: Duration = Duration::from_millis(500);
@@ -78,7 +82,7 @@ enum End {
 /// Registers with the leader, renews the lease, and relays requests and reports.
 pub(crate) struct Session {
     /// Where to find a leader.
-    pub(crate) servers: Arc<dyn Servers>,
+    pub(crate) servers: Arc<KnownServers>,
     /// The name, labels and capacity to register with.
     pub(crate) profile: Profile,
     /// The id of this worker.
@@ -119,23 +123,57 @@ impl Session {
             () = known(&mut self.containment) => {}
             () = wait_until_set(&mut release) => return,
         }
-        let mut dial = Dial::default();
+        let (mut dial, mut resume_max) = (Dial::new(Arc::clone(&self.servers)), RESUME_MAX);
         loop {
-            if self.lease_handle.held(sys::boottime()).is_none()
-                && self.revoke_and_quiesce().await.is_err()
-            {
+            let lease = self.lease_handle.held(sys::boottime());
+            if lease.is_none() && self.revoke_and_quiesce().await.is_err() {
                 return;
             }
-            let end = match self.connect(&mut dial).await {
-                Some(link) => self.run_connection(link, &mut dial).await,
-                None if self.is_leaving() => return,
-                None => End::Closed,
+            dial.is_urgent = lease.is_some() && self.counters.running() > 0;
+            let (address, mut link) = tokio::select! {
+                biased;
+                () = wait_until_set(&mut release) => return,
+                () = self.commands.closed() => return,
+                () = expiry(lease) => continue,
+                connected = dial.next() => connected,
             };
-            tracing::debug!(?end, "session ended");
-            match &end {
+            if lease.is_none() && link.format < FormatVersion::V4 && !self.servers.has_members() {
+                // No task should start while the worker depends on one server.
+                members::ask_for(&self.servers, &address).await;
+            }
+            let (begun, limit) = (Instant::now(), lease.map_or(ANSWER_MAX, |_| resume_max));
+            let admitted = tokio::select! {
+                biased;
+                admitted = self.handshake(&mut link, limit) => admitted,
+                () = dial.other_leader(&address) => Err(End::NotLeader(None)),
+            };
+            let end = match admitted {
+                Ok(span) => {
+                    // Close the other attempts.
+                    drop(dial);
+                    let renewals = Renewals::new(span, begun.elapsed());
+                    let end = self.run_connection(&address, link, renewals).await;
+                    self.lease_handle.set_answered(false);
+                    if matches!(end, End::Silent | End::Closed) {
+                        self.servers.demote(&address);
+                    }
+                    (dial, resume_max) = (Dial::new(Arc::clone(&self.servers)), RESUME_MAX);
+                    end
+                }
+                Err(end) => {
+                    drop(link);
+                    dial.back_off(&address);
+                    if end == End::Silent {
+                        resume_max = (2 * resume_max).min(ANSWER_MAX);
+                    }
+                    end
+                }
+            };
+            tracing::debug!(address, ?end, "session ended");
+            match end {
                 End::Stopped => return,
                 End::Refused { forget_id } => {
-                    if *forget_id {
+                    if forget_id {
                         self.identity.forget();
                     }
                     // Kill the tasks immediately, because they no longer have a valid lease.
@@ -143,20 +181,10 @@ impl Session {
                         return;
                     }
                 }
-                End::NotLeader(Some(leader)) if dial.follow(leader) => continue,
-                End::NotLeader(_) | End::Closed | End::Silent | End::Expired | End::Overrun => {}
-            }
-            let pause = dial.pause();
-            let mut release = self.release.clone();
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = wait_until_set(&mut release) => return,
+                End::NotLeader(Some(leader)) => dial.follow(&leader),
+                End::NotLeader(None) | End::Closed | End::Silent | End::Expired | End::Overrun => {}
             }
         }
-    }
-
-    fn is_leaving(&self) -> bool {
-        *self.release.borrow()
     }
 
     /// Revokes the registration and waits until only lasting tasks run. A worker that must register
@@ -173,41 +201,16 @@ impl Session {
         quiet.await.map_err(|_| End::Stopped)
     }
 
-    async fn connect(&self, dial: &mut Dial) -> Option<Link> {
-        let address = dial.next(&self.servers.addresses())?;
-        let mut release = self.release.clone();
-        let connecting = tokio::time::timeout(CONNECT_MAX, self.servers.connect(&address));
-        let connected = tokio::select! {
-            connected = connecting => connected,
-            () = wait_until_set(&mut release) => return None,
-        };
-        match connected {
-            Ok(Ok(link)) => Some(link),
-            Ok(Err(error)) => {
-                tracing::debug!(address, %error, "cannot connect");
-                dial.report(&address, &error.to_string());
-                None
-            }
-            Err(_) => {
-                tracing::debug!(address, "connection attempt timed out");
-                dial.report(&address, "timed out");
-                None
-            }
-        }
-    }
-
-    /// Runs the session over one connection, from the handshake until the connection ends.
-    async fn run_connection(&mut self, link: Link, dial: &mut Dial) -> End {
-        let Link { to_leader, mut from_leader, format } = link;
-        let span = match self.handshake(&to_leader, &mut from_leader).await {
-            Ok(span) => span,
-            Err(end) => return end,
-        };
-        dial.reset();
+    /// Runs the session over one connection, from the end of the handshake until it closes.
+    async fn run_connection(&self, address: &str, link: Link, mut renewals: Renewals) -> End {
+        let Link { to_leader, mut from_leader, format, .. } = link;
+        self.servers.set_connected(address);
         self.outbox.send_all_again();
         self.requests.send_all_again();
         let reads = Arc::new(Semaphore::new(READS_MAX));
-        let mut renewals = Renewals::new(span);
+        // These live across iterations, so that no message interrupts their I/O.
+        let mut sending = Box::pin(self.send_reports(to_leader.clone()));
+        let mut following = Box::pin(members::follow(&self.servers, address, format));
         let (mut release, mut shortage) = (self.release.clone(), self.shortage.clone());
         let mut leaving = self.leaving.clone();
         // The queue of a new session has space for these messages.
@@ -231,8 +234,11 @@ impl Session {
                     }
                 }
                 () = tokio::time::sleep_until(renewals.due) => {
-                    if renewals.are_unanswered() {
+                    if renewals.are_overdue() {
                         return End::Silent;
+                    }
+                    if !renewals.are_answered() {
+                        self.lease_handle.set_answered(false);
                     }
                     self.outbox.send_late_ones_again();
                     self.requests.send_late_ones_again();
@@ -259,125 +265,18 @@ impl Session {
                 () = self.lease_handle.restarting.notified() => {
                     let _ = to_leader.try_send(FromWorker::Restarting(()));
                 },
-                () = self.send_reports(&to_leader) => return End::Closed,
+                () = &mut sending => return End::Closed,
+                () = &mut following => return End::Closed,
                 // The agent has exited, so the lease must not be renewed.
                 () = self.commands.closed() => return End::Stopped,
                 () = sleep_until(lease.deadline) => {}
                 () = wait_until_set(&mut release) => {
+                    drop(sending);
                     self.leave(to_leader, from_leader).await;
                     return End::Stopped;
                 }
             }
         }
-    }
-
-    /// Registers, or resumes a valid lease. Returns the lease duration.
-    async fn handshake(
-        &mut self,
-        to_leader: &mpsc::Sender<FromWorker>,
-        from_leader: &mut mpsc::Receiver<ToWorker>,
-    ) -> Result<DurationMs, End> {
-        let held = self.lease_handle.held(sys::boottime());
-        if held.is_none() {
-            // The lease may have ended, or a task may have finished, while connecting.
-            self.revoke_and_quiesce().await?;
-        }
-        if held.is_none() && !self.is_early_report_refused {
-            self.report_before_registering(to_leader, from_leader).await?;
-        }
-        let sent_at = sys::boottime();
-        let Profile { name, labels, slots, resources } = self.profile.clone();
-        let containment =
-            (*self.containment.borrow()).expect("the keeper is ready before a session starts");
-        let message = match held {
-            Some(lease) => FromWorker::Resume { worker: lease.worker, epoch: lease.epoch },
-            None => {
-                let (key, last) =
-                    (self.identity.idempotency_key().to_owned(), self.identity.known());
-                let kinds = Since(self.kinds.clone());
-                #[rustfmt::skip]
-                let register = FromWorker::Register {
-                    key, last, name, labels, slots, resources, containment, kinds,
-                };
-                register
-            }
-        };
-        to_leader.send(message).await.map_err(|_| End::Closed)?;
-        let answer = tokio::time::timeout(ANSWER_MAX, from_leader.recv()).await;
-        let answer = answer.map_err(|_| End::Silent)?.ok_or(End::Closed)?;
-        match answer {
-            ToWorker::Registered { worker, epoch, lease } => match held {
-                Some(held) if (held.worker, held.epoch) == (worker, epoch) => {
-                    tracing::info!(%worker, %epoch, "resumed");
-                    // An earlier agent may have failed to store it because the disk was full.
-                    self.identity.store(Registration { worker, epoch });
-                    Ok(held.span)
-                }
-                Some(_) => Err(End::Refused { forget_id: false }),
-                None => {
-                    self.registered(worker, epoch, lease, sent_at);
-                    Ok(lease)
-                }
-            },
-            ToWorker::NotLeader { leader } => Err(End::NotLeader(leader)),
-            ToWorker::Refused { reason, forget_id } => {
-                tracing::warn!(reason, "refused");
-                self.identity.rotate_key();
-                Err(End::Refused { forget_id })
-            }
-            ToWorker::Known { worker, epoch } => {
-                tracing::info!(
-                    %worker,
-                    %epoch,
-                    "recovered an earlier registration whose response was lost"
-                );
-                self.identity.store(Registration { worker, epoch });
-                Err(End::Closed)
-            }
-            ToWorker::Renewed { .. }
-            | ToWorker::Start(_)
-            | ToWorker::Extended(_)
-            | ToWorker::Stop { .. }
-            | ToWorker::Recorded { .. }
-            | ToWorker::JobUpdated { .. }
-            | ToWorker::UnusedJobs { .. }
-            | ToWorker::AbandonJob { .. }
-            | ToWorker::Read { .. } => {
-                tracing::warn!("server sent a message before completing the handshake");
-                Err(End::Closed)
-            }
-        }
-    }
-
-    /// Commits the pending reports. A registration marks every unreported attempt of the previous
-    /// one as lost, even an attempt that succeeded.
-    async fn report_before_registering(
-        &mut self,
-        to_leader: &mpsc::Sender<FromWorker>,
-        from_leader: &mut mpsc::Receiver<ToWorker>,
-    ) -> Result<(), End> {
-        for (sequence, report) in self.outbox.pending() {
-            let report = FromWorker::Report { sequence, report: self.logs.with_error(report) };
-            to_leader.send(report).await.map_err(|_| End::Closed)?;
-            let answer = tokio::time::timeout(ANSWER_MAX, from_leader.recv()).await;
-            let answer = answer.map_err(|_| End::Silent)?.ok_or(End::Closed)?;
-            if let ToWorker::NotLeader { leader } = answer {
-                return Err(End::NotLeader(leader));
-            }
-            let ToWorker::Recorded { sequence } = answer else {
-                self.is_early_report_refused = true;
-                break;
-            };
-            self.outbox.recorded(sequence);
-        }
-        Ok(())
-    }
-
-    fn registered(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, sent_at: BootNs) {
-        self.is_early_report_refused = false;
-        tracing::info!(%worker, %epoch, lease_ms = span.0, "registered");
-        self.identity.store(Registration { worker, epoch });
-        self.lease_handle.grant(Lease::granted(worker, epoch, span, sent_at));
     }
 
     /// Handles a message from the leader without blocking.
@@ -392,9 +291,16 @@ impl Session {
             ToWorker::Renewed { sent_at } => {
                 renewals.answered(BootNs(sent_at));
                 self.lease_handle.renew(BootNs(sent_at));
+                self.lease_handle.set_answered(true);
             }
+            ToWorker::Members(members) => self.servers.learn(members),
             ToWorker::Extended(sent_at) => self.lease_handle.extend(BootNs(sent_at)),
-            ToWorker::Start(start) => {
+            ToWorker::Start(mut start) => {
+                // A remote job runs on another machine, for which this worker cannot speak.
+                let is_local = start.job.is_none();
+                if let Some(urls) = start.env.get_mut(ATTEMPT_VARIABLES[0]).filter(|_| is_local) {
+                    *urls = self.servers.api_urls(urls);
+                }
                 renewals.note_attempt();
                 // From now on, readers of its log wait for it to start.
                 self.logs.begin(start.dispatch.task, start.dispatch.attempt);
@@ -434,12 +340,14 @@ impl Session {
     }
 
     /// Sends reports and requests as they are added, until the connection closes.
-    async fn send_reports(&self, to_leader: &mpsc::Sender<FromWorker>) {
+    async fn send_reports(&self, to_leader: mpsc::Sender<FromWorker>) {
         loop {
             let Ok(permit) = to_leader.reserve().await else { return };
             match self.outbox.next_to_send() {
-                Some((sequence, report)) => permit
-                    .send(FromWorker::Report { sequence, report: self.logs.with_error(report) }),
+                Some((sequence, report)) => {
+                    permit
+                        .send(FromWorker::Report { sequence, report: self.explain(report).await });
+                }
                 None => match self.requests.next_to_send() {
                     Some(request) => permit.send(request),
                     None => {
@@ -453,6 +361,15 @@ impl Session {
                 },
             }
         }
+    }
+
+    /// Adds the error message from the attempt's log, which is read on another thread.
+    async fn explain(&self, report: ReportTask) -> ReportTask {
+        if !matches!(report.outcome, Outcome::Exited { .. }) {
+            return report;
+        }
+        let (logs, copy) = (Arc::clone(&self.logs), report.clone());
+        platform::blocking(move || logs.with_error(copy)).await.unwrap_or(report)
     }
 
     fn read(
@@ -516,6 +433,14 @@ async fn wait_until_set(flag: &mut watch::Receiver<bool>) {
 /// Waits until the containment mode is known or its sender is dropped.
 async fn known(containment: &mut watch::Receiver<Option<Containment>>) {
     let _ = containment.wait_for(Option::is_some).await.map(drop);
+}
+
+/// Waits until the lease expires, or forever if there is none.
+async fn expiry(lease: Option<Lease>) {
+    match lease {
+        Some(lease) => sleep_until(lease.deadline).await,
+        None => std::future::pending().await,
+    }
 }
 
 async fn sleep_until(at: BootNs) {

@@ -240,6 +240,7 @@ impl Worker {
                         self.shared.window.add_permits(1);
                     }
                 }
+                Some(ToWorker::Members(_)) => {}
                 Some(other) => return self.rejected(other),
             }
         }

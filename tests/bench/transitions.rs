@@ -123,6 +123,7 @@ impl FakeWorker {
             | ToWorker::JobUpdated { .. }
             | ToWorker::UnusedJobs { .. }
             | ToWorker::AbandonJob { .. }
+            | ToWorker::Members(_)
             | ToWorker::Extended(_) => {}
             other @ (ToWorker::NotLeader { .. }
             | ToWorker::Refused { .. }

@@ -48,7 +48,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "src/worker/",
         &[
             // System calls, and the types that several layers share.
-            &["sys", "error", "local_format", "servers"],
+            &["sys", "error", "local_format", "servers", "state_file"],
+            &["known_servers"],
             &["keepalive", "priority"],
             &["file_limit", "lease", "outbox", "pressure"],
             // The keeper.

@@ -1,7 +1,8 @@
 //! The typed API client, used by the CLI, by joining nodes and by tests.
 //!
 //! It tries each address in turn until one responds, and retries while the cluster elects a
-//! leader. Every write carries an idempotency key, so retries are safe.
+//! leader. Every write carries an idempotency key, so retries are safe. It learns the cluster's
+//! [members](Members) from responses, and turns to them if none of its addresses works.
 //!
 //! The client depends only on the wire types, not on the server. It caches no responses and reads
 //! no configuration: the caller supplies the addresses, the token and any private CA ([`Trust`]).
@@ -40,6 +41,7 @@ mod date;
 mod deploy;
 mod download;
 mod error;
+mod members;
 mod namespace;
 mod pool;
 mod repair;
@@ -68,6 +70,7 @@ use serde::de::DeserializeOwned;
 pub use bulk::{Bulk, BulkAction};
 pub use date::DateQuery;
 pub use error::{Error, UploadError};
+pub use members::Members;
 pub use retry::{Part, Retry};
 pub use run::{ApprovalDecision, InlineOptions, RunQuery, Start, TaskDecision, WorkflowRef};
 pub use run_search::{LogSearch, RunSearch};
@@ -122,7 +125,7 @@ impl Client {
         bearer.set_sensitive(true);
         let endpoints =
             Endpoints::new(self.addresses().to_vec(), Some(bearer), self.trust().clone())?;
-        Ok(Self { endpoints: endpoints.selecting(self.endpoints.selection.clone()), ..self })
+        Ok(Self { endpoints: endpoints.succeeding(&self.endpoints), ..self })
     }
 
     /// Verifies HTTPS servers against `trust` instead of the system's CAs.
@@ -133,7 +136,7 @@ impl Client {
     pub fn with_trust(self, trust: Trust) -> Result<Self, Error> {
         let bearer = self.endpoints.bearer.clone();
         let endpoints = Endpoints::new(self.addresses().to_vec(), bearer, trust)?;
-        Ok(Self { endpoints: endpoints.selecting(self.endpoints.selection.clone()), ..self })
+        Ok(Self { endpoints: endpoints.succeeding(&self.endpoints), ..self })
     }
 
     /// Returns the CAs that verify HTTPS servers.

@@ -13,9 +13,7 @@ use quorate_model::Namespace;
 pub(crate) use quorate_wire::encoding::percent_encode as segment;
 use quorate_wire::error::Problem;
 use quorate_wire::header::{IDEMPOTENCY_KEY, NAMESPACE};
-use reqwest::header::{
-    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
-};
+use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue};
 use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,6 +23,7 @@ use uuid::Uuid;
 
 use crate::address::{urls, with_path};
 use crate::error::Error;
+use crate::members::{Discovery, Search};
 use crate::tls::{TlsFailure, Trust};
 use crate::upload::Upload;
 
@@ -52,7 +51,8 @@ const UPLOAD_ROUNDS: usize = 2;
 pub(crate) struct Endpoints {
     http: reqwest::Client,
     pub(crate) addresses: Vec<String>,
-    urls: Vec<Url>,
+    pub(crate) urls: Vec<Url>,
+    pub(crate) discovery: Discovery,
     pub(crate) bearer: Option<HeaderValue>,
     pub(crate) trust: Trust,
     /// Index of the address that last responded successfully.
@@ -240,7 +240,6 @@ impl Endpoints {
         trust: Trust,
     ) -> Result<Arc<Self>, Error> {
         let urls = urls(&addresses)?;
-        let headers = bearer.iter().map(|bearer| (AUTHORIZATION, bearer.clone()));
         let mut tls = trust.client_config();
         let of_attempt = format!("Bearer {}", quorate_wire::token::ATTEMPT_PREFIX);
         if bearer.as_ref().is_some_and(|it| it.as_bytes().starts_with(of_attempt.as_bytes())) {
@@ -250,7 +249,6 @@ impl Endpoints {
         // Connect to nodes directly: a proxy could not reach a loopback address.
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
-            .default_headers(headers.collect::<HeaderMap>())
             .connect_timeout(CONNECT_TIMEOUT)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
@@ -259,13 +257,19 @@ impl Endpoints {
                 address: addresses.join(","),
                 reason: error.to_string(),
             })?;
-        let (preferred, selection) = Default::default();
-        Ok(Arc::new(Self { http, addresses, urls, bearer, trust, preferred, selection }))
+        let (discovery, preferred, selection) = Default::default();
+        Ok(Arc::new(Self { http, addresses, urls, discovery, bearer, trust, preferred, selection }))
     }
 
     /// Returns a copy with another selection, which shares the connections.
     pub(crate) fn selecting(&self, selection: Selection) -> Arc<Self> {
         Arc::new(Self { selection, ..self.clone() })
+    }
+
+    /// Returns a copy with the selection and the members of the endpoints that it replaces.
+    pub(crate) fn succeeding(&self, old: &Self) -> Arc<Self> {
+        let (selection, discovery) = (old.selection.clone(), old.discovery.clone());
+        Arc::new(Self { selection, discovery, ..self.clone() })
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -336,13 +340,18 @@ impl Endpoints {
         let mut at = self.preferred.load(Ordering::Relaxed);
         // The most severe error so far, and the longest time a server took to return an error.
         let (mut worst, mut refusal, mut unverified) = (None, Duration::ZERO, 0);
+        let mut search = Search::new(&self.discovery, &self.http, &self.urls);
         loop {
             let now = Instant::now();
             let time =
                 (TRY_TIMEOUT + request.long_poll).min(deadline.saturating_duration_since(now));
-            let node = &self.addresses[at];
+            let detour = self.discovery.detour();
+            let url = detour.as_ref().unwrap_or(&self.urls[at]);
+            let node = detour
+                .as_ref()
+                .map_or(&*self.addresses[at], |url| url.as_str().trim_end_matches('/'));
             tracing::trace!("sending {} {node}{}", request.method, request.target());
-            let outcome = self.try_within(time, &request, at, take).await;
+            let outcome = self.try_within(time, &request, (node, url), take).await;
             let mut took = now.elapsed();
             if request.upload.is_some() && tries < UPLOAD_ROUNDS * self.urls.len() {
                 deadline += std::mem::take(&mut took);
@@ -358,7 +367,10 @@ impl Endpoints {
                     self.preferred.store(at, Ordering::Relaxed);
                     return Ok(done);
                 }
-                TryOutcome::Odd(reason) => return Err(Error::Unexpected { reason }),
+                TryOutcome::Odd(reason) => {
+                    self.discovery.leave(url);
+                    return Err(Error::Unexpected { reason });
+                }
                 TryOutcome::Refused(problem) => {
                     in_doubt |= problem.status == StatusCode::GATEWAY_TIMEOUT.as_u16();
                     if !problem.retryable || (in_doubt && !request.is_repeatable) {
@@ -378,9 +390,11 @@ impl Endpoints {
             };
             unverified = if error.tls_failure().is_some() { unverified + 1 } else { 0 };
             let error = more_severe(worst, error);
+            self.discovery.leave(url);
             tries += 1;
             at = (at + 1) % self.urls.len();
-            if tries % self.urls.len() == 0 {
+            let is_round_over = tries % self.urls.len() == 0;
+            if is_round_over && !Box::pin(search.run(deadline)).await {
                 // Do not start a round that cannot finish: it would leave a write in doubt.
                 let is_late = Instant::now() + backoff + refusal >= deadline;
                 if is_late || unverified >= self.urls.len() {
@@ -407,10 +421,10 @@ impl Endpoints {
         &self,
         time: Duration,
         request: &Request,
-        at: usize,
+        (node, url): (&str, &Url),
         take: ReadMode,
     ) -> TryOutcome {
-        let attempt = Box::pin(self.try_once(request, at, take));
+        let attempt = Box::pin(self.try_once(request, url, take));
         let outcome = match &request.upload {
             Some(upload) => upload.unless_idle(attempt).await,
             None => timeout(time, attempt).await.ok(),
@@ -418,13 +432,16 @@ impl Endpoints {
         if request.upload.as_ref().is_some_and(|upload| upload.is_unreadable()) {
             return TryOutcome::Odd("cannot read the file to upload".to_owned());
         }
-        let lost = || TryOutcome::Lost(format!("{} did not respond in time", self.addresses[at]));
+        let lost = || TryOutcome::Lost(format!("{node} did not respond in time"));
         outcome.unwrap_or_else(lost)
     }
 
-    async fn try_once(&self, ask: &Request, at: usize, take: ReadMode) -> TryOutcome {
-        let url = with_path(&self.urls[at], &ask.path);
+    async fn try_once(&self, ask: &Request, url: &Url, take: ReadMode) -> TryOutcome {
+        let url = with_path(url, &ask.path);
         let mut request = self.http.request(ask.method.clone(), url).query(&ask.query);
+        if let Some(bearer) = &self.bearer {
+            request = request.header(AUTHORIZATION, bearer.clone());
+        }
         // An older node ignores the header and refuses the parameter, so a request for another
         // namespace never acts on `default`.
         let Selection { namespace, lists_all } = &self.selection;
@@ -451,6 +468,9 @@ impl Endpoints {
             }
             Err(error) => return TryOutcome::Lost(root_cause(&error)),
         };
+        if response.status().is_success() {
+            self.discovery.learn(response.headers());
+        }
         match take {
             _ if !response.status().is_success() => read_error(response).await,
             ReadMode::Head => TryOutcome::Done(Received::Head(response)),

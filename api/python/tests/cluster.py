@@ -62,7 +62,7 @@ def three_nodes(folder: Path) -> Iterator[list[Node]]:
             flags = ["--no-tokens", "--no-worker", *(f"--join={it.address}" for it in nodes[:1])]
             nodes.append(stack.enter_context(started(folder / name, "server", *flags)))
         addresses = ",".join(node.address for node in nodes)
-        stack.enter_context(started(folder / "worker", "worker", f"--server={addresses}"))
+        stack.enter_context(started(folder / "worker", "worker", f"--server={nodes[0].address}"))
         until(lambda: Client(addresses).request("GET", "/v1/workers")["items"])
 
         def voters() -> dict[str, bool]:

@@ -34,6 +34,7 @@ def own_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in [name for name in os.environ if name.startswith("QUORATE_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/quorate").symlink_to(BINARY)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
@@ -72,7 +73,9 @@ def test_leader_kill_repeats_no_run_and_no_log_line(tmp_path: Path) -> None:
     ledger, gate = tmp_path / "ledger", tmp_path / "gate"
     with three_nodes(tmp_path) as nodes, ThreadPoolExecutor(5) as pool:
         addresses = [node.address for node in nodes]
-        client = Client(addresses, timeout=60)
+        # The client gets only the address of the leader, which is killed.
+        client = Client(addresses[0], timeout=60)
+        subprocess.run(["quorate", "login", "lab", addresses[0]], check=True)
         client.put_workflow("record", recorder(ledger))
         client.put_workflow("talk", f"run: seq 3; until [ -e {gate} ]; do sleep .1; done; seq 4 6")
         talk = client.submit("talk")
@@ -92,6 +95,10 @@ def test_leader_kill_repeats_no_run_and_no_log_line(tmp_path: Path) -> None:
             client.wait(run, timeout=120)
         assert sorted(map(int, ledger.read_text().split())) == list(range(30))
         assert stored == runs
+
+        # A new client has only the members that the login has saved.
+        (tmp_path / "late.yaml").write_text("run: 'true'")
+        assert len(Client(context="lab").apply(tmp_path / "late.yaml")) == 1
 
 
 def test_unknown_outcome_names_the_key_that_finds_the_run(node: Node, tmp_path: Path) -> None:

@@ -9,13 +9,15 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use quorate_model::{Actor, LogIndex};
 use quorate_wire::error::{Code, PROBLEM_JSON};
-use quorate_wire::header::{APPLIED, INDEX, KNOWN_LEADER, LAST_CONTACT, NODE, REQUEST_ID};
+use quorate_wire::header::{
+    APPLIED, CLUSTER, INDEX, KNOWN_LEADER, LAST_CONTACT, MEMBERS, NODE, REQUEST_ID,
+};
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::context::AppState;
 use super::error::ApiError;
-use super::middleware::auth::address;
+use super::middleware::auth::{Authorized, address};
 use super::middleware::csrf::check_origin;
 use super::refusals;
 
@@ -63,7 +65,15 @@ pub(crate) async fn finalize(
         response = render_problem(response, failure, path, &id);
     }
     let cluster = app.backend.cluster();
+    let is_authorized = response.extensions().get::<Authorized>().is_some();
     let headers = response.headers_mut();
+    if let Ok(id) = HeaderValue::from_str(&cluster.id) {
+        headers.insert(CLUSTER, id);
+    }
+    let members: Vec<&str> = cluster.members.iter().map(|member| &*member.address).collect();
+    if is_authorized && let Ok(members) = HeaderValue::from_str(&members.join(",")) {
+        headers.insert(MEMBERS, members);
+    }
     headers.insert(REQUEST_ID, id);
     headers.insert(NODE, HeaderValue::from(cluster.node));
     headers.insert(APPLIED, HeaderValue::from(applied));

@@ -8,6 +8,12 @@ pub const INDEX: HeaderName = HeaderName::from_static("quorate-index");
 /// ID of the node that served the request.
 pub const NODE: HeaderName = HeaderName::from_static("quorate-node");
 
+/// ID of the node's cluster.
+pub const CLUSTER: HeaderName = HeaderName::from_static("quorate-cluster");
+
+/// The advertised `HOST:PORT` of each member, separated by commas. Only for authorized callers.
+pub const MEMBERS: HeaderName = HeaderName::from_static("quorate-members");
+
 /// ID of the leader known to this node. Absent if it knows no leader.
 pub const KNOWN_LEADER: HeaderName = HeaderName::from_static("quorate-known-leader");
 

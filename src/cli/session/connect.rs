@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::Method;
+use futures_util::future::select_ok;
 use quorate_client::{self as client, Client, TlsFailure};
 use quorate_model::{Namespace, RunId};
 use quorate_runtime::logging;
@@ -13,7 +14,7 @@ use super::context::{Cluster, Contexts};
 use super::exit::{Exit, Failure, HTTPS_REQUIRED};
 use super::options::Global;
 use super::trust::Ca;
-use super::{last_run, namespace, text_file};
+use super::{last_run, members, namespace, text_file};
 
 /// The default server address.
 pub(crate) const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8780";
@@ -52,16 +53,18 @@ pub async fn client(global: &Global) -> anyhow::Result<Client> {
 /// If an address is invalid, or no server is listening. Later calls retry, but a missing server
 /// is reported immediately.
 pub async fn cluster_client(global: &Global) -> anyhow::Result<Client> {
-    let client =
-        client_for(global, addresses(global)?)?.with_deadline(global.timeout.unwrap_or(CALL_MAX));
+    let (context, cluster) = selected(global)?;
+    let client = client_for(global, cluster.address.clone())?;
+    let client = match context {
+        Some(_) => members::restore(client, cluster.address),
+        None => client.with_discovery(true),
+    };
+    let client = client.with_deadline(global.timeout.unwrap_or(CALL_MAX));
     let client = client.with_stale(global.stale).with_namespace(Namespace::DEFAULT);
-    let mut reason = String::new();
-    for address in client.addresses() {
-        match probe(address).await {
-            Ok(()) => return Ok(client),
-            Err(error) => reason = error.to_string(),
-        }
-    }
+    let all = [client.addresses().to_vec(), client.fallback_addresses()].concat();
+    let probes: Vec<_> = all.into_iter().map(|address| Box::pin(probe(address))).collect();
+    let Err(error) = select_ok(probes).await else { return Ok(client) };
+    let reason = error.to_string();
     let addresses = client.addresses().join(", ");
     Err(client::Error::Unreachable { addresses, reason }.into())
 }
@@ -109,14 +112,14 @@ fn choose(
     }
 }
 
-/// Returns a client for these addresses, with the token from the flags or the selected context.
+/// Returns a client for only these addresses, with the token from the flags or the selected context.
 ///
 /// # Errors
 ///
 /// If an address or the token is invalid, or the token file cannot be read.
 pub fn client_for(global: &Global, addresses: Vec<String>) -> anyhow::Result<Client> {
     logging::log_requests(global.verbose);
-    let client = anonymous(global, addresses)?;
+    let client = anonymous(global, addresses)?.with_discovery(false);
     let message = match &global.token {
         Some(message) => Some(message.clone()),
         None => selected(global)?.1.resolve_token()?,
@@ -219,8 +222,8 @@ pub(crate) fn with_follow_timeout(client: &Client) -> Client {
     client.clone().with_deadline(FOLLOW_MAX)
 }
 
-async fn probe(address: &str) -> std::io::Result<()> {
-    let connect = tokio::net::TcpStream::connect(host_and_port(address));
+async fn probe(address: String) -> std::io::Result<()> {
+    let connect = tokio::net::TcpStream::connect(host_and_port(&address));
     tokio::time::timeout(CONNECT_MAX, connect).await??;
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! The shared state of one CLI invocation: global options, the selected context,
 //! the connection, local files, signals and the exit code.
 //!
-//! A context's token is sent only to that context's addresses. This layer defines no commands.
+//! A context's token is sent only to that context's addresses, and to verified members of their
+//! cluster. This layer defines no commands.
 
 pub mod archive;
 mod committed;
@@ -21,6 +22,7 @@ pub(crate) mod ignore_rules;
 pub(crate) mod last_run;
 pub(crate) mod layout;
 pub(crate) mod live_list;
+pub(crate) mod members;
 pub mod namespace;
 pub mod options;
 pub(crate) mod parallel;

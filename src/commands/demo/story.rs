@@ -61,7 +61,7 @@ pub(super) async fn narrate(nodes: &mut Nodes) -> anyhow::Result<Exit> {
     let survivors: Vec<Client> = nodes
         .iter()
         .filter(|node| node.name != kill.name)
-        .map(|node| Client::new([node.url.clone()]))
+        .map(|node| Client::new([node.url.clone()]).map(|client| client.with_discovery(false)))
         .collect::<Result<_, _>>()?;
     let survivor = survivors.first().context("no server survived")?;
     print_result(survivor, &run).await?;
@@ -203,7 +203,9 @@ async fn kill_leader(
     let survivors: Vec<Client> = nodes
         .iter()
         .filter(|node| node.name != name)
-        .map(|node| Ok(Client::new([node.url.clone()])?.with_deadline(LOOK_DEADLINE)))
+        .map(|node| {
+            Ok(Client::new([node.url.clone()])?.with_discovery(false).with_deadline(LOOK_DEADLINE))
+        })
         .collect::<anyhow::Result<_>>()?;
     let another_leads = async || {
         for survivor in &survivors {

@@ -19,7 +19,7 @@ pub(crate) const CLIENT: [(&str, &str); 15] = [
     ("NO_COLOR", "Disables colour."),
     ("CLICOLOR_FORCE", "Enables colour even without a terminal."),
     ("XDG_CACHE_HOME", "Where `quorate run` keeps its results. Default: `~/.cache`."),
-    ("XDG_STATE_HOME", "Where `@last` is stored. Default: `~/.local/state`."),
+    ("XDG_STATE_HOME", "Where `@last` and cluster members are stored. Default: `~/.local/state`."),
     ("XDG_CONFIG_HOME", "Where contexts are stored. Default: `~/.config`."),
 ];
 

@@ -252,6 +252,9 @@ pub enum ToWorker {
     /// The renewal with this send time counts as sent [`EXTENSION`](super::lease::EXTENSION) later.
     #[serde(with = "Added::<3>")]
     Extended(u64),
+    /// The advertised addresses of the members. Sent at the start of a session, and on each change.
+    #[serde(with = "Added::<4>")]
+    Members(Vec<String>),
 }
 
 /// Everything that a worker needs to run an attempt.

@@ -10,6 +10,7 @@ mod early;
 mod expiry;
 mod imports;
 mod jobs;
+mod members;
 mod orders;
 mod reads;
 mod renewals;
@@ -402,6 +403,7 @@ impl Sessions {
         let Some(session) = self.enter(term, admitted, principal, &link) else {
             return self.redirect_to_leader(&link).await;
         };
+        let mut announcing = std::pin::pin!(members::announce(&self.node, &link));
         let outstanding = self.node.with_state(|state| state.outstanding_of(worker));
         outstanding.iter().for_each(|effect| self.order(effect));
         self.arrivals.send_modify(|count| *count += 1);
@@ -410,6 +412,7 @@ impl Sessions {
             tokio::select! {
                 () = session.end.cancelled() => break,
                 () = &mut revocation => break,
+                () = &mut announcing => break,
                 () = term.end.cancelled() => {
                     self.redirect_to_leader(&link).await;
                     break;

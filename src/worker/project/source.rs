@@ -1,5 +1,6 @@
 //! A client of the cluster's file service that retries, and fails over between nodes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::blocking;
-use crate::servers::Servers;
+use crate::servers::{Servers, any_server};
 
 /// How long one request is retried. It covers an election and the restart of a node.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -57,19 +58,18 @@ pub(super) struct Source {
     servers: Arc<dyn Servers>,
     pub(super) cancel: CancellationToken,
     connection: Option<FileConnection>,
-    /// Selects the address of the next connection.
-    turn: usize,
+    /// The addresses that have had their turn.
+    tried: BTreeSet<String>,
 }
 
 impl Source {
     pub(super) fn new(servers: Arc<dyn Servers>, cancel: CancellationToken) -> Self {
-        Self { servers, cancel, connection: None, turn: 0 }
+        Self { servers, cancel, connection: None, tried: BTreeSet::new() }
     }
 
     /// Sends later requests to the next node.
     pub(super) fn fail_over(&mut self) {
         self.connection = None;
-        self.turn += 1;
     }
 
     /// Sends a request whose response is a `Result<T, ReadError>`.
@@ -110,10 +110,17 @@ impl Source {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let addresses = self.servers.file_addresses();
-                let at = self.turn.checked_rem(addresses.len());
-                let address = &addresses[at.ok_or("no server address is known")?];
-                self.servers.files(address).await.map_err(|error| format!("{address}: {error}"))?
+                let (servers, mut addresses) = (&*self.servers, self.servers.addresses());
+                addresses.sort_by_key(|address| self.tried.contains(address));
+                let open = |address: String| async move {
+                    servers.files(&address).await.map(|connection| (address, connection))
+                };
+                let (address, connection) = any_server(addresses, open).await?;
+                if !self.tried.insert(address.clone()) {
+                    // Every other node is unreachable or has been tried.
+                    self.tried = [address].into();
+                }
+                connection
             }
         };
         let response = replicas::ask(&mut connection, request, PROJECT_ANSWER_MAX).await;

@@ -18,19 +18,23 @@ pub(super) struct Renewals {
     has_new_attempt: bool,
     /// The send time of the oldest renewal since the last response.
     unanswered: Option<BootNs>,
+    /// The longest recent time that the leader took to respond.
+    slowest: Duration,
     /// The last response, until the next renewal reports it.
     pub(super) heard: Option<RenewalReceipt>,
 }
 
 impl Renewals {
-    /// The first renewal is due immediately, because resuming does not extend a lease.
-    pub(super) fn new(span: DurationMs) -> Self {
+    /// The first renewal is due immediately, because resuming does not extend a lease. The
+    /// handshake took `slowest`.
+    pub(super) fn new(span: DurationMs, slowest: Duration) -> Self {
         Self {
             span,
             due: Instant::now(),
             last_sent: None,
             has_new_attempt: false,
             unanswered: None,
+            slowest,
             heard: None,
         }
     }
@@ -63,12 +67,20 @@ impl Renewals {
 
     pub(super) fn answered(&mut self, sent_at: BootNs) {
         self.unanswered = self.last_sent.filter(|last| *last > sent_at);
+        self.slowest = sys::boottime().since(sent_at).max(self.slowest * 7 / 8);
         self.heard = Some(RenewalReceipt { sent_at: sent_at.0, at: sys::boottime().0 });
     }
 
-    /// Returns whether a renewal has had no response for more than a fifth of the lease.
-    pub(super) fn are_unanswered(&self) -> bool {
-        let timeout = Duration::from_millis(self.span.0) / 5;
+    /// Returns whether the last renewal has had its response.
+    pub(super) fn are_answered(&self) -> bool {
+        self.unanswered.is_none()
+    }
+
+    /// Returns whether a renewal has waited for twice the leader's usual time. The limit is between
+    /// a fifth and a third of the lease, which leaves time to find another leader.
+    pub(super) fn are_overdue(&self) -> bool {
+        let span = Duration::from_millis(self.span.0);
+        let timeout = (2 * self.slowest).clamp(span / 5, span / 3);
         self.unanswered.is_some_and(|since| sys::boottime().since(since) > timeout)
     }
 }

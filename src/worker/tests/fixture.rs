@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -65,8 +65,12 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// A server list in which every address connects to the test. The second field is the address of
-/// the file service, if there is one.
-struct Lines(mpsc::UnboundedSender<Connection>, Option<String>);
+/// the file service, if there is one. The third is the latest connection: tests serve one at a time.
+struct Lines(
+    mpsc::UnboundedSender<Connection>,
+    Option<String>,
+    Mutex<Option<mpsc::WeakSender<ToWorker>>>,
+);
 
 #[async_trait]
 impl Servers for Lines {
@@ -77,6 +81,11 @@ impl Servers for Lines {
     async fn connect(&self, address: &str) -> io::Result<Link> {
         let (to_leader, message) = mpsc::channel(64);
         let (say, from_leader) = mpsc::channel(64);
+        let mut latest = self.2.lock().unwrap();
+        if latest.as_ref().and_then(mpsc::WeakSender::upgrade).is_some_and(|it| !it.is_closed()) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        *latest = Some(say.downgrade());
         let address = address.to_owned();
         let line = Connection {
             address,
@@ -86,7 +95,8 @@ impl Servers for Lines {
             refuses_reports: true,
         };
         self.0.send(line).map_err(io::Error::other)?;
-        Ok(Link { to_leader, from_leader, format: quorate_model::FormatVersion::LATEST })
+        let (format, cluster) = (quorate_model::FormatVersion::LATEST, ClusterId::NONE);
+        Ok(Link { to_leader, from_leader, format, cluster })
     }
 
     async fn files(&self, _address: &str) -> io::Result<replicas::FileConnection> {
@@ -239,8 +249,10 @@ impl Harness {
     }
 
     pub(super) fn options(&self) -> WorkerOptions {
-        let mut options =
-            options(self.worker_dir(), Arc::new(Lines(self.sender.clone(), self.files.clone())));
+        let mut options = options(
+            self.worker_dir(),
+            Arc::new(Lines(self.sender.clone(), self.files.clone(), Mutex::default())),
+        );
         options.keeper.containment = self.containment;
         options
     }
@@ -353,7 +365,7 @@ pub(super) fn options(dir: PathBuf, servers: Arc<dyn Servers>) -> WorkerOptions 
 /// Returns a server list for [`options`] and a receiver of the connections made to it.
 pub(super) fn lines() -> (Arc<dyn Servers>, mpsc::UnboundedReceiver<Connection>) {
     let (sender, lines) = mpsc::unbounded_channel();
-    (Arc::new(Lines(sender, None)), lines)
+    (Arc::new(Lines(sender, None, Mutex::default())), lines)
 }
 
 /// The lines of a file, none if there is no file.

@@ -18,6 +18,27 @@ async fn tasks_keep_running_while_the_lease_is_renewed() {
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
+/// Opening a FIFO blocks until it has a reader, as opening a file does on a stalled disk.
+#[tokio::test]
+async fn renewals_do_not_wait_for_the_disk() {
+    let mut harness = Harness::new(SHORT);
+    let fifo = harness.worker_dir().join("registration.new");
+    assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    let (recover, recovered) = std::sync::mpsc::channel::<()>();
+    let disk = std::thread::spawn(move || {
+        let was_waited_for = recovered.recv_timeout(PATIENCE / 2).is_err();
+        assert!(!std::fs::read(fifo).unwrap().is_empty());
+        was_waited_for
+    });
+    let mut line = harness.register(None, 10).await;
+    for _ in 0..2 {
+        let sent_at = line.renewal().await;
+        line.say(ToWorker::Renewed { sent_at }).await;
+    }
+    recover.send(()).unwrap();
+    assert!(!disk.join().unwrap());
+}
+
 #[tokio::test]
 async fn expiry_stops_then_kills_tasks_before_a_new_registration() {
     let (mut harness, mut line) = Harness::registered(SHORT).await;

@@ -1,6 +1,6 @@
 //! A test cluster: its nodes, the ledger that its tasks write, and a client.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -168,12 +168,19 @@ impl Cluster {
         Setup { name, role, folder, home, namespace, flags, env, listen }
     }
 
-    /// Starts a standalone worker, on its own host if the cluster has a network.
+    /// Starts a standalone worker, on its own host if the cluster has a network. It gets the address
+    /// of only one node, and must learn the others.
     #[track_caller]
     pub(crate) fn start_worker(&mut self, name: &str, flags: &[&str]) {
-        let servers: Vec<String> =
-            self.nodes.iter().map(|node| node.address().to_string()).collect();
-        let mut all = vec!["--server".to_owned(), servers.join(",")];
+        let serving = self.serving();
+        let node = serving[self.workers.len() % serving.len()];
+        self.start_worker_at(self.nodes[node].address(), name, flags);
+    }
+
+    /// Like [`Self::start_worker`], with the given address.
+    #[track_caller]
+    pub(crate) fn start_worker_at(&mut self, server: SocketAddr, name: &str, flags: &[&str]) {
+        let mut all = vec!["--server".to_owned(), server.to_string()];
         all.extend(flags.iter().map(|&flag| flag.to_owned()));
         let host = self.nodes.len() + self.workers.len();
         let setup = self.place(name.to_owned(), Role::Worker, all, None, host);
@@ -181,6 +188,18 @@ impl Cluster {
         until(SOON, &format!("worker {name} is registered"), || {
             let workers = self.client.list("/v1/workers");
             workers.iter().any(|worker| worker["name"] == name).then_some(())
+        });
+        self.await_saved_members(self.workers.len() - 1);
+    }
+
+    /// Gives a worker time to save the serving nodes. A release that saves none fails later, on the
+    /// effect.
+    pub(crate) fn await_saved_members(&self, worker: usize) {
+        let file = self.workers[worker].setup.home.join("members.json");
+        within(READ_TIMEOUT, || {
+            let saved = std::fs::read_to_string(&file).ok()?;
+            let is_saved = |node: usize| saved.contains(&self.nodes[node].address().to_string());
+            self.serving().into_iter().all(is_saved).then_some(())
         });
     }
 

@@ -45,8 +45,7 @@ class Client:
         if not 0 < timeout < math.inf:
             raise ClientError(f"timeout must be a positive number of seconds, not {timeout}")
         ca = (None if ca_cert is None else os.fspath(ca_cert), ca_fingerprint)
-        self._settings = resolve(address, context, token, namespace, ca)
-        self._transport = Transport(self._settings, timeout)
+        self._transport = Transport(resolve(address, context, token, namespace, ca), timeout)
         self._flags = [f"--timeout={math.ceil(timeout)}s"]
         if namespace:
             # A target overrides the variable, but must not override the caller's explicit choice.
@@ -70,7 +69,7 @@ class Client:
         }
         arguments = self._flags + [flag for flag, is_set in flags.items() if is_set]
         arguments += ["--", *(os.fspath(path) for path in paths)]
-        return _deploy.apply(self._settings, arguments)
+        return _deploy.apply(self._transport.working_settings(), arguments)
 
     def put_workflow(
         self, name: str, source: str, files: Mapping[str, str | bytes] | None = None

@@ -19,6 +19,14 @@ ADDRESS_DEFAULT = "http://127.0.0.1:8780"
 
 
 @dataclass(frozen=True)
+class Known:
+    """The id of a cluster, and the advertised addresses of its members."""
+
+    cluster: str
+    addresses: list[str]
+
+
+@dataclass(frozen=True)
 class Settings:
     """The addresses, credentials and namespace of a client."""
 
@@ -27,6 +35,7 @@ class Settings:
     namespace: str | None
     ca_cert: str | None
     ca_fingerprint: str | None
+    members: Known | None = None
 
     def environment(self) -> dict[str, str]:
         """Return the environment in which the CLI has exactly these settings."""
@@ -71,7 +80,18 @@ def resolve(
         namespace or _variable("NAMESPACE") or saved.get("namespace"),
         ca_cert and os.path.abspath(ca_cert),
         ca_fingerprint,
+        _saved_members(saved["address"]) if address is None else None,
     )
+
+
+def _saved_members(addresses: Sequence[str]) -> Known | None:
+    """Read the members that the CLI has learned at the addresses of a context."""
+    try:
+        state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state"
+        found = json.loads(Path(state, "quorate/members.json").read_bytes())[",".join(addresses)]
+        return Known(found["cluster"], list(found["addresses"]))
+    except (KeyError, OSError, RuntimeError, TypeError, ValueError):
+        return None
 
 
 def _variable(name: str) -> str | None:
@@ -84,13 +104,14 @@ def _urls(addresses: str | Sequence[str], has_ca: bool) -> list[SplitResult]:
     if not texts:
         raise ClientError("at least one address is required")
     is_encrypted = has_ca or any(text.startswith("https://") for text in texts)
-    urls = [_url(text, "https" if is_encrypted else "http") for text in texts]
+    urls = [parse_url(text, "https" if is_encrypted else "http") for text in texts]
     if len({url.scheme for url in urls}) > 1:
         raise ClientError("cannot mix http and https addresses")
     return urls
 
 
-def _url(text: str, scheme: str) -> SplitResult:
+def parse_url(text: str, scheme: str) -> SplitResult:
+    """Parse an address. `scheme` applies if it has none."""
     if "@" in text:
         raise ClientError("an address must not hold credentials; pass a token")
     invalid = ClientError(f"invalid address {text!r}; write it like https://node-1:8780")

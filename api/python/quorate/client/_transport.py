@@ -16,13 +16,14 @@ import time
 import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from typing import Any
 from urllib.parse import SplitResult, quote, urlencode
 
 from ._errors import ApiError, ClientError, Unavailable
+from ._members import SEARCH_AFTER_SECONDS, SEARCH_SECONDS, Members
 from ._results import Json
 from ._settings import Settings
 from ._trust import Trust
@@ -98,6 +99,7 @@ class Transport:
         self._settings = settings
         self._timeout = timeout
         self._preferred = 0
+        self._members = Members(settings.urls, settings.members)
         is_encrypted = settings.urls[0].scheme == "https"
         is_task = (settings.token or "").startswith(ATTEMPT_TOKEN_PREFIX)
         self._trust = (
@@ -128,43 +130,67 @@ class Transport:
         """Like `send`, but return `None` for the status 204."""
         deadline = min(time.monotonic() + self._timeout + request.hold, request.deadline)
         urls, first = self._settings.urls, self._preferred
-        servers = [(first + step) % len(urls) for step in range(len(urls))]
-        silence = dict.fromkeys(servers, min(SILENCE_SECONDS, self._timeout / 2))
+        servers = urls[first:] + urls[:first]
+        silence: dict[SplitResult, float] = {}
         reasons: dict[str, Exception] = {}
         backoff, code, may_have_arrived = 0.05, None, False
+        search_at = time.monotonic() + SEARCH_AFTER_SECONDS
         while time.monotonic() < deadline:
-            pause = backoff * random.uniform(0.5, 1)
-            for at in servers:
+            pause, detour = backoff * random.uniform(0.5, 1), self._members.detour
+            for url in [detour] if detour else servers:
                 if (left := deadline - time.monotonic()) <= 0:
                     break
+                limit = silence.setdefault(url, min(SILENCE_SECONDS, self._timeout / 2))
                 try:
-                    content = self._try(urls[at], request, min(left, silence[at] + request.hold))
+                    content = self._try(url, request, min(left, limit + request.hold))
                 except (OSError, HTTPException, _Retry) as error:
-                    reasons[urls[at].geturl()] = error
+                    reasons[url.geturl()] = error
                     may_have_arrived |= not _is_untrusted(error)
                     if isinstance(error, _Retry):
                         code, pause = error.code, max(pause, error.seconds)
                     elif isinstance(error, socket.timeout):
-                        silence[at] *= 2
+                        silence[url] *= 2
                     # A caller with short deadlines must not start at a silent server every time.
-                    self._preferred = (at + 1) % len(urls)
+                    self._prefer(url, 1)
+                    self._members.detour = None
                 else:
-                    self._preferred = at
+                    self._prefer(url, 0)
                     return content
             if reasons and not may_have_arrived:
                 raise ClientError(f"{_listed(reasons)}; {_TRUST_HINT}")
+            if search_at <= time.monotonic() < deadline:
+                if self._members.search(self._connect, deadline):
+                    search_at = time.monotonic() + SEARCH_AFTER_SECONDS
+                    continue
+                search_at = time.monotonic() + SEARCH_SECONDS
             time.sleep(max(0, min(pause, deadline - time.monotonic())))
             backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
         reason = f"no server completed {request.method} {request.path} ({_listed(reasons)})"
         raise Unavailable(reason, request.key, code)
 
-    def _try(self, url: SplitResult, request: Request, timeout: float) -> bytes | None:
+    def working_settings(self) -> Settings:
+        """Return the settings for the CLI. A member comes first if the given addresses fail."""
+        if self._members.candidates():
+            self.send(Request("GET", "/v1/version"))
+        detour = self._members.detour
+        return replace(self._settings, urls=[*filter(None, [detour]), *self._settings.urls])
+
+    def _prefer(self, url: SplitResult, step: int) -> None:
+        urls = self._settings.urls
+        if url in urls:
+            self._preferred = (urls.index(url) + step) % len(urls)
+
+    def _connect(self, url: SplitResult, timeout: float) -> HTTPConnection:
         host, port = url.hostname or "", url.port or (443 if self._trust else 80)
-        with closing(HTTPConnection(host, port, min(timeout, CONNECT_SECONDS))) as connection:
-            if self._trust:
-                connection.sock = self._trust.connect(host, port, min(timeout, CONNECT_SECONDS))
-            else:
-                connection.connect()
+        connection = HTTPConnection(host, port, timeout)
+        if self._trust:
+            connection.sock = self._trust.connect(host, port, timeout)
+        else:
+            connection.connect()
+        return connection
+
+    def _try(self, url: SplitResult, request: Request, timeout: float) -> bytes | None:
+        with closing(self._connect(url, min(timeout, CONNECT_SECONDS))) as connection:
             connection.sock.settimeout(timeout)
             target = url.path + self._target(request)
             try:
@@ -175,6 +201,7 @@ class Transport:
             with connection.getresponse() as response:
                 if response.status >= 300:
                     raise _failure(url, response)
+                self._members.learn(response)
                 return None if response.status == 204 else response.read(request.bytes_max)
 
     def _target(self, request: Request) -> str:

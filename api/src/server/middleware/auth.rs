@@ -69,6 +69,10 @@ impl Credential {
     }
 }
 
+/// Marks the response to a caller who has passed a role check, and so may learn the members.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Authorized;
+
 type GuardState = (Arc<AppState>, Rule);
 
 /// Wraps a handler in a role check.
@@ -104,7 +108,11 @@ async fn authorize(
     let mut response = match admitted {
         Ok(caller) => {
             parts.extensions.insert(caller);
-            next.run(Request::from_parts(parts, body)).await
+            let mut response = next.run(Request::from_parts(parts, body)).await;
+            if rule.role.is_some() {
+                response.extensions_mut().insert(Authorized);
+            }
+            response
         }
         Err(failure) => failure.into_response(),
     };

@@ -65,7 +65,7 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
     }
     let (asked, cluster) = trust::pin(global, &before, nodes)?;
     // Probe before prompting: the cluster may be unreachable or may not require a token.
-    let client = connect::cluster_client(&asked).await?;
+    let mut client = connect::cluster_client(&asked).await?;
     let token = match client.me().await {
         Ok(_) => {
             eprint_line(format_args!("{name} does not require a token"));
@@ -81,12 +81,16 @@ pub(crate) async fn login(global: &Global, args: LoginArgs) -> anyhow::Result<Ex
                 (None, false) => prompt_token(&client, &name).await?,
             });
             let asked = Global { token: token.clone(), ..asked };
-            let me = connect::cluster_client(&asked).await?.me().await?;
+            client = connect::cluster_client(&asked).await?;
+            let me = client.me().await?;
             report_role(&name, &me, cluster.namespace.as_deref());
             token
         }
         Err(error) => return Err(error.into()),
     };
+    if let Some(members) = client.known_members() {
+        crate::session::members::save(&cluster.address, &members);
+    }
     contexts.keep(name.clone(), cluster.with(token));
     contexts.context = Some(name.clone());
     contexts.write()?;

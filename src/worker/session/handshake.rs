@@ -1,0 +1,127 @@
+//! The start of a session: a registration, or the resumption of a lease.
+
+use std::time::Duration;
+
+use quorate_model::format::Since;
+use quorate_model::{DurationMs, Epoch, Registration, WorkerId};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+
+use super::{End, Session};
+use crate::identity::Profile;
+use crate::lease::Lease;
+use crate::servers::Link;
+use crate::sys::{self, BootNs};
+
+impl Session {
+    /// Registers, or resumes a valid lease. Returns the lease duration. Each answer may take `limit`.
+    pub(super) async fn handshake(
+        &mut self,
+        link: &mut Link,
+        limit: Duration,
+    ) -> Result<DurationMs, End> {
+        let held = self.lease_handle.held(sys::boottime());
+        if held.is_none() {
+            // The lease may have ended, or a task may have finished, while connecting.
+            self.revoke_and_quiesce().await?;
+        }
+        if held.is_none() && !self.is_early_report_refused {
+            self.report_before_registering(link, limit).await?;
+        }
+        let sent_at = sys::boottime();
+        let Profile { name, labels, slots, resources } = self.profile.clone();
+        let containment =
+            (*self.containment.borrow()).expect("the keeper is ready before a session starts");
+        let message = match held {
+            Some(lease) => FromWorker::Resume { worker: lease.worker, epoch: lease.epoch },
+            None => {
+                let (key, last) =
+                    (self.identity.idempotency_key().to_owned(), self.identity.known());
+                let kinds = Since(self.kinds.clone());
+                #[rustfmt::skip]
+                let register = FromWorker::Register {
+                    key, last, name, labels, slots, resources, containment, kinds,
+                };
+                register
+            }
+        };
+        match exchange(link, message, limit).await? {
+            ToWorker::Registered { worker, epoch, lease } => match held {
+                Some(held) if (held.worker, held.epoch) == (worker, epoch) => {
+                    tracing::info!(%worker, %epoch, "resumed");
+                    // An earlier agent may have failed to store it because the disk was full.
+                    self.identity.store(Registration { worker, epoch });
+                    Ok(held.span)
+                }
+                Some(_) => Err(End::Refused { forget_id: false }),
+                None => {
+                    self.registered(worker, epoch, lease, sent_at);
+                    Ok(lease)
+                }
+            },
+            ToWorker::NotLeader { leader } => Err(End::NotLeader(leader)),
+            ToWorker::Refused { reason, forget_id } => {
+                tracing::warn!(reason, "refused");
+                self.identity.rotate_key();
+                Err(End::Refused { forget_id })
+            }
+            ToWorker::Known { worker, epoch } => {
+                tracing::info!(
+                    %worker,
+                    %epoch,
+                    "recovered an earlier registration whose response was lost"
+                );
+                self.identity.store(Registration { worker, epoch });
+                Err(End::Closed)
+            }
+            ToWorker::Renewed { .. }
+            | ToWorker::Start(_)
+            | ToWorker::Extended(_)
+            | ToWorker::Members(_)
+            | ToWorker::Stop { .. }
+            | ToWorker::Recorded { .. }
+            | ToWorker::JobUpdated { .. }
+            | ToWorker::UnusedJobs { .. }
+            | ToWorker::AbandonJob { .. }
+            | ToWorker::Read { .. } => {
+                tracing::warn!("server sent a message before completing the handshake");
+                Err(End::Closed)
+            }
+        }
+    }
+
+    /// Commits the pending reports. A registration marks every unreported attempt of the previous
+    /// one as lost, even an attempt that succeeded.
+    async fn report_before_registering(
+        &mut self,
+        link: &mut Link,
+        limit: Duration,
+    ) -> Result<(), End> {
+        for (sequence, report) in self.outbox.pending() {
+            let report = FromWorker::Report { sequence, report: self.explain(report).await };
+            let answer = exchange(link, report, limit).await?;
+            if let ToWorker::NotLeader { leader } = answer {
+                return Err(End::NotLeader(leader));
+            }
+            let ToWorker::Recorded { sequence } = answer else {
+                self.is_early_report_refused = true;
+                break;
+            };
+            self.outbox.recorded(sequence);
+        }
+        Ok(())
+    }
+
+    fn registered(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, sent_at: BootNs) {
+        self.is_early_report_refused = false;
+        tracing::info!(%worker, %epoch, lease_ms = span.0, "registered");
+        self.identity.store(Registration { worker, epoch });
+        self.lease_handle.grant(Lease::granted(worker, epoch, span, sent_at));
+    }
+}
+
+async fn exchange(link: &mut Link, message: FromWorker, limit: Duration) -> Result<ToWorker, End> {
+    // A follower closes the connection early, and its redirect can still be read.
+    let _ = link.to_leader.send(message).await;
+    let answer = tokio::time::timeout(limit, link.from_leader.recv()).await;
+    answer.map_err(|_| End::Silent)?.ok_or(End::Closed)
+}
