@@ -10,6 +10,7 @@ mod capacity;
 mod compare;
 mod copy;
 mod dates;
+mod distant;
 mod fleet;
 mod growth;
 mod home;
@@ -171,6 +172,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W15" => python_tasks::cost(scale).await,
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,
+        "F3" => distant::failover(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,
         "S3" => schedules::idle(scale).await,
         "P1" => site::deploys(scale).await,

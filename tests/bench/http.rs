@@ -112,7 +112,11 @@ pub(crate) async fn get_ms(address: &str, path: &str, count: usize) -> Result<f6
 
 /// The value of a Prometheus metric that has no labels.
 pub(crate) async fn metric(address: &str, name: &str) -> Result<f64> {
-    let all = get(address, "/metrics").await?;
+    metric_in(&get(address, "/metrics").await?, name).map_err(|error| format!("{address}: {error}"))
+}
+
+/// Like [`metric`], in the text of all metrics.
+pub(crate) fn metric_in(all: &str, name: &str) -> Result<f64> {
     let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-    all.lines().find_map(value).ok_or_else(|| format!("{address} has no metric {name}"))
+    all.lines().find_map(value).ok_or_else(|| format!("there is no metric {name}"))
 }

@@ -32,7 +32,7 @@ const REQUESTS_PER_JOB_MAX: f64 = 12.0;
 const PHASE_WITHIN: Duration = Duration::from_secs(900);
 
 /// A standalone worker. Killed when dropped.
-struct Worker(Child);
+pub(crate) struct Worker(pub(crate) Child);
 
 impl Drop for Worker {
     fn drop(&mut self) {

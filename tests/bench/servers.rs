@@ -25,11 +25,20 @@ pub(crate) struct Launch {
     pub(crate) disk: Option<SlowDisk>,
     /// Whether clients need a token and nodes need the cluster key, as by default.
     pub(crate) has_tokens: bool,
+    /// The route of each node, if the nodes are behind relays.
+    pub(crate) routes: Vec<Route>,
+}
+
+/// The addresses of a node that its peers reach through a relay.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    pub(crate) listen: String,
+    pub(crate) advertised: String,
 }
 
 impl Launch {
     pub(crate) fn of(binary: &'static Path) -> Self {
-        Self { binary, trust: None, disk: None, has_tokens: false }
+        Self { binary, trust: None, disk: None, has_tokens: false, routes: Vec::new() }
     }
 }
 
@@ -113,13 +122,17 @@ impl Servers {
         let log = fs::File::create(&logged);
         let out = fs::File::create(&printed).map_err(|error| error.to_string())?;
         let mut command = slow_disk::command(self.launch.disk.as_ref(), self.launch.binary);
-        command.args(["server", "--listen", listen]);
+        let route = self.launch.routes.get(number);
+        command.args(["server", "--listen", route.map_or(listen, |route| &route.listen)]);
+        if let Some(route) = route {
+            command.args(["--advertise", &route.advertised]);
+        }
         if !self.launch.has_tokens {
             command.arg("--no-tokens");
         } else if number > 0 {
             command.arg("--cluster-key").arg(self.data_folder(0).join("cluster.key"));
         }
-        command.args(["--election-timeout", "300ms", "--label", &format!("bench=node-{number}")]);
+        command.args(["--label", &format!("bench=node-{number}")]);
         command.arg("--data").arg(self.data_folder(number)).args(&self.extra);
         command.stdin(Stdio::null()).stdout(out).stderr(log.map_err(|error| error.to_string())?);
         if let Some(first) = self.nodes.first() {
@@ -136,7 +149,7 @@ impl Servers {
             let log = fs::read_to_string(logged).unwrap_or_default();
             return Err(format!("node {number} did not start: {}", log.trim()));
         };
-        node.address = address;
+        node.address = route.map_or(address, |route| route.listen.clone());
         Ok(node)
     }
 
@@ -162,6 +175,13 @@ impl Servers {
             None => client,
         };
         client.map_err(|error| error.to_string())
+    }
+
+    /// The token that the first node prints at its first start. Unlike that node's `admin.token`,
+    /// it is valid on every node.
+    pub(crate) fn cluster_token(&self) -> Option<String> {
+        let printed = fs::read_to_string(self.folder.path().join("0.out")).ok()?;
+        printed.lines().find_map(|line| Some(line.split_once("QUORATE_TOKEN=")?.1.to_owned()))
     }
 
     /// The leader's position and address.
@@ -212,8 +232,18 @@ impl Servers {
 
     /// Kills one server and restarts it after `away`.
     pub(crate) async fn crash(&mut self, at: usize, away: Duration) -> Result<(), String> {
-        self.nodes[at].kill();
+        self.stop(at);
         tokio::time::sleep(away).await;
+        self.restart(at).await
+    }
+
+    /// Kills one server, which keeps its position for a [`restart`](Self::restart).
+    pub(crate) fn stop(&mut self, at: usize) {
+        self.nodes[at].kill();
+    }
+
+    /// Starts a stopped server again, with its data and its address.
+    pub(crate) async fn restart(&mut self, at: usize) -> Result<(), String> {
         let Node { number, address, .. } = &self.nodes[at];
         self.nodes[at] = self.serve(*number, address).await?;
         Ok(())

@@ -41,8 +41,8 @@ const TRANSITIONS_GOAL: Goal = Goal::AtLeastTimesYardstick(8.0);
 const IDLE_MEMORY_GOAL: Goal = Goal::AtMost(35.0);
 const IDLE_CPU_GOAL: Goal = Goal::TimesBaseline(1.0 / 3.0);
 
-/// Failover should be no slower. The margin allows for the random election timeout.
-const FAILOVER_GOAL: Goal = Goal::TimesBaseline(1.1);
+/// The target without delays. The margin allows for the random election timeout and the pre-vote.
+const FAILOVER_GOAL: Goal = Goal::TimesBaseline(1.25);
 
 /// The shell of W3 and W4, for tasks and for bare starts. It is the default shell of a task.
 const SHELL: &str = "bash";
@@ -409,9 +409,9 @@ pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
         Ok(measured.map(|(puts, _)| puts))
     };
     let mut rates = alternate(scale.rounds, rate, puts).await?;
-    if disk.is_some() {
-        fsyncs.sides.iter().flatten().try_for_each(|&ms| slow_disk::check_delay("Quorate", ms))?;
-        etcd_fsyncs.iter().try_for_each(|&ms| slow_disk::check_delay("etcd", ms))?;
+    if let Some(disk) = disk {
+        fsyncs.sides.iter().flatten().try_for_each(|&ms| disk.check_delay("Quorate", ms))?;
+        etcd_fsyncs.iter().try_for_each(|&ms| disk.check_delay("etcd", ms))?;
     }
     let rate = rates.figure("T1", nodes, "committed transitions, 512 in flight", "1/s");
     let fsync = fsyncs.figure("T1", nodes, "mean fsync of the log", "ms");
