@@ -37,6 +37,10 @@ fn main() -> Result<(), String> {
     for path in found.watched {
         println!("cargo::rerun-if-changed={}", path.display());
     }
+    if !is_release && env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
+        // A debug binary has 600,000 relocations, which would cost 10 ms at every start.
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
     println!("cargo::rustc-env=BUILD_COMMIT={}", found.commit.unwrap_or_default());
     Ok(())
 }

@@ -18,8 +18,8 @@ use quorate_wire::view::{CopiesView, HistoryDamageView, Isolation};
 use tokio::sync::{broadcast, mpsc};
 
 pub use quorate_wire::cluster::{
-    Cluster, CommittedEntry, ConsistencyCheck, Member, MemberVersion, MetricsSample, Storage,
-    WorkerLiveness,
+    Cluster, CommittedEntry, ConsistencyCheck, Measurements, Member, MemberMeasurements,
+    MemberVersion, MetricsSample, Storage, WorkerLiveness,
 };
 #[doc(inline)]
 pub use quorate_wire::read::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadError, ReadFrom};
@@ -280,6 +280,13 @@ pub trait Backend: Send + Sync + 'static {
     /// unknown, and a rotation checks no other node.
     fn key_ids(&self) -> Option<Vec<KeyId>> {
         None
+    }
+
+    /// Returns what this node has measured about the members and the time. By default, there is
+    /// one right clock.
+    fn measurements(&self) -> Measurements {
+        let now = quorate_wire::time::now();
+        Measurements { log_time: now, agreed_time: Some(now), ..Measurements::default() }
     }
 
     /// Describes the damage to this node's history. By default, there is none.

@@ -88,6 +88,20 @@ groups:
         annotations:
           summary: "no worker is eligible for tasks"
           action: "quorate ls workers -o wide shows why; quorate worker eligible NAME ends a drain"
+      - alert: QuorateNodeClock
+        expr: abs(quorate_clock_offset_seconds) > 10
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from the cluster's time"
+          action: "check its time synchronisation; quorate cluster health shows the offset"
+      - alert: QuorateLogTimeAhead
+        expr: max(quorate_log_time_ahead_seconds) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "schedules are waiting, because the log's time is ahead of the clocks"
+          action: "if the clocks are right, run quorate cluster reset-clock"
       - alert: QuorateWorkerClock
         expr: max(quorate_workers_quarantined) > 0
         for: 5m

@@ -419,6 +419,8 @@ async fn open(
     options.snapshot_after_entries = config.snapshot_after;
     options.timing = Timing { heartbeat: max / 6, election_min: max / 2, election_max: max };
     let node = Node::open_secured(options, security).await?;
+    node.fit_elections_to(config.lease);
+    quorate_api::time::use_clock(node.wall_clock());
     make_private(&config.data);
     if is_known {
         tokio::spawn(warn_on_refused_handshakes(config.join.clone(), node.endpoint().clone()));

@@ -247,7 +247,8 @@ async fn poll(
             }
             Ok(true) => {
                 let id = name.clone();
-                let event = Event { about, id, logical_time: now, since: now, depth: 0 };
+                let at = quorate_api::time::now();
+                let event = Event { about, id, logical_time: at, since: at, depth: 0 };
                 start(node, caps, trigger, event, vars, &mut blocked_keys).await
             }
         };

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use quorate_api::time::Span;
 use quorate_model::command::RaiseAlert;
 use quorate_model::{
-    AlertKind, Command, IdempotencyKey, Namespace, Notification, Request, SettingKind,
+    AlertKind, Command, DurationMs, IdempotencyKey, Namespace, Notification, Request, SettingKind,
     SettingValue, State, Subject,
 };
 use quorate_raft::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump, Node, Status, StorageState};
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::measurements;
 use super::notifier::{Batch, Destination, Notifier, Outcome, Progress};
 
 /// The interval between checks.
@@ -59,7 +60,9 @@ pub(crate) async fn run(
         let found =
             found.or_else(|| monitor.check_open_disks(&status, &node.with_state(open_disks)));
         while deliveries.try_join_next().is_some() {}
-        if let Some(found) = found.or_else(|| monitor.check_clock(node.clock_jump())) {
+        let found = found.or_else(|| monitor.check_clock(node.clock_jump()));
+        let log_ahead = || status.leads.then(|| measurements::of(&node).log_ahead()).flatten();
+        if let Some(found) = found.or_else(|| monitor.check_log_time(log_ahead())) {
             let HealthChange { kind, other, detail } = &found;
             let node_id = other.unwrap_or_else(|| node.id());
             warn!(kind = kind.text(), node = node_id, %detail, "node health changed");
@@ -103,6 +106,7 @@ struct HealthMonitor {
     /// Whether a disk alert from before this process started has been looked for.
     disk_recalled: bool,
     clock_alerted: bool,
+    log_time_alerted: bool,
     /// When this node became the leader.
     leads_since: Option<Instant>,
     divergence_alerted: bool,
@@ -117,6 +121,7 @@ impl HealthMonitor {
             disk_alerted: false,
             disk_recalled: false,
             clock_alerted: false,
+            log_time_alerted: false,
             leads_since: None,
             divergence_alerted: false,
         }
@@ -189,8 +194,19 @@ impl HealthMonitor {
         };
         let (by, wait) = (Span(by), Span::from(CLOCK_JUMP_ACCEPTED_AFTER));
         let detail = format!(
-            "clock is {by} {direction}; the jump is ignored for {wait}, and while most voters \
-             disagree"
+            "clock is {by} {direction}; the cluster ignores it until most voters have shown that \
+             time for {wait}"
+        );
+        Some(HealthChange::new(AlertKind::Clock, detail))
+    }
+
+    /// Reports once that the log's time is ahead of the clocks.
+    fn check_log_time(&mut self, ahead: Option<DurationMs>) -> Option<HealthChange> {
+        let was_alerted = std::mem::replace(&mut self.log_time_alerted, ahead.is_some());
+        let detail = format!(
+            "the log's time is {} ahead of the clocks, so schedules wait; if the clocks are right, \
+             run `quorate cluster reset-clock`",
+            Span(ahead.filter(|_| !was_alerted)?)
         );
         Some(HealthChange::new(AlertKind::Clock, detail))
     }

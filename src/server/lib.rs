@@ -32,6 +32,7 @@ mod inputs;
 pub mod keyring;
 pub mod ldap;
 pub mod leader;
+mod measurements;
 pub(crate) mod metrics;
 pub mod metrics_history;
 pub mod notifier;

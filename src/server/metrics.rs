@@ -38,6 +38,7 @@ pub(crate) fn metrics(
         "Further voter failures that the quorum survives; 0 unless this node is the leader",
         number(failure_tolerance.unwrap_or(0)),
     ));
+    readings.extend(read_measurements(node));
     readings.extend(read_copies(copies));
     readings.extend(read_caps(caps, node.with_state(|state| state.workflows().len())));
     readings.extend(read_backups(backups));
@@ -53,6 +54,31 @@ pub(crate) fn metrics(
         Ok(()) => text,
         Err(error) => format!("# {error}\n# EOF\n"),
     }
+}
+
+fn read_measurements(node: &Node) -> [Reading; 3] {
+    let measured = super::measurements::of(node);
+    let offset_ms = measured.members.get(&node.id()).and_then(|own| own.clock_offset_ms);
+    let offset =
+        offset_ms.map_or(0.0, |ms| number(ms.unsigned_abs()) / if ms < 0 { -1e3 } else { 1e3 });
+    let round_trip_us = measured.members.values().map(|member| member.round_trip_us).max();
+    [
+        gauge(
+            "clock_offset_seconds",
+            "How far this node's clock is ahead of the cluster's time; negative if it is behind",
+            offset,
+        ),
+        gauge(
+            "log_time_ahead_seconds",
+            "How far the log's time is ahead of the voters' clocks; 0 below a minute",
+            number(measured.log_ahead().unwrap_or_default().0) / 1e3,
+        ),
+        gauge(
+            "raft_round_trip_seconds",
+            "Round trip to the most distant member that answers",
+            number(round_trip_us.unwrap_or(0)) / 1e6,
+        ),
+    ]
 }
 
 /// A metric and its current value.

@@ -56,6 +56,13 @@ pub struct Retainer {
     pub(crate) uploads: UploadStatus,
 }
 
+/// The time up to which ages are measured. It leaves out recent jumps of the log's time.
+pub(super) fn retention_time(node: &Node) -> UnixMs {
+    // The state's own clock stands still while the cluster is idle.
+    let now = node.log_time();
+    node.with_state(|state| state.retention_time(now))
+}
+
 impl Retainer {
     pub fn new(node: Node, config: RetentionConfig) -> Self {
         Self { node, config, turn: Arc::new(Semaphore::new(1)), uploads: UploadStatus::default() }
@@ -82,7 +89,7 @@ impl Retainer {
     /// Returns the limits that are in force now.
     pub(super) fn limits(&self) -> Limits {
         let policy = self.recorded().with(self.node.id(), self.config.settings);
-        let (node, now) = (self.node.clone(), self.node.log_time());
+        let (node, now) = (self.node.clone(), retention_time(&self.node));
         Limits { node, policy, now, loaded: BTreeMap::new() }
     }
 

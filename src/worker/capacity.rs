@@ -62,7 +62,8 @@ pub fn offered(cpu: Option<Cores>, memory: Option<Memory>) -> Resources {
 }
 
 fn all_cores() -> u32 {
-    own_cpu_millis().map_or(1_000, |millis| u32::try_from(millis).unwrap_or(u32::MAX))
+    // A task that asks for one core must still fit under a smaller quota.
+    own_cpu_millis().map_or(0, |millis| u32::try_from(millis).unwrap_or(u32::MAX)).max(1_000)
 }
 
 /// Returns 0 if the amount is unknown.

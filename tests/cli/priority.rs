@@ -112,7 +112,7 @@ fn tasks_cannot_use_up_the_quota_of_their_worker() {
     let listed = user.run("quorate ls workers -o json").exits(0).out;
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let offered = listed.get("items").unwrap_or(&listed)[0]["resources"].clone();
-    assert_eq!(offered, serde_json::json!({"cpu_millis": 800, "memory_bytes": 1 << 30}));
+    assert_eq!(offered, serde_json::json!({"cpu_millis": 1_000, "memory_bytes": 1 << 30}));
 
     fs::write(cpu.0.join("cpu.cfs_quota_us"), "-1").unwrap();
     until("the tasks lose their quota too", || (read("cpu.cfs_quota_us") == "-1").then_some(()));

@@ -109,13 +109,13 @@ fn file_seen_by_every_node_starts_one_run() {
 }
 
 /// A schedule that fires every second, one that fires in an hour, and a one-hour wait task.
-struct Timers<'c> {
-    cluster: &'c Cluster,
-    wait_run: String,
+pub(crate) struct Timers<'c> {
+    pub(crate) cluster: &'c Cluster,
+    pub(crate) wait_run: String,
 }
 
 impl<'c> Timers<'c> {
-    fn put(cluster: &'c Cluster) -> Self {
+    pub(crate) fn put(cluster: &'c Cluster) -> Self {
         let in_an_hour =
             SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past the epoch")
                 + HOUR;
@@ -142,7 +142,7 @@ impl<'c> Timers<'c> {
     }
 
     /// Asserts that the frequent schedule keeps firing and that nothing happens early.
-    fn assert_on_time(&self) {
+    pub(crate) fn assert_on_time(&self) {
         let before = self.fired("beat");
         until(SOON, "the schedule keeps firing", || {
             (self.fired("beat") > before + 2).then_some(())

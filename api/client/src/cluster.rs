@@ -10,8 +10,8 @@ use quorate_wire::request::{
     Actor, AddMemberRequest, Attribution, Empty, TransferLeadershipRequest,
 };
 use quorate_wire::view::{
-    ClusterView, CopiesView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted,
-    WorkerView,
+    ClockResetView, ClusterView, CopiesView, EntryView, JoinedView, MemberView, VersionView,
+    WorkerAccepted, WorkerView,
 };
 use reqwest::Method;
 
@@ -150,6 +150,15 @@ impl Client {
         let request =
             Request::write(Method::POST, "/v1/cluster/accept-loss").long_poll(MEMBERSHIP_PATIENCE);
         self.endpoints.bytes(request.json(&Empty {}), self.deadline).await.map(drop)
+    }
+
+    /// Sets the log's time back to the voters' clocks, if it is ahead of them.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]: `conflict` if the clocks disagree.
+    pub async fn reset_clock(&self) -> Result<ClockResetView, Error> {
+        self.view(Request::write(Method::POST, "/v1/cluster/reset-clock").json(&Empty {})).await
     }
 
     /// Removes a node permanently.

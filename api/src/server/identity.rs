@@ -115,6 +115,7 @@ macro_rules! plain_command {
             | Command::TakeOverJob(_)
             | Command::UpdateJob(_)
             | Command::UpdateUser(_)
+            | Command::ResetClock(_)
             | Command::UpgradeCluster(_)
             | Command::WithdrawWorker(_)
     };

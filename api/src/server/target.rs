@@ -109,6 +109,7 @@ impl Target {
             Command::RewrapSecrets(_)
             | Command::CreateSession(_)
             | Command::RevokeSession(_)
+            | Command::ResetClock(_)
             | Command::UpgradeCluster(_)
             | Command::PutBundle(_)
             | Command::NoteDeed(_)

@@ -14,7 +14,7 @@ use quorate_wire::cluster::MetricsSample;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{AddMemberRequest, Empty, TransferLeadershipRequest};
-use quorate_wire::time::Span;
+use quorate_wire::time::{Span, Time};
 use quorate_wire::view::{ClusterView, JoinedView, MemberView, MetricsSampleView, SecretKeyView};
 
 use crate::backend::{Join, Joined, KeyError, ProposeError};
@@ -42,8 +42,12 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
         view.runs_live = state.unfinished_count();
         view.tasks_queued = state.ready_count();
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
+        view.retention_waits_until = state.retention_waits_until().map(Time);
         view.state_hash = with_hash.then(|| format!("{:016x}", State::hash(state)));
     });
+    let measured = context.app.backend.measurements();
+    view.log_ahead_ms = measured.log_ahead().map(|ahead| ahead.0);
+    view.members.iter_mut().for_each(|it| it.measured = measured.members.get(&it.id).copied());
     view.history_damage = context.app.backend.history_damage();
     let key_ids = context.app.backend.key_ids();
     view.secret_key_ids = key_ids.map(|ids| ids.iter().map(ToString::to_string).collect());

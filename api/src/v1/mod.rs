@@ -9,6 +9,7 @@ mod bulk;
 mod bundle;
 mod bundle_patch;
 mod channel;
+mod clock;
 mod cluster;
 mod connection;
 mod date;
@@ -734,6 +735,12 @@ routes! {
     "/v1/cluster/accept-loss" Cluster:
         /// Continue without the history records that no node has
         post_cluster_accept_loss: post ADMIN cluster::accept_loss(Empty) => 204;
+    "/v1/cluster/reset-clock" Cluster:
+        /// Set the log's time back to the voters' clocks
+        ///
+        /// This recovers from a clock that was ahead. It changes nothing unless the log's time is
+        /// ahead by a minute or more.
+        post_cluster_reset_clock: post ADMIN clock::reset(Empty) => 200 ClockResetView;
     "/v1/namespaces" Directory:
         /// List the namespaces in which the caller has a role
         list_namespaces: get VIEWER [Shared] namespace::list => 200 Page<NamespaceView>,

@@ -1,10 +1,8 @@
 //! The retention limits in force.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
+use quorate_model::Name;
 use quorate_model::plan::RetentionPolicy;
 use quorate_model::workflow::RetentionSpec;
-use quorate_model::{Name, UnixMs};
 use quorate_wire::view::RetentionView;
 
 use crate::server::error::{ApiError, no_such_workflow};
@@ -21,8 +19,7 @@ pub(super) async fn of_cluster(context: RequestContext) -> ApiResult {
 
 pub(super) async fn of_workflow(Path(name): Path<Name>, context: RequestContext) -> ApiResult {
     let members = members(&context).await?;
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = UnixMs(since_epoch.as_millis().try_into().unwrap_or(u64::MAX));
+    let now = quorate_wire::time::now();
     let read = context.app.with_state(|state| {
         let policy = RetentionPolicy::of(state, members);
         // The state's own clock stands still while the cluster is idle.

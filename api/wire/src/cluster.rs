@@ -2,8 +2,10 @@
 //!
 //! The server's backend reports these values, and the views are built from them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_model::command::RESET_MIN;
 use quorate_model::{DurationMs, Entry, FormatVersion, LogIndex, UnixMs};
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +84,39 @@ pub struct Member {
     pub matched_index: Option<u64>,
     /// Milliseconds since the node last responded. Only the leader knows this.
     pub last_contact_ms: Option<u64>,
+}
+
+/// What one node has measured about the members and about the time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Measurements {
+    /// The measurements of each member, by id.
+    pub members: BTreeMap<u64, MemberMeasurements>,
+    /// The time that the next entry would get.
+    pub log_time: UnixMs,
+    /// The time that the clocks of a quorum show, if they agree.
+    pub agreed_time: Option<UnixMs>,
+}
+
+impl Measurements {
+    /// How far the log's time is ahead of the clocks, if that is enough to stop schedules.
+    #[must_use]
+    pub fn log_ahead(&self) -> Option<DurationMs> {
+        Some(self.log_time.since(self.agreed_time?)).filter(|ahead| *ahead >= RESET_MIN)
+    }
+}
+
+/// A member's disk, distance and clock, as the responding node has measured them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MemberMeasurements {
+    /// Its slowest fsync of the log in the last one to two minutes, or else its last one, in
+    /// microseconds. Null for a release before 0.4.0.
+    pub sync_us: Option<u64>,
+    /// The round trip from the responding node, in microseconds.
+    pub round_trip_us: u64,
+    /// How many milliseconds its clock is ahead of the cluster's time; negative if it is behind.
+    /// Null until the clocks of a quorum are known.
+    pub clock_offset_ms: Option<i64>,
 }
 
 /// A member and the release that it runs.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -10,9 +11,22 @@ use jiff::tz::TimeZone;
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
-/// Returns the current time on this node.
+type Clock = Box<dyn Fn() -> UnixMs + Send + Sync>;
+
+static CLOCK: RwLock<Option<Clock>> = RwLock::new(None);
+
+/// Returns the current time: the cluster's on a server, and otherwise this machine's.
 pub fn now() -> UnixMs {
-    UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0))
+    match &*CLOCK.read().unwrap_or_else(PoisonError::into_inner) {
+        Some(clock) => clock(),
+        None => UnixMs(u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0)),
+    }
+}
+
+/// Makes [`now`] read `clock` in this process. A server passes the cluster's time, so that a wrong
+/// clock of its own expires no token and dates no run.
+pub fn use_clock(clock: impl Fn() -> UnixMs + Send + Sync + 'static) {
+    *CLOCK.write().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(clock));
 }
 
 /// A UTC timestamp with millisecond precision, such as `2026-11-20T09:30:00.123Z`.

@@ -72,10 +72,10 @@ fn peer_requests() -> Vec<PeerRequest> {
     };
     let past = PeerWatermark { incarnation: 3, mark: 0xfeed, floor: 70_000 };
     vec![
-        PeerRequest::Stream(append.clone()),
-        PeerRequest::Append(append),
-        PeerRequest::Vote(VoteRequest::new(Vote::new(4, 2), Some(log_id(302)))),
-        PeerRequest::PreVote(VoteRequest::new(Vote::new(4, 2), None)),
+        PeerRequest::Stream(append.clone().into()),
+        PeerRequest::Append(append.into()),
+        PeerRequest::Vote(VoteRequest::new(Vote::new(4, 2), Some(log_id(302))).into()),
+        PeerRequest::PreVote(VoteRequest::new(Vote::new(4, 2), None).into()),
         PeerRequest::Snapshot(vote, Section::State(vec![7; 40].into())),
         PeerRequest::Snapshot(vote, Section::End(2)),
         PeerRequest::Greet(PeerClaim { node: 2, past, last: 70_001 }),

@@ -155,9 +155,12 @@ impl PeerSession {
             // On arrival, because the answer may wait for this node's disk.
             inner.contact.note(append.vote, inner.vote());
         }
-        match message.without_later_commit() {
+        match message {
             PeerRequest::Greet(_) | PeerRequest::GreetNode(_) => {}
-            PeerRequest::Stream(request) => return self.append_in_order(number, request).await,
+            PeerRequest::Stream(append) => {
+                let Some(request) = append.into_request() else { return false };
+                return self.append_in_order(number, request).await;
+            }
             PeerRequest::Snapshot(vote, end @ Section::End(_)) => {
                 let incoming = self.incoming.take();
                 self.respond_later(number, install(inner, vote, incoming, end));
@@ -168,10 +171,13 @@ impl PeerSession {
                 send_response(&self.frames, number, &reply).await;
             }
             PeerRequest::Ping => send_response(&self.frames, number, &PeerResponse::Pong).await,
-            PeerRequest::Append(request) => self.respond_later(number, async move {
-                let appended = inner.raft.append_entries(request).await;
-                appended.map(|result| PeerResponse::Append(result.into()))
-            }),
+            PeerRequest::Append(append) => {
+                let Some(request) = append.into_request() else { return false };
+                self.respond_later(number, async move {
+                    let appended = inner.raft.append_entries(request).await;
+                    appended.map(|result| PeerResponse::Append(result.into()))
+                });
+            }
             PeerRequest::Forgot(watermark) => {
                 inner.peers.check_own_watermark(&watermark);
                 return false;

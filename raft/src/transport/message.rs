@@ -1,10 +1,9 @@
 //! Peer RPC requests and responses.
 
-use openraft::EntryPayload;
 use openraft::alias::VoteOf;
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendError, AppendResult, ConflictHint, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_model::FormatVersion;
 use quorate_model::format::since;
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::peers::{PeerClaim, PeerWatermark};
 use crate::store::snapshot::Section;
+use crate::transport::append::{Append, Appended};
 use crate::types::{LogId, TypeConfig, Vote};
 
 /// A request to a peer.
@@ -21,9 +21,9 @@ pub(crate) enum PeerRequest {
     /// Identifies the caller. The first request on each connection.
     Greet(PeerClaim),
     /// A pipelined append, handled in order and answered with [`PeerResponse::Stream`].
-    Stream(AppendEntriesRequest<TypeConfig>),
+    Stream(Append),
     /// A standalone append, used for heartbeats.
-    Append(AppendEntriesRequest<TypeConfig>),
+    Append(Append),
     Vote(Candidacy),
     PreVote(Candidacy),
     TransferLeader(TransferLeaderRequest<TypeConfig>),
@@ -56,54 +56,7 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
     }
 }
 
-/// The response to a standalone append, in the layout that every release uses.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum Appended {
-    Success,
-    PartialSuccess(Option<LogId>),
-    Conflict,
-    HigherVote(Vote),
-}
-
-impl From<AppendResult<TypeConfig>> for Appended {
-    fn from(result: AppendResult<TypeConfig>) -> Self {
-        match result {
-            Ok(_) => Self::Success,
-            Err(AppendError::Conflict { .. }) => Self::Conflict,
-            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
-        }
-    }
-}
-
-impl Appended {
-    /// The result of an append that followed `previous` and ended at `last`. `None` if the response
-    /// is impossible.
-    pub(crate) fn result(
-        self,
-        previous: Option<LogId>,
-        last: Option<LogId>,
-    ) -> Option<AppendResult<TypeConfig>> {
-        Some(match self {
-            Self::Success => Ok(last),
-            Self::PartialSuccess(matching) => Ok(matching),
-            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
-            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
-        })
-    }
-}
-
 impl PeerRequest {
-    /// Removes from an append a commit index that belongs to a later leader than its vote.
-    ///
-    /// A leader of release 0.1.0 can pair the two if it is elected again. The follower would commit
-    /// entries that the later leader has replaced.
-    pub(crate) fn without_later_commit(mut self) -> Self {
-        if let Self::Stream(append) | Self::Append(append) = &mut self {
-            append.leader_commit.take_if(|commit| commit.leader_id > append.vote.leader_id);
-        }
-        self
-    }
-
     /// For a greeting, the caller's claim and whether `node` may be the intended receiver.
     pub(crate) fn as_greeting(&self, node: u64) -> Option<(PeerClaim, bool)> {
         if let Self::GreetNode((claim, target)) = self {
@@ -115,7 +68,7 @@ impl PeerRequest {
     /// Whether a node with a full disk refuses this request: it would store data or become leader.
     pub(crate) fn needs_space(&self, node: u64) -> bool {
         match self {
-            Self::Stream(request) | Self::Append(request) => !only_establishes_leader(request),
+            Self::Stream(request) | Self::Append(request) => !request.only_establishes_leader(),
             Self::Snapshot(..) => true,
             Self::TransferLeader(request) => *request.to_node_id() == node,
             // A vote needs only a few bytes, which are still available.
@@ -127,17 +80,6 @@ impl PeerRequest {
             | Self::Ping => false,
         }
     }
-}
-
-/// Whether a request has no entries but those that a new leader must commit before it can renew
-/// leases: its blank entry, and the few uncommitted ones of its predecessors.
-fn only_establishes_leader(request: &AppendEntriesRequest<TypeConfig>) -> bool {
-    request.entries.iter().all(|entry| {
-        let is_inherited = entry.log_id.leader_id != *request.vote.leader_id();
-        let is_committed =
-            request.leader_commit.is_some_and(|commit| entry.log_id.index <= commit.index);
-        matches!(entry.payload, EntryPayload::Blank) || is_inherited && !is_committed
-    })
 }
 
 /// A response from a peer.

@@ -12,6 +12,7 @@
 //! Framing and authentication are in `codec`. Incoming requests are handled in `node::rpc_server`.
 
 mod acknowledged;
+pub(crate) mod append;
 pub(crate) mod connection;
 pub(crate) mod delays;
 pub(crate) mod message;

@@ -302,7 +302,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let (leader, previous, last) = (rpc.vote, rpc.prev_log_id, rpc.last_log_id());
         let client = self.control().await?;
         let deadline = self.network.delays.for_heartbeat(SILENCE_MAX);
-        let reply = client.call(&PeerRequest::Append(rpc), deadline).await;
+        let reply = client.call(&PeerRequest::Append(rpc.into()), deadline).await;
         let reply = reply.map_err(|error| unreachable(&error))?;
         let PeerResponse::Append(response) = reply else { return Err(unexpected(&reply)) };
         let result = response.result(previous, last).ok_or_else(|| unexpected(&reply))?;
@@ -424,7 +424,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Sender<'_, S> {
         };
         let client = self.client.insert(client);
         let leader = request.vote;
-        let sent = client.send(&PeerRequest::Stream(request)).await;
+        let sent = client.send(&PeerRequest::Stream(request.into())).await;
         Ok((sent.map_err(|error| unreachable(&error))?, self.peer.ack_check(leader, client)))
     }
 }

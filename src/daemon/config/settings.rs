@@ -180,7 +180,7 @@ settings! {
     lease: Span = "10s";
     /// Default time that a task keeps running without a leader; use the same on every node
     disconnect_grace: Span, unset("only for the lease"), example("10m");
-    /// Maximum time a follower waits for the leader before starting an election
+    /// Time a follower waits for the leader before starting an election; grows on slow machines
     election_timeout: Span = "300ms";
     /// Log entries between snapshots; also roughly how far back `quorate at` can go
     snapshot_after: u64 = "200000", value_name("ENTRIES");

@@ -353,6 +353,10 @@ impl Backend for NodeBackend {
         Some(self.keyring.configured())
     }
 
+    fn measurements(&self) -> quorate_api::backend::Measurements {
+        crate::measurements::of(&self.node)
+    }
+
     fn history_damage(&self) -> Option<HistoryDamageView> {
         match self.node.history().condition() {
             HistoryCondition::Complete => None,

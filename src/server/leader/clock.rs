@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_model::command::AdvanceClock;
-use quorate_model::{Command, UnixMs};
+use quorate_model::{CLOCK_TICK, Command, State, UnixMs};
 use quorate_raft::Node;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +18,7 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
     node.compare_clocks().await;
     loop {
         applied.borrow_and_update();
-        let next = node.with_state(|state| state.next_deadline());
+        let next = node.with_state(next_entry);
         let wait = next.map_or(SLEEP_MAX, |at| wait_until(at, node.log_time()));
         if wait.is_zero() {
             let request = Command::AdvanceClock(AdvanceClock {}).into();
@@ -34,6 +34,12 @@ pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {
             changed = applied.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// When the next timer is due, or the log has been idle for so long that it would seem to jump.
+fn next_entry(state: &State) -> Option<UnixMs> {
+    let tick = Some(state.now()).filter(|last| last.0 > 0).map(|last| last.after(CLOCK_TICK));
+    state.next_deadline().into_iter().chain(tick).min()
 }
 
 fn wait_until(at: UnixMs, now: UnixMs) -> Duration {

@@ -181,8 +181,7 @@ impl Scan {
 
 /// Removes unused bundles from the state. Each node deletes their files later.
 async fn collect_bundles(node: &Node, term: u64, kept: DurationMs) {
-    // The state's own clock stands still while the cluster is idle.
-    let now = node.log_time();
+    let now = crate::retention::retention_time(node);
     let Some(unused) = node.with_state(|state| unused_bundles(state, now, kept)) else { return };
     info!(bundles = unused.ids.len(), "collecting unused bundles");
     propose(node, term, Command::DeleteBundles(unused)).await;

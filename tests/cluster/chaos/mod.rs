@@ -39,7 +39,7 @@ use evidence::Evidence;
 use fault_record::{FaultRecord, tally};
 use nemesis::Nemesis;
 use plan::{Choice, Kind, Plan};
-pub(crate) use tools::Clocks;
+pub(crate) use tools::{Clocks, Tracer};
 use workload::{CLIENTS, Observations, PeriodicSchedule, WATCHERS, watch, work};
 
 /// Duration of the fault phase in seconds. Set by `scripts/chaos`.

@@ -32,6 +32,9 @@ const FORWARDED: HeaderName = HeaderName::from_static("quorate-forwarded");
 /// Timeout for fetching member or worker liveness from the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The round trips that a request to the leader may need, with a new encrypted connection.
+const ROUND_TRIPS: u64 = 6;
+
 /// Timeout for fetching the status of a member.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -180,8 +183,9 @@ async fn fetch_from_leader<T: DeserializeOwned>(
     uri: &str,
 ) -> Option<T> {
     let uri = uri.parse().expect("callers pass a valid URI");
+    let round_trips = app.backend.measurements().members.into_values().map(|it| it.round_trip_us);
     let result = tokio::time::timeout(
-        LEADER_TIMEOUT,
+        LEADER_TIMEOUT + Duration::from_micros(ROUND_TRIPS * round_trips.max().unwrap_or(0)),
         send_to_leader(app, &uri, without_proxy_headers(headers)),
     )
     .await;

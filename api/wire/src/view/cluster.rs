@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, ConsistencyCheck, Member, Storage};
+use crate::cluster::{Cluster, ConsistencyCheck, Member, MemberMeasurements, Storage};
 use crate::time::Time;
 
 /// A member counts as unreachable after this many milliseconds without a response. The leader
@@ -60,6 +60,13 @@ pub struct ClusterView {
     /// The maximum size of a bundle that this node accepts, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle_max_size: Option<u64>,
+    /// How many milliseconds the log's time is ahead of the voters' clocks, if that is a minute or
+    /// more. Schedules wait until the clocks reach it, or until it is reset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_ahead_ms: Option<u64>,
+    /// Until when retention leaves a recent outage or jump of the log's time out of every age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_waits_until: Option<Time>,
     /// The number of active runs.
     pub runs_live: usize,
     /// The number of tasks waiting for a worker.
@@ -101,6 +108,8 @@ impl ClusterView {
             secret_key_ids: None,
             history_damage: None,
             bundle_max_size: None,
+            log_ahead_ms: None,
+            retention_waits_until: None,
             runs_live: 0,
             tasks_queued: 0,
             workers_live: 0,
@@ -156,13 +165,26 @@ pub struct MemberView {
     /// lost its disk leaves such a member behind. Available in the same cases as `matched_index`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answered_by: Option<u64>,
+    /// The member's disk, distance and clock; absent while it does not answer. Only the cluster
+    /// status has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured: Option<MemberMeasurements>,
 }
 
 impl MemberView {
     fn of(member: Member, leader: Option<u64>) -> Self {
         let Member { id, address, voter, matched_index, last_contact_ms } = member;
         let leader = leader == Some(id);
-        Self { id, address, voter, leader, matched_index, last_contact_ms, answered_by: None }
+        Self {
+            id,
+            address,
+            voter,
+            leader,
+            matched_index,
+            last_contact_ms,
+            answered_by: None,
+            measured: None,
+        }
     }
 
     /// Whether the member has recently responded to the leader, and is not stale.
@@ -200,6 +222,16 @@ pub struct JoinedView {
     pub node: u64,
     /// The cluster id.
     pub cluster: String,
+}
+
+/// The result of a reset of the log's time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ClockResetView {
+    /// The time from which the log continues.
+    pub log_time: Time,
+    /// How many milliseconds the log's time was set back; 0 if it was not ahead.
+    pub set_back_ms: u64,
 }
 
 /// The server's name and version.

@@ -62,7 +62,8 @@ pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
 pub use child::{ChildView, ParentView};
 pub use cluster::{
-    ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
+    ClockResetView, ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView,
+    VersionView,
 };
 pub use connection::{Connection, ConnectionView, CredentialsView};
 pub use copies::CopiesView;

@@ -7,7 +7,7 @@ use super::*;
 use crate::codec::FrameReader;
 use crate::options::{Options, Start};
 use crate::store::snapshot::{SnapshotStore, sections_for_peer};
-use crate::transport::message::Appended;
+use crate::transport::append::Appended;
 use crate::types::{LeaderId, LogId, RaftEntry, SnapshotMeta, StoredMembership, Vote};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -68,7 +68,7 @@ impl Follower {
     }
 
     async fn append(&self, request: AppendEntriesRequest<TypeConfig>) {
-        let response = self.call(vec![PeerRequest::Append(request)]).await;
+        let response = self.call(vec![PeerRequest::Append(request.into())]).await;
         assert!(matches!(response, PeerResponse::Append(Appended::Success)));
     }
 
@@ -98,7 +98,7 @@ impl Follower {
 async fn a_later_leaders_commit_index_does_not_commit_an_old_leaders_entries() {
     for wrap in [PeerRequest::Stream, PeerRequest::Append] {
         let follower = Follower::start().await;
-        follower.call(vec![wrap(heartbeat(1, id(1, 9), id(3, 12)))]).await;
+        follower.call(vec![wrap(heartbeat(1, id(1, 9), id(3, 12)).into())]).await;
 
         let mut replacement = heartbeat(3, id(1, 2), id(3, 12));
         replacement.entries = blanks(3, 3..=12);

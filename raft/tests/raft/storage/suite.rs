@@ -11,11 +11,11 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, OptionalSend, StorageError};
 use quorate_raft::store::log_store::LogStore;
 use quorate_raft::store::wal::WalOptions;
-use quorate_raft::types::{LeaderId, LogId, MemberNode, StoredMembership, TypeConfig};
+use quorate_raft::types::{LeaderId, LogId, Membership, StoredMembership, TypeConfig};
 use tempfile::TempDir;
 
-type Meta = SnapshotMeta<LeaderId, u64, MemberNode>;
-type Snap = Snapshot<LeaderId, u64, MemberNode, ()>;
+type Meta = SnapshotMeta<LeaderId, Membership>;
+type Snap = Snapshot<LeaderId, Membership, ()>;
 
 /// A state machine that tracks only its applied position and membership.
 #[derive(Clone, Debug, Default)]

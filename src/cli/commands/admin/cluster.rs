@@ -7,8 +7,8 @@ use quorate_wire::cluster::{ConsistencyCheck, Storage};
 use quorate_wire::page::Page;
 use quorate_wire::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
-use super::health;
 use super::upgrade::{self, UpgradeVerb};
+use super::{clock, health};
 use crate::render::output::{
     BOLD, GREEN, OutputArgs, PLAIN, RED, counted, print_done, print_id, print_list, size,
 };
@@ -41,6 +41,8 @@ pub enum ClusterVerb {
     Leader(LeaderArgs),
     /// Continue without the history records that no node has
     AcceptLoss,
+    /// Set the log's time back after the cluster has followed a wrong clock
+    ResetClock,
     /// Show, hold or finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeVerb),
@@ -122,6 +124,7 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
         ClusterVerb::AcceptLoss => accept_loss(global, &client).await?,
+        ClusterVerb::ResetClock => clock::reset(global, &client).await?,
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;

@@ -8,11 +8,13 @@ use anyhow::Context as _;
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use quorate_client::Client;
-use quorate_wire::time::Span;
+use quorate_wire::cluster::MemberMeasurements;
+use quorate_wire::time::{Span, Time};
 use quorate_wire::view::{ClusterView, CopiesView, MemberView};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::clock::rounded;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::{self, now_ms};
@@ -24,6 +26,14 @@ const NODE_DEADLINE: Duration = Duration::from_secs(3);
 
 /// The largest healthy replication lag, in entries: about what a busy cluster writes in a burst.
 const BEHIND_MAX: u64 = 10_000;
+
+/// The clock offset from which a node is unhealthy, in milliseconds.
+const OFFSET_MAX_MS: u64 = 60_000;
+
+/// The slowest fsync and round trip that the default settings support, in microseconds. The manual
+/// states 1 s and 200 ms, and a measurement at that limit is a little higher.
+const SYNC_MAX_US: u64 = 1_100_000;
+const ROUND_TRIP_MAX_US: u64 = 220_000;
 
 /// The endpoints that `cluster debug` collects from each node. None of them returns parameters,
 /// outputs or secrets.
@@ -63,6 +73,17 @@ struct Health {
     failure_tolerance: usize,
     /// The leader's count of files with too few copies, if it is available; equal in all rows.
     copies: Option<CopiesView>,
+    /// The node's slowest recent fsync, in microseconds.
+    sync_us: Option<u64>,
+    /// The round trip to the leader, in microseconds. The leader shows that to its nearest peer.
+    round_trip_us: Option<u64>,
+    /// How many milliseconds the node's clock is ahead of the cluster's time.
+    clock_offset_ms: Option<i64>,
+    /// Until when retention leaves a jump of the log's time out of every age.
+    retention_waits_until: Option<Time>,
+    /// Whether the log's time is ahead of the clocks.
+    #[serde(skip)]
+    is_log_ahead: bool,
     /// Whether the member can acknowledge entries.
     #[serde(skip)]
     is_available: bool,
@@ -95,6 +116,13 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
     out.flush()?;
     if output.is_human_readable() {
         eprint_line(summary(available, voters, tolerance));
+        found.iter().flat_map(slowness).for_each(eprint_line);
+        if let Some(until) = found.iter().filter_map(|member| member.retention_waits_until).max() {
+            eprint_line(format_args!(
+                "the log's time has jumped, after an outage or with a wrong clock; retention does \
+                 not count the jump until {until}"
+            ));
+        }
         copies.iter().flat_map(CopiesView::problems).for_each(eprint_line);
         if found.len() > 1 && copies.as_ref().is_some_and(|count| !count.current) {
             eprint_line("the leader is still counting the copies of logs and artifacts");
@@ -110,7 +138,52 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
     }
     let failure =
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
-    Err(failure.hint("run `quorate help operations` to see how to replace a lost node").into())
+    let hint = if found.iter().any(|node| node.is_log_ahead) {
+        "if the clocks are right, run `quorate cluster reset-clock`; schedules wait until then"
+    } else if found.iter().all(|node| node.healthy || has_wrong_clock(node.clock_offset_ms)) {
+        "synchronize the clocks, for example with NTP"
+    } else {
+        "run `quorate help operations` to see how to replace a lost node"
+    };
+    Err(failure.hint(hint).into())
+}
+
+fn has_wrong_clock(offset_ms: Option<i64>) -> bool {
+    offset_ms.is_some_and(|ms| ms.unsigned_abs() >= OFFSET_MAX_MS)
+}
+
+/// Warns about a disk or a distance that can make a failover outlast the default lease.
+fn slowness(member: &Health) -> impl Iterator<Item = String> {
+    let limits = [
+        ("fsync", member.sync_us, SYNC_MAX_US),
+        ("round trip", member.round_trip_us, ROUND_TRIP_MAX_US),
+    ];
+    limits.into_iter().filter_map(|(what, us, max)| {
+        let (node, time) = (member.node, millis(us.filter(|us| *us > max)?));
+        Some(format!(
+            "warning: the {what} of node {node} takes {time}; with the default --lease, a failover \
+             may restart tasks"
+        ))
+    })
+}
+
+/// Formats microseconds as milliseconds, with a decimal if there are few.
+fn millis(us: u64) -> String {
+    let (ms, tenths) = (us / 1_000, us / 100 % 10);
+    if ms < 10 { format!("{ms}.{tenths}ms") } else { format!("{ms}ms") }
+}
+
+/// A node's measurements of the member with this id.
+fn measured(view: &ClusterView, id: u64) -> Option<MemberMeasurements> {
+    view.members.iter().find(|member| member.id == id)?.measured
+}
+
+/// The round trip to the leader, or else to the nearest peer.
+fn round_trip_us(view: &ClusterView) -> Option<u64> {
+    let peers = view.members.iter().filter(|member| member.id != view.node);
+    let leader = peers.clone().find(|member| member.leader).and_then(|member| member.measured);
+    let nearest = || peers.filter_map(|member| member.measured).min_by_key(|it| it.round_trip_us);
+    leader.or_else(nearest).map(|measured| measured.round_trip_us)
 }
 
 fn is_replicated(count: &CopiesView) -> bool {
@@ -159,12 +232,15 @@ async fn check(
     cluster: &ClusterView,
     member: &MemberView,
 ) -> anyhow::Result<Health> {
-    let (answered_by, is_available, problem) = match node(global, member).await?.cluster().await {
+    let answer = node(global, member).await?.cluster().await;
+    let view = answer.as_ref().ok().filter(|view| view.id == cluster.id && view.node == member.id);
+    let own = view.and_then(|view| measured(view, member.id));
+    let (answered_by, is_available, problem) = match &answer {
         Ok(view) => {
-            let other = identity_problem(&view, cluster, member.id);
+            let other = identity_problem(view, cluster, member.id);
             let can_store = !matches!(view.storage.state.as_str(), "full" | "failed");
             let is_available = other.is_none() && view.quorate && can_store;
-            let problem = other.or_else(|| node_problem(&view, cluster.committed_index));
+            let problem = other.or_else(|| node_problem(view, cluster.committed_index));
             ((view.id == cluster.id).then_some(view.node), is_available, problem)
         }
         Err(error) => (None, false, Some(error.to_string())),
@@ -178,6 +254,11 @@ async fn check(
         answered_by,
         failure_tolerance: 0,
         copies: None,
+        sync_us: own.and_then(|own| own.sync_us),
+        round_trip_us: view.and_then(round_trip_us),
+        clock_offset_ms: own.and_then(|own| own.clock_offset_ms),
+        retention_waits_until: view.and_then(|view| view.retention_waits_until),
+        is_log_ahead: view.is_some_and(|view| view.log_ahead_ms.is_some()),
         is_available,
     })
 }
@@ -209,6 +290,7 @@ async fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
 /// Returns the problem that a node's own status shows, if any.
 fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
     let behind = committed.saturating_sub(view.applied_index);
+    let offset_ms = measured(view, view.node).and_then(|own| own.clock_offset_ms);
     if !view.quorate {
         Some("no quorum: a majority of the voters must be reachable".to_owned())
     } else if view.storage.state != "ok" {
@@ -224,6 +306,11 @@ fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
                 format!("history has lost {loss}{held}; see `quorate cluster accept-loss`")
             },
         ))
+    } else if let Some(ahead) = view.log_ahead_ms {
+        Some(format!("the log's time is {} ahead of the clocks", rounded(ahead)))
+    } else if let Some(ms) = offset_ms.filter(|_| has_wrong_clock(offset_ms)) {
+        let direction = if ms > 0 { "ahead of" } else { "behind" };
+        Some(format!("clock is {} {direction} the cluster's time", rounded(ms.unsigned_abs())))
     } else if behind > BEHIND_MAX {
         Some(format!("lagging by {behind} log entries"))
     } else {
@@ -271,7 +358,8 @@ async fn fetch_body(client: &Client, path: &str) -> anyhow::Result<Vec<u8>> {
 
 impl Item for Health {
     const KIND: &'static str = "node";
-    const HEADINGS: &'static [&'static str] = &["NODE", "ADDRESS", "HEALTH", "PROBLEM"];
+    const HEADINGS: &'static [&'static str] =
+        &["NODE", "ADDRESS", "HEALTH", "FSYNC", "RTT", "CLOCK", "PROBLEM"];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -280,10 +368,16 @@ impl Item for Health {
 
     fn cells(&self, _: u64) -> Vec<Cell> {
         let health = if self.healthy { "good" } else { "bad" };
+        let offset =
+            |ms: i64| format!("{}{}", if ms < 0 { '-' } else { '+' }, rounded(ms.unsigned_abs()));
+        let or_unknown = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned()).into();
         vec![
             self.id().into(),
             self.address.clone().into(),
             health.into(),
+            or_unknown(self.sync_us.map(millis)),
+            or_unknown(self.round_trip_us.map(millis)),
+            or_unknown(self.clock_offset_ms.map(offset)),
             self.trouble.clone().into(),
         ]
     }

@@ -3,6 +3,7 @@
 pub(crate) mod api;
 pub(crate) mod audit;
 pub(crate) mod channel;
+mod clock;
 pub mod cluster;
 pub(crate) mod config;
 pub(crate) mod connection;

@@ -132,7 +132,7 @@ async fn node_refuses_requests_that_are_addressed_to_another_id() {
             panic!("the node did not identify itself");
         };
         assert_eq!(claim.node, node.id());
-        let vote = PeerRequest::Vote(VoteRequest::new(Vote::new(0, caller.node), None));
+        let vote = PeerRequest::Vote(VoteRequest::new(Vote::new(0, caller.node), None).into());
         let voted = client.call::<_, PeerResponse>(&vote, TIMEOUT).await;
         assert_eq!(matches!(voted, Ok(PeerResponse::Vote(_))), is_served, "node {target}");
     }
