@@ -146,7 +146,7 @@ fn clock() -> Finding {
         Ok(false) => Finding::poor(
             "clock",
             "not synchronized, according to the kernel",
-            "run chrony or systemd-timesyncd; delays and schedules depend on the leader's clock",
+            "run chrony or systemd-timesyncd; schedules depend on the clocks of most servers",
         ),
         Err(error) => {
             Finding::poor("clock", error.to_string(), "check that the clock is synchronized")

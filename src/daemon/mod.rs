@@ -185,20 +185,18 @@ impl Server {
     ///
     /// Fails if the server cannot listen, join the cluster or open its storage.
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
-        quorate_worker::prepare_process();
-        config.min_free_disk.into_iter().for_each(DiskUsage::set_min_free);
+        prepare_process(&config);
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(Keyring::new(config.key_source())?);
         let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;
         let (sign_in, ldap) = (sign_in_options(&config)?, directory(&config)?);
         let (listener, address) = listen(&config).await?;
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
+        let (is_first, stop) = (config.join.is_empty() && !is_known, CancellationToken::new());
         bootstrap_tokens::check_file(&config, is_loopback, !is_known).map_err(StartError::Token)?;
         backups::prepare(&config)?;
         let store =
             object_store::check(&config, is_known).await.map_err(StartError::ObjectStore)?;
-        let stop = CancellationToken::new();
-        let is_first = config.join.is_empty() && !is_known;
         let security = cluster_key::of_node(&config, is_loopback, is_first)?;
         let entrant = Entrant { config: &config, is_known, security: &security, keyring: &keyring };
         let (admission, advertised) = Box::pin(entrant.enter(&listener, address)).await?;
@@ -206,8 +204,7 @@ impl Server {
         let node = open(&config, identity, admission.start, security, &advertised).await?;
         let has_joined = !is_known && !is_first && admission.founder.is_none();
         let bucket = store.map(|url| object_store::open(&config, url, has_joined)).transpose()?;
-        let sessions = Sessions::new(node.clone(), Arc::clone(&keyring), config.lease)
-            .with_grace(config.disconnect_grace);
+        let sessions = sessions(&config, &node, Arc::clone(&keyring));
         let sessions = Arc::new(sessions.with_tracer(tracer.clone()));
         // The worker connects before this node accepts; the connection waits in the listen backlog.
         let options = config.worker.then(|| worker_options(&config, &node, &advertised));
@@ -401,6 +398,16 @@ async fn existing_identity(config: &Config) -> Result<Option<Identity>, StartErr
         }
         None => Ok(Some(identity)),
     }
+}
+
+/// Applies the settings that hold for the whole process.
+fn prepare_process(config: &Config) {
+    quorate_worker::prepare_process();
+    config.min_free_disk.into_iter().for_each(DiskUsage::set_min_free);
+}
+
+fn sessions(config: &Config, node: &Node, keyring: Arc<Keyring>) -> Sessions {
+    Sessions::new(node.clone(), keyring, config.lease).with_grace(config.disconnect_grace)
 }
 
 async fn open(

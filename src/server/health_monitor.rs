@@ -48,7 +48,7 @@ pub(crate) async fn run(
     let mut monitor = HealthMonitor::new(Instant::now(), ELECTIONS_MISSED * election_timeout);
     // Each alert is sent in its own task, so it blocks neither other alerts nor the next check. The
     // tasks end with this function, and a newer alert about a problem aborts the older one.
-    let (mut deliveries, mut last) = (JoinSet::new(), BTreeMap::<_, AbortHandle>::new());
+    let (mut deliveries, mut last) = (JoinSet::new(), BTreeMap::new());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -65,15 +65,20 @@ pub(crate) async fn run(
         if let Some(found) = found.or_else(|| monitor.check_log_time(log_ahead())) {
             let HealthChange { kind, other, detail } = &found;
             let node_id = other.unwrap_or_else(|| node.id());
+            let (kind, problem) = (*kind, (kind.ended().unwrap_or(*kind), node_id));
+            // The finding about a peer repeats until its alert is committed.
+            let is_pending = |(last, task): &(_, AbortHandle)| *last == kind && !task.is_finished();
+            if other.is_some() && last.get(&problem).is_some_and(is_pending) {
+                continue;
+            }
             warn!(kind = kind.text(), node = node_id, %detail, "node health changed");
-            let problem = (kind.ended().unwrap_or(*kind), node_id);
             let handle = deliveries.spawn(raise_alert(
                 node.clone(),
                 Arc::clone(&notifier),
                 status.term,
                 found,
             ));
-            if let Some(before) = last.insert(problem, handle) {
+            if let Some((_, before)) = last.insert(problem, (kind, handle)) {
                 before.abort();
             }
         }

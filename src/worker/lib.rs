@@ -242,10 +242,7 @@ impl Worker {
     pub fn start(mut options: WorkerOptions) -> Result<WorkerHandle, StartError> {
         prepare_process();
         options.dir = create_dir(&options.dir)?;
-        // An embedded worker always starts with its own node, and need not save the members.
-        let saved_in = options.node.is_none().then_some(&*options.dir);
-        let known = Arc::new(KnownServers::open(options.servers, saved_in));
-        options.servers = Arc::<KnownServers>::clone(&known);
+        let known = learn_servers(&mut options);
         let host = options.host()?;
         let (engines, requests) = (options.engines(&host), Arc::<Requests>::default());
         let kinds = remote::advertised(&engines, &options.remote);
@@ -314,6 +311,15 @@ impl Worker {
         };
         Ok(handle)
     }
+}
+
+/// Replaces the given servers with a list that grows by the members of their cluster.
+fn learn_servers(options: &mut WorkerOptions) -> Arc<KnownServers> {
+    // An embedded worker always starts with its own node, and need not save the members.
+    let saved_in = options.node.is_none().then_some(&*options.dir);
+    let known = Arc::new(KnownServers::open(Arc::clone(&options.servers), saved_in));
+    options.servers = Arc::<KnownServers>::clone(&known);
+    known
 }
 
 /// Creates the worker directory and returns its canonical path, which identifies this worker's

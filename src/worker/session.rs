@@ -201,6 +201,15 @@ impl Session {
         quiet.await.map_err(|_| End::Stopped)
     }
 
+    fn next_renewal(&self, renewals: &mut Renewals) -> FromWorker {
+        let is_busy = self.counters.running() > 0;
+        let (sent_at, heard) = (renewals.next(is_busy).0, renewals.heard.take());
+        let isolation = Since(self.isolator.in_force());
+        let kinds = Since(self.kinds.clone());
+        let version = Since(Some(env!("CARGO_PKG_VERSION").to_owned()));
+        FromWorker::Renew { sent_at, heard, isolation, kinds, version }
+    }
+
     /// Runs the session over one connection, from the end of the handshake until it closes.
     async fn run_connection(&self, address: &str, link: Link, mut renewals: Renewals) -> End {
         let Link { to_leader, mut from_leader, format, .. } = link;
@@ -242,14 +251,8 @@ impl Session {
                     }
                     self.outbox.send_late_ones_again();
                     self.requests.send_late_ones_again();
-                    let is_busy = self.counters.running() > 0;
-                    let (sent_at, heard) = (renewals.next(is_busy).0, renewals.heard.take());
-                    let isolation = Since(self.isolator.in_force());
-                    let kinds = Since(self.kinds.clone());
-                    let version = Since(Some(env!("CARGO_PKG_VERSION").to_owned()));
-                    let renew = FromWorker::Renew { sent_at, heard, isolation, kinds, version };
                     // A full queue means that the connection is stalled, and the session times out.
-                    let _ = to_leader.try_send(renew);
+                    let _ = to_leader.try_send(self.next_renewal(&mut renewals));
                 },
                 Ok(()) = shortage.changed() => {
                     let is_lacking = shortage.borrow_and_update().is_some();

@@ -1,11 +1,12 @@
-//! Failover with the default settings on slow disks and between distant nodes.
+//! Slow or stalled disks, and distant nodes.
 
 use std::time::Duration;
 
 use crate::chaos::Tracer;
+use crate::harness::bundle::Bundle;
 use crate::harness::network::Network;
 use crate::harness::switch::Link;
-use crate::harness::{Cluster, Options, skip};
+use crate::harness::{Cluster, LONG_LEASE, Options, skip};
 use crate::tasks::LONG_THEN_NEXT;
 use crate::verdict::assert_history_valid;
 
@@ -48,4 +49,19 @@ fn failover_takes_one_election_and_restarts_no_task() {
     drop(tracers);
     cluster.nodes[old].restart();
     assert_history_valid(&cluster, vec![]);
+}
+
+#[test]
+fn node_with_a_stalled_disk_sends_an_upload_elsewhere() {
+    let cluster =
+        Cluster::start(3, &Options { workers: false, lease: LONG_LEASE, ..Options::default() });
+    let pid = cluster.nodes[0].pid().expect("the node runs");
+    let _tracer = match Tracer::attach(pid, "delay_exit=6000000", cluster.folder()) {
+        Ok(tracer) => tracer,
+        Err(reason) => return skip(&reason),
+    };
+    let upload = Bundle::pack(&[("data.txt", "a row")]).upload();
+    let refused = cluster.nodes[0].send(&upload).expect("the node answers");
+    assert_eq!((refused.status, &refused.json()["retryable"]), (503, &true.into()));
+    assert!(cluster.nodes[1].send(&upload).expect("the node answers").is_ok());
 }

@@ -10,8 +10,8 @@ use quorate_wire::request::{
     Actor, AddMemberRequest, Attribution, Empty, TransferLeadershipRequest,
 };
 use quorate_wire::view::{
-    ClockResetView, ClusterView, CopiesView, EntryView, JoinedView, MemberView, VersionView,
-    WorkerAccepted, WorkerView,
+    ClusterView, CopiesView, EntryView, JoinedView, MemberView, VersionView, WorkerAccepted,
+    WorkerView,
 };
 use reqwest::Method;
 
@@ -157,8 +157,9 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`]: `conflict` if the clocks disagree.
-    pub async fn reset_clock(&self) -> Result<ClockResetView, Error> {
-        self.view(Request::write(Method::POST, "/v1/cluster/reset-clock").json(&Empty {})).await
+    pub async fn reset_clock(&self) -> Result<(), Error> {
+        let request = Request::write(Method::POST, "/v1/cluster/reset-clock").json(&Empty {});
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Removes a node permanently.

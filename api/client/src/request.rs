@@ -356,12 +356,8 @@ impl Endpoints {
             if request.upload.is_some() && tries < UPLOAD_ROUNDS * self.urls.len() {
                 deadline += std::mem::take(&mut took);
             }
-            tracing::debug!(
-                "{} {node}{}: {outcome} in {:.1?}",
-                request.method,
-                request.target(),
-                now.elapsed()
-            );
+            let (method, elapsed) = (&request.method, now.elapsed());
+            tracing::debug!("{method} {node}{}: {outcome} in {elapsed:.1?}", request.target());
             let error = match outcome {
                 TryOutcome::Done(done) => {
                     self.preferred.store(at, Ordering::Relaxed);

@@ -740,7 +740,7 @@ routes! {
         ///
         /// This recovers from a clock that was ahead. It changes nothing unless the log's time is
         /// ahead by a minute or more.
-        post_cluster_reset_clock: post ADMIN clock::reset(Empty) => 200 ClockResetView;
+        post_cluster_reset_clock: post ADMIN clock::reset(Empty) => 204;
     "/v1/namespaces" Directory:
         /// List the namespaces in which the caller has a role
         list_namespaces: get VIEWER [Shared] namespace::list => 200 Page<NamespaceView>,

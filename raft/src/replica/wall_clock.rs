@@ -21,6 +21,9 @@ const JUMP_MIN: DurationMs = DurationMs(60_000);
 /// corrections, and the error of a peer's reading, are smaller.
 const OWN_WITHIN: DurationMs = DurationMs(1_000);
 
+/// How far a right clock can be behind the log, whose leader used its own clock.
+const BEHIND_LOG_MAX: DurationMs = DurationMs(2 * OWN_WITHIN.0);
+
 /// How long one reading of the boot clock is reused. It costs more to read than the wall clock.
 const BOOTTIME_MAX_AGE: DurationMs = DurationMs(10_000);
 
@@ -101,7 +104,7 @@ impl Clocks {
     /// The earliest plausible clock that is not behind the log, or else the latest.
     fn continuing_log(&self) -> Option<UnixMs> {
         let plausible = self.plausible()?;
-        let continuing = plausible.iter().find(|shown| shown.after(JUMP_MIN) > self.log);
+        let continuing = plausible.iter().find(|shown| shown.after(BEHIND_LOG_MAX) > self.log);
         self.closest_to(*continuing.or_else(|| plausible.last())?)
     }
 
@@ -285,6 +288,14 @@ mod tests {
         let mut node = Node::among(3);
         assert_eq!(node.error(600, &[-480, 0]), Some(-480), "both clocks continue the log");
         assert_eq!(node.error(601, &[-480, 0, 0]), Some(0));
+    }
+
+    #[test]
+    fn a_clock_that_is_slightly_behind_the_log_is_not_followed() {
+        let (own, right) = (UnixMs(55_000), UnixMs(100_000));
+        let clocks =
+            Clocks { own, shown: vec![own, right], voters: 3, vouched: None, log: UnixMs(95_000) };
+        assert_eq!(WallClock::default().read(&clocks, || Duration::ZERO), Some(right));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufReader;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -14,8 +15,15 @@ use quorate_raft::{IncomingBundle, Member, platform};
 use quorate_runtime::output::range;
 use quorate_runtime::output::replicas::ProjectRequest;
 use quorate_runtime::output::replicas::pack::Piece;
+use tokio::time::Instant;
 
 use super::{Bundles, ask, unreachable};
+
+/// A write of an upload has stalled if it takes this long, plus the time for its bytes, and this
+/// many times as long as an fsync on another node.
+const STALL_MIN: Duration = Duration::from_secs(4);
+const BYTES_PER_SECOND_MIN: u64 = 1024 * 1024;
+const SLOWER_MAX: u32 = 8;
 
 impl Bundles {
     /// Receives an archive, and returns once a quorum of voters has it on disk. The caller then
@@ -29,7 +37,8 @@ impl Bundles {
         id: BundleId,
         mut archive: ByteStream,
     ) -> Result<Summary, BundleError> {
-        let mut incoming = self.on_disk(move |store| store.receive(id)).await?;
+        let mut incoming =
+            self.unless_stalled(0, self.on_disk(move |store| store.receive(id))).await?;
         while let Some(piece) = archive.recv().await {
             let piece = piece.map_err(|error| {
                 BundleError::Invalid(format!("the upload did not finish: {error}"))
@@ -41,15 +50,43 @@ impl Bundles {
                     self.size_max
                 )));
             }
-            incoming = self.append(incoming, piece).await?;
+            incoming = self.unless_stalled(incoming.bytes(), self.append(incoming, piece)).await?;
         }
         incoming.verify().map_err(|error| BundleError::Invalid(error.to_string()))?;
         let (path, bytes) = (incoming.path().to_owned(), incoming.bytes());
         let index = self.on_disk(move |_| Ok(bundle::index(BufReader::new(File::open(path)?))));
         let index = index.await?.map_err(|error| BundleError::Invalid(error.to_string()))?;
-        self.commit(incoming).await?;
+        self.unless_stalled(bytes, self.commit(incoming)).await?;
         self.replicate(id).await?;
         Ok(Summary { id, bytes, files: index.len() as u64 })
+    }
+
+    /// Gives up a write if this node's disk is far slower than another node's, so that the client
+    /// tries that node. `bytes` may have to reach the disk first.
+    async fn unless_stalled<T>(
+        &self,
+        bytes: u64,
+        write: impl Future<Output = Result<T, BundleError>>,
+    ) -> Result<T, BundleError> {
+        let (started, node) = (Instant::now(), self.node.id());
+        let stalled = async {
+            tokio::time::sleep(STALL_MIN + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)).await;
+            loop {
+                let others = self.node.vitals().into_iter().filter(|other| other.node != node);
+                let fastest = others.filter_map(|other| other.sync).min();
+                if fastest.is_some_and(|sync| started.elapsed() > SLOWER_MAX * sync) {
+                    return;
+                }
+                tokio::time::sleep(STALL_MIN).await;
+            }
+        };
+        tokio::select! {
+            written = write => written,
+            () = stalled => Err(BundleError::Unavailable(format!(
+                "the disk of node {node} has not answered for {} s; try another node",
+                started.elapsed().as_secs()
+            ))),
+        }
     }
 
     /// Pushes a stored archive to the voters, until a quorum has it. Slower pushes continue in the

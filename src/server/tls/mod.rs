@@ -129,7 +129,7 @@ impl Https {
         if keys.is_empty() && files.is_none() {
             return Ok(None);
         }
-        let now = UnixTime::now();
+        let now = cluster_time();
         let files = files.map(|(cert, key)| CertificateFiles::open(cert, key, now)).transpose()?;
         let served = Arc::new(Served::default());
         let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -180,7 +180,7 @@ impl Https {
                 () = tokio::time::sleep(CHECK_EVERY) => {}
             }
             let (https, keys) = (Arc::clone(&self), security.keys());
-            let refresh = move || https.refresh(&keys, UnixTime::now());
+            let refresh = move || https.refresh(&keys, cluster_time());
             if let Ok(Err(error)) = tokio::task::spawn_blocking(refresh).await {
                 warn!(%error, "the previous HTTPS certificate stays in use");
             }
@@ -222,4 +222,9 @@ impl Https {
             warn!(file = %file.display(), %error, "could not write the CA certificate");
         }
     }
+}
+
+/// A certificate from a wrong clock of this node would not be valid for its clients.
+fn cluster_time() -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_millis(quorate_api::time::now().0))
 }

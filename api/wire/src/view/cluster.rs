@@ -224,16 +224,6 @@ pub struct JoinedView {
     pub cluster: String,
 }
 
-/// The result of a reset of the log's time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ClockResetView {
-    /// The time from which the log continues.
-    pub log_time: Time,
-    /// How many milliseconds the log's time was set back; 0 if it was not ahead.
-    pub set_back_ms: u64,
-}
-
 /// The server's name and version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -62,8 +62,7 @@ pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
 pub use child::{ChildView, ParentView};
 pub use cluster::{
-    ClockResetView, ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView,
-    VersionView,
+    ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
 };
 pub use connection::{Connection, ConnectionView, CredentialsView};
 pub use copies::CopiesView;

@@ -273,6 +273,13 @@ impl Storage {
         self.shared.is_closing.store(true, Ordering::Release);
     }
 
+    /// Records the start of a log fsync, and returns its time.
+    pub(crate) fn syncing(&self) -> tokio::time::Instant {
+        let now = tokio::time::Instant::now();
+        self.shared.syncs.begin(now);
+        now
+    }
+
     /// Records the latency of a log fsync.
     pub(crate) fn synced(&self, took: Duration) {
         self.shared.syncs.note(took);

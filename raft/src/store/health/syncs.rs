@@ -45,6 +45,8 @@ struct Known {
     longest: Duration,
     since: Option<Instant>,
     last: Duration,
+    /// The start of the fsync in progress.
+    pending: Option<Instant>,
 }
 
 impl Syncs {
@@ -54,7 +56,12 @@ impl Syncs {
         stats.counts[SYNC_BOUNDS.partition_point(|bound| *bound < took)] += 1;
         stats.total += took;
         stats.longest = stats.longest.max(took);
-        stats.last = took;
+        (stats.last, stats.pending) = (took, None);
+    }
+
+    /// Records the start of an fsync, so that one which hangs is seen before it returns.
+    pub(super) fn begin(&self, at: Instant) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).pending = Some(at);
     }
 
     /// The recent maximum, or the last latency if the log is idle.
@@ -73,6 +80,7 @@ impl Syncs {
     fn current(&self) -> Known {
         let mut stats = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stats.rotate(Instant::now());
+        stats.longest = stats.longest.max(stats.pending.map(|at| at.elapsed()).unwrap_or_default());
         stats
     }
 }
@@ -106,6 +114,14 @@ mod tests {
         assert_eq!((stats.before, stats.longest), (slow, Duration::ZERO));
         stats.rotate(start + 3 * WINDOW);
         assert_eq!((stats.before, stats.longest), (Duration::ZERO, Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sync_that_hangs_counts_before_it_returns() {
+        let syncs = Syncs::default();
+        syncs.begin(Instant::now());
+        tokio::time::sleep(3 * WINDOW).await;
+        assert_eq!((syncs.recent(), syncs.read().longest), (3 * WINDOW, 3 * WINDOW));
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use super::WalError;
 use super::index::{Index, Location};
@@ -111,7 +110,7 @@ impl Writer {
         pending.push(&Record::Incarnation(incarnation));
         self.index().state.incarnation = incarnation;
         self.write(&mut pending)?;
-        let started = Instant::now();
+        let started = self.storage.syncing();
         self.sync(&pending)?;
         self.storage.synced(started.elapsed());
         Ok(())
@@ -167,7 +166,7 @@ impl Writer {
                 continue;
             }
             self.write(&mut pending)?;
-            let started = Instant::now();
+            let started = self.storage.syncing();
             if let Some(time) = self.disk.sync_time() {
                 tokio::time::sleep(time).await;
             }

@@ -10,20 +10,16 @@ use crate::session::options::Global;
 
 /// Sets the log's time back to the voters' clocks, after a confirmation.
 pub(super) async fn reset(global: &Global, client: &Client) -> anyhow::Result<()> {
-    if let Some(ahead) = client.cluster().await?.log_ahead_ms {
-        let question = format!(
-            "set the log's time back by {}? scheduled times that have run early will run again",
-            rounded(ahead)
-        );
-        confirm(global, &question)?;
-    }
-    let reset = client.reset_clock().await?;
-    if reset.set_back_ms == 0 {
-        eprint_line("the log's time is not ahead of the clocks; nothing changed");
-    } else {
-        let (by, to) = (rounded(reset.set_back_ms), reset.log_time);
-        eprint_line(format_args!("set the log's time back by {by}, to {to}"));
-    }
+    let Some(ahead) = client.cluster().await?.log_ahead_ms.map(rounded) else {
+        eprint_line("no quorum of clocks is behind the log's time; nothing changed");
+        return Ok(());
+    };
+    let question = format!(
+        "set the log's time back by {ahead}? scheduled times that ran early will run again"
+    );
+    confirm(global, &question)?;
+    client.reset_clock().await?;
+    eprint_line(format_args!("set the log's time back by {ahead}"));
     Ok(())
 }
 

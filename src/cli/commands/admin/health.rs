@@ -138,9 +138,13 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
     }
     let failure =
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
+    let is_wrong = |node: &Health| has_wrong_clock(node.clock_offset_ms);
+    let is_right = |node: &&Health| node.voter && node.clock_offset_ms.is_some() && !is_wrong(node);
     let hint = if found.iter().any(|node| node.is_log_ahead) {
         "if the clocks are right, run `quorate cluster reset-clock`; schedules wait until then"
-    } else if found.iter().all(|node| node.healthy || has_wrong_clock(node.clock_offset_ms)) {
+    } else if found.iter().any(is_wrong) && found.iter().filter(is_right).count() <= voters / 2 {
+        "no quorum of clocks agrees, so any of them may be the wrong one; check them all"
+    } else if found.iter().all(|node| node.healthy || is_wrong(node)) {
         "synchronize the clocks, for example with NTP"
     } else {
         "run `quorate help operations` to see how to replace a lost node"
