@@ -84,4 +84,4 @@ pub use store::history::{
     History, HistoryCondition, HistoryLoss, HistoryQuery, LIST_RUNS_MAX, SUMMARIES_MAX,
 };
 pub use store::snapshot::backup::{Backup, Unpacked, inspect, unpack};
-pub use store::snapshot::newer::{NewerBackup, inspect_newer};
+pub use store::snapshot::newer::{BACKUP_START_BYTES, NewerBackup, backup_index, inspect_newer};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use quorate_test_support::environment::{binary, isolate};
+use quorate_test_support::user::Running;
 use serde_json::{Value, json};
 
 use crate::harness::cluster::folder;
@@ -20,11 +21,16 @@ fn options() -> Options {
     Options { lease: "10s", workers: false, ..Options::default() }
 }
 
-fn cli(cluster: &Cluster, arguments: &[&str]) -> Output {
+fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     isolate(&mut command, cluster.folder());
     command.env("XDG_STATE_HOME", cluster.folder()).env("QUORATE_TOKEN", "qr_secret");
-    command.env_remove("QUORATE_ADDR").args(arguments).output().expect("quorate starts")
+    command.env_remove("QUORATE_ADDR").args(arguments);
+    command
+}
+
+fn cli(cluster: &Cluster, arguments: &[&str]) -> Output {
+    command(cluster, arguments).output().expect("quorate starts")
 }
 
 #[track_caller]
@@ -88,6 +94,34 @@ fn worker_and_context_outlive_the_first_server_of_a_cluster_that_grew() {
         assert!(!command.join().unwrap().status.success());
     });
     assert!(heard.contains("GET /readyz") && !heard.contains("qr_secret"), "{heard}");
+}
+
+#[test]
+fn event_stream_outlives_the_only_server_that_existed_when_it_began() {
+    let mut cluster = Cluster::start_in(Gate::one(), folder(), 1, &options());
+    assert_cli(&cluster, &["config", "set", "lab", &cluster.nodes[0].address().to_string()]);
+    let (printed, saved) = (cluster.folder().join("events"), cluster.folder().join("quorate"));
+    let mut events = command(&cluster, &["events"]);
+    let child = events.stdout(fs::File::create(&printed).unwrap()).spawn().unwrap();
+    let _events = Running { child, streams: None };
+    let await_event = |cluster: &Cluster| {
+        until(SOON, "the stream shows a new run", || {
+            let run = cluster.client.submit(SHORT);
+            thread::sleep(Duration::from_millis(500));
+            fs::read_to_string(&printed).ok().filter(|text| text.contains(&run))
+        })
+    };
+    await_event(&cluster);
+    cluster.add_node(&options(), &[]);
+    cluster.add_node(&options(), &[]);
+    cluster.await_voters(3);
+    let last = cluster.nodes[2].address().to_string();
+    until(SOON, "the stream's client knows the new members", || {
+        fs::read_to_string(saved.join("members.json")).ok().filter(|text| text.contains(&last))
+    });
+    cluster.nodes[0].kill();
+    cluster.await_leader_other_than(0);
+    await_event(&cluster);
 }
 
 /// Passes each TCP connection to the next node, even to a dead one.

@@ -1,6 +1,7 @@
 //! Restores from the store, and retention beside other clusters.
 
 use std::fs;
+use std::path::Path;
 
 use quorate_test_support::gate::Gate;
 use quorate_test_support::minio::files_under;
@@ -175,4 +176,35 @@ fn artifacts_expire_in_the_store_while_logs_stay() {
     eventually("the artifacts expire", || !has("/artifacts/"));
     assert!(has(&format!("{run}/logs/")));
     assert_eq!(node.metric("object_store_uploaded_bytes_total"), 0.0);
+}
+
+#[test]
+fn restore_takes_the_backup_with_the_most_entries_whatever_its_name() {
+    let _gate = Gate::light();
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let flags = format!("--object-store {url}");
+    let has_backup = |node: &Node| node.metric("backup_last_success_timestamp_seconds") > 0.0;
+    let mut node = Node::started(&flags);
+    eventually("a backup exists", || has_backup(&node));
+    let run = node.succeed("later", SMALL);
+    await_uploads(&[&node]);
+    node.kill();
+    // A clock that was ahead named the first backup.
+    let only = |folder: &Path| {
+        fs::read_dir(folder).unwrap().flatten().map(|it| it.path()).find(|it| it.is_dir()).unwrap()
+    };
+    let cluster = only(store.path());
+    let first = only(&cluster.join("backups"));
+    let id = cluster.file_name().unwrap().display();
+    fs::rename(&first, first.with_file_name(format!("quorate-{id}-29990101T000000Z.snapshot")))
+        .unwrap();
+    node.start(&flags);
+    eventually("another backup exists", || has_backup(&node));
+    node.kill();
+
+    let mut restored = Node::new();
+    restored.restore(&url).exits(0);
+    restored.start(&flags);
+    restored.run(&format!("logs {run}")).exits(0).prints("hello");
 }

@@ -169,6 +169,13 @@ impl Run {
                     .iter()
                     .any(|node| node.with_state(|state| background::is_up_to(state, due)))
         })?;
+        // Until then, a worker that was given one address depends on that server.
+        self.wait(cluster, STALL_MAX, "the registration of the first worker", |cluster| {
+            let first = cluster.worker_names[0].as_str();
+            let has_it =
+                |state: &State| state.workers().values().any(|it| it.name.as_str() == first);
+            cluster.servers.members().iter().any(|node| node.with_state(has_it))
+        })?;
         nemesis.inject_permanent_faults(cluster);
         let mut left = cluster.oracle.acknowledged();
         while !left.is_empty() {

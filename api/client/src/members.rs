@@ -3,7 +3,9 @@
 //! An advertised address may lead elsewhere from here, as behind a load balancer or NAT. A member
 //! therefore gets the token only after it has named the same cluster in a request without one.
 
+use std::convert::Infallible;
 use std::fmt;
+use std::future::pending;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -26,6 +28,9 @@ const SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// How often a search asks a member that is not ready.
 const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// How often a client asks for the members while it reads a stream.
+const REFRESH_EVERY: Duration = Duration::from_secs(5);
 
 /// The members of a cluster, as its servers report them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +100,17 @@ impl Client {
     pub fn fallback_addresses(&self) -> Vec<String> {
         let members = self.known_members().unwrap_or_default();
         candidates(&self.endpoints.urls, &members).into_iter().map(String::from).collect()
+    }
+
+    /// Keeps the members up to date, and never returns. A stream needs this, because it gets no new
+    /// headers, and may outlive every server that it knew.
+    pub(crate) async fn follow_members(self) -> Infallible {
+        let client = self.with_deadline(REFRESH_EVERY);
+        while client.known_members().is_some() {
+            sleep(REFRESH_EVERY).await;
+            drop(client.me().await);
+        }
+        pending().await
     }
 }
 

@@ -1,9 +1,11 @@
 //! Log and event streams that reconnect and resume automatically.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use quorate_model::RunId;
 use quorate_wire::header::{END_MARK, INDEX, LOG_OFFSET, MARK_END};
@@ -191,6 +193,8 @@ struct Reconnecting<R: Resume> {
     client: Client,
     resume: R,
     body: Option<BoxStream<'static, reqwest::Result<Bytes>>>,
+    /// Runs while the body is read.
+    following: BoxFuture<'static, Infallible>,
     /// The incomplete line read so far.
     open: Vec<u8>,
     /// Whether the response is complete only if it ends with the mark.
@@ -203,7 +207,8 @@ struct Reconnecting<R: Resume> {
 impl<R: Resume> Reconnecting<R> {
     fn new(client: Client, resume: R) -> Self {
         let (open, items) = (Vec::new(), VecDeque::new());
-        Self { client, resume, body: None, open, marks_end: false, items, empty: 0 }
+        let following = Box::pin(client.clone().follow_members());
+        Self { client, resume, body: None, following, open, marks_end: false, items, empty: 0 }
     }
 
     fn stream(self) -> impl Stream<Item = Result<R::Item, Error>> + Send + Unpin {
@@ -229,7 +234,12 @@ impl<R: Resume> Reconnecting<R> {
                 self.connect().await?;
                 continue;
             };
-            match timeout(IDLE_TIMEOUT, body.next()).await {
+            let next = timeout(IDLE_TIMEOUT, select(&mut self.following, body.next())).await;
+            let next = next.map(|either| match either {
+                Either::Left((never, _)) => match never {},
+                Either::Right((bytes, _)) => bytes,
+            });
+            match next {
                 Ok(Some(Ok(bytes))) => self.push(&bytes)?,
                 Ok(None) if self.resume.ends() && (!self.marks_end || self.open == END_MARK) => {
                     return Ok(None);

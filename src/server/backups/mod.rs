@@ -119,6 +119,12 @@ struct Writer {
     stop: CancellationToken,
 }
 
+/// Returns the cluster's time, so that one wrong clock does not misname a backup.
+fn now() -> Timestamp {
+    let ms = i64::try_from(quorate_api::time::now().0).unwrap_or(i64::MAX);
+    Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
+}
+
 impl Writer {
     async fn run(self: Arc<Self>) {
         let mut backoff = RETRY_AFTER;
@@ -171,7 +177,7 @@ impl Writer {
         lock: File,
         then: fn(&Self, Stored) -> io::Result<T>,
     ) -> io::Result<T> {
-        let at = Timestamp::from_second(Timestamp::now().as_second()).map_err(io::Error::other)?;
+        let at = Timestamp::from_second(now().as_second()).map_err(io::Error::other)?;
         let mut stream = self.backend.backup(None).await.map_err(io::Error::other)?;
         self.on_disk(move |writer| {
             let _lock = lock;
@@ -184,11 +190,11 @@ impl Writer {
 
     /// Returns the time until the next backup is due, and updates the status. Blocks.
     fn due_in(&self) -> io::Result<Duration> {
-        self.due_after(self.folder.list(Timestamp::now())?.first().copied())
+        self.due_after(self.folder.list(now())?.first().copied())
     }
 
     fn due_after(&self, newest: Option<Stored>) -> io::Result<Duration> {
-        let now = Timestamp::now();
+        let now = now();
         self.status.set_newest(newest);
         let Some(newest) = newest else { return Ok(Duration::ZERO) };
         let every = SignedDuration::try_from(self.schedule.every).map_err(io::Error::other)?;

@@ -8,13 +8,12 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
-use quorate_raft::Node;
+use quorate_raft::{BACKUP_START_BYTES, Node, backup_index};
 use quorate_runtime::bucket::{Bucket, SEGMENT_BYTES, segment_key, segments};
 use quorate_runtime::http::failure::Failure;
 
 use super::folder::{COMPLETE, Stored, surplus};
-use super::{RETRY_AFTER, Writer};
+use super::{RETRY_AFTER, Writer, now};
 use crate::object_store::is_cluster;
 
 const BACKUPS: &str = "backups";
@@ -57,7 +56,7 @@ impl Writer {
         let root = format!("{}/{BACKUPS}", node.cluster());
         let (mut whole, mut useless) = (Vec::new(), Vec::new());
         for (name, is_whole) in list(bucket, &root).await? {
-            let stored = self.folder.recognize(&name, Timestamp::now());
+            let stored = self.folder.recognize(&name, now());
             if is_whole { whole.extend(stored) } else { useless.extend(stored) }
         }
         whole.sort_unstable_by(|one, other| other.cmp(one));
@@ -152,8 +151,7 @@ async fn newest(bucket: &Bucket) -> io::Result<String> {
     let mut found = Vec::new();
     for name in folders {
         let folder = if name == BACKUPS { name } else { format!("{name}/{BACKUPS}") };
-        let last = list(bucket, &folder).await?.into_iter().rfind(|(_, is_whole)| *is_whole);
-        found.extend(last.map(|(name, _)| format!("{folder}/{name}")));
+        found.extend(furthest(bucket, &folder).await?);
     }
     if found.len() > 1 {
         let urls: Vec<_> = found.iter().map(|it| format!("{}/{it}", bucket.url())).collect();
@@ -164,4 +162,21 @@ async fn newest(bucket: &Bucket) -> io::Result<String> {
     }
     let none = "no backup found; pass the URL that the servers have in --object-store";
     found.pop().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, none))
+}
+
+/// Returns the backup of one cluster that has the most log entries. A name shows a clock, which may
+/// have been wrong.
+async fn furthest(bucket: &Bucket, folder: &str) -> io::Result<Option<String>> {
+    let mut best: Option<(Option<u64>, String)> = None;
+    for (name, _) in list(bucket, folder).await?.into_iter().rev().filter(|(_, is_whole)| *is_whole)
+    {
+        let backup = format!("{folder}/{name}");
+        let start = bucket.read(&backup, 0..BACKUP_START_BYTES).await;
+        let index = backup_index(&start.map_err(failed)?);
+        // If the last one is damaged, the restore must say so, and not take an older one.
+        if best.as_ref().is_none_or(|(known, _)| known.is_some() && index > *known) {
+            best = Some((index, backup));
+        }
+    }
+    Ok(best.map(|(_, backup)| backup))
 }

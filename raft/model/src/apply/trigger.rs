@@ -85,9 +85,10 @@ impl State {
 
     /// Marks the triggers that a finished run fires as pending.
     pub(crate) fn queue_run_triggers(&mut self, run: RunId, end: RunEnd) {
-        let Some(found) = self.runs.get(&run).filter(|found| found.counts_for_dependents()) else {
+        let Some(found) = self.runs.get(&run) else { return };
+        if !found.counts_for_dependents() || self.ran_early(found) {
             return;
-        };
+        }
         let Some(listeners) = self.run_triggers.get(&found.workflow) else { return };
         let matches_result = |(workflow, name): &&TriggerName| {
             self.triggers(workflow).iter().any(|spec| match &spec.source {

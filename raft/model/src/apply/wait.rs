@@ -79,7 +79,8 @@ fn observe(
     since: LogIndex,
 ) -> bool {
     if state.cluster_version() >= FormatVersion::V3 {
-        return progress.observe_date(wanted, upstream, (since, state.applied()));
+        return !state.ran_early(upstream.1)
+            && progress.observe_date(wanted, upstream, (since, state.applied()));
     }
     let (id, run, definition) = upstream;
     progress.observe_run(wanted, id, run, definition)

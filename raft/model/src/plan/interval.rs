@@ -35,7 +35,8 @@ pub(super) fn last_interval_end(state: &State, id: &ScheduleId) -> Option<UnixMs
             TickEnd::Fired { .. } => true,
             TickEnd::Passed(why) => keeps_interval(why),
         });
-        last.map(|tick| tick.last)
+        // A reset cuts a range of skipped times at a moment that ends no interval.
+        last.map(|tick| tick.last).filter(|&end| state.resets.iter().all(|reset| reset.to != end))
     };
     let workflow = state.workflows.get(&id.workflow)?;
     let own = end_of(workflow.schedules.get(&id.name)?);

@@ -1,4 +1,4 @@
-//! The log time, and the jumps in it that retention does not count yet.
+//! The log time, the jumps in it that retention does not count yet, and the resets that undid some.
 //!
 //! The leader writes an entry at least every [`CLOCK_TICK`]. A longer step of the log time is
 //! therefore either an outage or a wrong clock, and the log cannot tell which. Deleted data does
@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::id::{DurationMs, LogIndex, UnixMs};
+use crate::types::run::Run;
+use crate::types::task::LogStamp;
 
 /// The longest time for which a leader leaves the log without an entry.
 pub const CLOCK_TICK: DurationMs = DurationMs(10 * 60_000);
@@ -22,12 +24,41 @@ pub const RETENTION_WAIT: DurationMs = DurationMs(24 * 3_600_000);
 /// The most jumps that are kept apart. Beyond that, the oldest waits as long as the next.
 const JUMPS_MAX: usize = 32;
 
+/// The most resets that are remembered.
+const RESETS_MAX: usize = 16;
+
 /// A recent jump of the log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Jump {
+    /// The entry that made the jump.
+    index: LogIndex,
+    /// The log time before it.
+    from: UnixMs,
     by: DurationMs,
     /// When retention begins to count it.
     until: UnixMs,
+}
+
+/// A stretch of the log in which the time was ahead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Reset {
+    /// Its first entry, as far as that is known.
+    since: LogIndex,
+    /// The entry that set the time back.
+    until: LogIndex,
+    /// The last time that is known to have been right.
+    trusted: UnixMs,
+    /// The corrected time.
+    pub(crate) to: UnixMs,
+}
+
+impl Reset {
+    /// Whether a run may have started before its date had come.
+    pub(crate) fn voids(&self, logical_time: UnixMs, created: LogStamp) -> bool {
+        logical_time > self.trusted
+            && created.index < self.until
+            && (created.index >= self.since || created.at > self.to)
+    }
 }
 
 impl State {
@@ -38,7 +69,12 @@ impl State {
         {
             let jumps = &mut self.jumps.0;
             jumps.iter_mut().for_each(|jump| jump.until = jump.until.after(by));
-            jumps.push(Jump { by, until: proposed_at.after(RETENTION_WAIT) });
+            jumps.push(Jump {
+                index,
+                from: self.now,
+                by,
+                until: proposed_at.after(RETENTION_WAIT),
+            });
             if jumps.len() > JUMPS_MAX {
                 let oldest = jumps.remove(0);
                 jumps[0].by.0 = jumps[0].by.0.saturating_add(oldest.by.0);
@@ -51,9 +87,34 @@ impl State {
 
     /// Sets the log time back. The caller corrects the times that are stored in the state.
     pub(crate) fn set_time_back(&mut self, to: UnixMs) {
+        let (since, trusted) = match self.jump_behind(self.now.since(to)) {
+            Some(jump) => (jump.index, jump.from.min(to)),
+            None => {
+                let ahead = self.runs.values().filter(|run| run.created.at > to);
+                (ahead.map(|run| run.created.index).min().unwrap_or(self.applied), to)
+            }
+        };
+        if self.resets.len() == RESETS_MAX {
+            self.resets.0.remove(0);
+        }
+        self.resets.0.push(Reset { since, until: self.applied, trusted, to });
         self.now = to;
         self.jumps.0.clear();
         self.idempotency.set_time_back(to);
+    }
+
+    /// Returns the first of the latest jumps that together explain an error of the log time.
+    fn jump_behind(&self, error: DurationMs) -> Option<&Jump> {
+        let mut left = Some(error).filter(|error| *error >= JUMP_MIN)?.0;
+        self.jumps.iter().rfind(|jump| {
+            left = left.saturating_sub(jump.by.0);
+            left < JUMP_MIN.0
+        })
+    }
+
+    /// Whether a run started early under a wrong clock. Such a run counts for no date.
+    pub(crate) fn ran_early(&self, run: &Run) -> bool {
+        self.resets.iter().any(|reset| reset.voids(run.logical_time, run.created))
     }
 
     /// Returns the time up to which retention measures ages: `now`, less the recent jumps.

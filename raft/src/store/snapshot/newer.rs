@@ -1,4 +1,4 @@
-//! Verifies a backup whose format is newer than this build.
+//! Reads what it can of a backup whose format may be newer than this build.
 //!
 //! Every format keeps the parts that this module reads: the file header, the frames, the log
 //! position at the start of the first section, and the section count in the last.
@@ -63,6 +63,21 @@ pub fn inspect_newer(file: &Path) -> io::Result<Option<NewerBackup>> {
     }
     let (term, index) = applied.map_or((0, 0), |place| (place.term, place.index));
     Ok(Some(NewerBackup { format, index, term, bytes }))
+}
+
+/// The number of bytes that [`backup_index`] needs.
+pub const BACKUP_START_BYTES: u64 = 64;
+
+/// Returns the index of the last entry in a backup of any format, given its first bytes. It
+/// verifies no checksum.
+#[must_use]
+pub fn backup_index(start: &[u8]) -> Option<u64> {
+    // The format and the header of the first frame come before the section.
+    let mut section = start.strip_prefix(&MAGIC)?.get(4 + 8..)?;
+    match codec::decode_from(&mut section, BACKUP_START_BYTES).ok()? {
+        (HEAD_VARIANT, Some(LogPosition { index, .. })) => Some(index),
+        _ => None,
+    }
 }
 
 /// Whether `payload` is exactly the first section of a snapshot of `format`.

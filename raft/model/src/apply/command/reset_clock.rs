@@ -14,7 +14,8 @@ use crate::types::reply::Reply;
 use crate::types::run::{Run, RunStatus};
 use crate::types::schedule::{Next, Schedule};
 use crate::types::task::{Task, TaskStatus};
-use crate::types::workflow::{Action, TaskDefinition};
+use crate::types::wait::Progress;
+use crate::types::workflow::{Action, TaskDefinition, Term, Wait};
 
 /// The smallest correction. A repeated command therefore changes nothing.
 pub const RESET_MIN: DurationMs = DurationMs(60_000);
@@ -23,7 +24,8 @@ pub const RESET_MIN: DurationMs = DurationMs(60_000);
 ///
 /// Everything that was recorded after `to` moves back with the log time, together with the timers
 /// that count from it. Schedules continue from `to`. Whatever has already ended stays ended, and
-/// logical dates do not change. Leases do not depend on the log time.
+/// logical dates do not change, but a run that came before its date stops counting for it. Leases
+/// do not depend on the log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResetClock {
     /// The correct time. Nothing happens unless the log time is at least [`RESET_MIN`] later.
@@ -153,6 +155,11 @@ impl Shift {
         }
         if let Some(wait) = &mut task.awaited {
             wait.until.iter_mut().for_each(|until| self.since(ready, until));
+            for term in spec.wait().into_iter().flat_map(Wait::terms).zip(&mut wait.terms) {
+                if let (Term::For(_), Progress::Time(at)) = term {
+                    self.since(ready, at);
+                }
+            }
             // The wait is evaluated again at once, which sets its next timer.
             wait.wakes.iter_mut().chain([&mut wait.next_look]).for_each(|at| self.within(None, at));
         }

@@ -8,7 +8,7 @@ mod timetable;
 mod waits;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use quorate_expression::{Window, Zone};
 
 use crate::state::State;
+use crate::state::log_time::Reset;
 use crate::types::date::{Date, DateState};
 use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, UnixMs};
@@ -110,6 +111,7 @@ struct Live {
     exists: bool,
     /// Whether the latest version waits for a workflow or calls one.
     has_inputs: bool,
+    resets: Vec<Reset>,
 }
 
 impl<'a> Dates<'a> {
@@ -190,7 +192,7 @@ impl<'a> Dates<'a> {
         }
         // Read live runs first. A run archived in between then appears in both, not in neither.
         let live = self.live(workflow);
-        let mut records = self.source.archived(workflow, range.clone(), limit)?;
+        let mut records = self.archived(workflow, &range, limit, &live.resets)?;
         let position = |at| live.runs.partition_point(|found| found.run.logical_time < at);
         let within = &live.runs[position(range.start)..position(range.end)];
         let dates = within.chunk_by(|one, other| one.run.logical_time == other.run.logical_time);
@@ -202,6 +204,36 @@ impl<'a> Dates<'a> {
             by_date.entry(record.logical_time).or_default().push(record);
         }
         Ok(by_date.into_iter().rev().take(limit).map(|(at, runs)| Date::fold(at, runs)).collect())
+    }
+
+    /// Reads at least the newest `limit` dates from the history, without the runs that came early.
+    fn archived(
+        &self,
+        workflow: &Name,
+        range: &Range<UnixMs>,
+        limit: usize,
+        resets: &[Reset],
+    ) -> Result<Vec<RunRecord>, String> {
+        let dates_of = |records: &[RunRecord]| -> BTreeSet<UnixMs> {
+            records.iter().map(|record| record.logical_time).collect()
+        };
+        let mut wanted = limit.max(1);
+        loop {
+            let mut records = self.source.archived(workflow, range.clone(), wanted)?;
+            if resets.is_empty() {
+                return Ok(records);
+            }
+            // The dates before this one may be incomplete. There are none if it does not exist.
+            let oldest = dates_of(&records).into_iter().nth_back(wanted - 1);
+            records.retain(|it| {
+                Some(it.logical_time) >= oldest
+                    && !resets.iter().any(|reset| reset.voids(it.logical_time, it.created))
+            });
+            if oldest.is_none() || dates_of(&records).len() >= limit {
+                return Ok(records);
+            }
+            wanted = wanted.saturating_mul(2);
+        }
     }
 
     /// Whether a successful run completed its date, and so fires the triggers that want a success.
@@ -252,8 +284,10 @@ impl<'a> Dates<'a> {
             };
             let (runs, stored) =
                 (state.runs_of(workflow.as_str()), state.workflows().get(workflow));
+            let runs = runs.filter(|(_, run)| run.counts_for_dependents() && !state.ran_early(run));
             Live {
-                runs: runs.filter(|(_, run)| run.counts_for_dependents()).map(share).collect(),
+                runs: runs.map(share).collect(),
+                resets: state.resets.to_vec(),
                 timetable: Timetable::of(state, workflow),
                 exists: stored.is_some(),
                 has_inputs: stored.is_some_and(|stored| {
