@@ -106,3 +106,20 @@ fn single_node_keeps_its_history_and_recovers_from_an_accepted_time() {
     assert!(view["log_ahead_ms"].is_null() && view["retention_waits_until"].is_null(), "{view}");
     assert_eq!(cluster.client.run(&finished)["state"], "succeeded");
 }
+
+#[test]
+fn reset_to_a_clock_that_went_back_needs_force() {
+    let (mut cluster, clocks) = match start(1) {
+        Ok(started) => started,
+        Err(reason) => return skip(&reason),
+    };
+    cluster.client.await_end(&cluster.client.submit("  - {id: a, noop: true}\n"));
+    reboot(&mut cluster, &clocks, 0, -3_600);
+    until(SOON, "the status reports the log's time", || cluster.view(0)?["log_ahead_ms"].as_i64());
+    let reset = |query: &str| {
+        let request = Request::post(format!("/v1/cluster/reset-clock{query}"));
+        cluster.client.request(&request.json(&json!({})))
+    };
+    assert!(reset("").text().contains("the clocks may be behind"));
+    assert!(reset("?force=true").is_ok());
+}

@@ -152,13 +152,16 @@ impl Client {
         self.endpoints.bytes(request.json(&Empty {}), self.deadline).await.map(drop)
     }
 
-    /// Sets the log's time back to the voters' clocks, if it is ahead of them.
+    /// Sets the log's time back to the voters' clocks, if it is ahead of them. That needs `force`
+    /// unless the log's time jumped in the last day.
     ///
     /// # Errors
     ///
-    /// See [`Error`]: `conflict` if the clocks disagree.
-    pub async fn reset_clock(&self) -> Result<(), Error> {
-        let request = Request::write(Method::POST, "/v1/cluster/reset-clock").json(&Empty {});
+    /// See [`Error`]: `conflict` if the clocks disagree, or may be behind.
+    pub async fn reset_clock(&self, force: bool) -> Result<(), Error> {
+        let request = Request::write(Method::POST, "/v1/cluster/reset-clock")
+            .query_if("force", force.then_some(true))
+            .json(&Empty {});
         self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 

@@ -210,6 +210,7 @@ pub const PARAMETERS: &[Parameter] = &[
     ("at", "u64", "Back up the state as of this log index."),
     ("hash", "bool", "Include a hash of the state. Computing it briefly blocks the node."),
     ("/v1/connections/{name}?force", "bool", "Delete the connection even if a workflow uses it."),
+    ("/v1/cluster/reset-clock?force", "bool", "Continue even if the clocks may be behind."),
     ("force", "bool", "Continue even if a member does not report its keys."),
     ("dry_run", "bool", "Return the scheduled times without starting the backfill."),
     ("/v1/dependencies?workflow", "Name", "Return only the neighbourhood of this workflow."),

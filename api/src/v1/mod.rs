@@ -739,7 +739,7 @@ routes! {
         /// Set the log's time back to the voters' clocks
         ///
         /// This recovers from a clock that was ahead. It changes nothing unless the log's time is
-        /// ahead by a minute or more.
+        /// ahead by a minute or more. It needs `force=true` unless that time jumped in the last day.
         post_cluster_reset_clock: post ADMIN clock::reset(Empty) => 204;
     "/v1/namespaces" Directory:
         /// List the namespaces in which the caller has a role

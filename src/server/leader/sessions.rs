@@ -274,7 +274,9 @@ impl Sessions {
     /// Redirects a worker to the leader.
     async fn redirect_to_leader(&self, link: &WorkerLink) {
         let leader = self.node.leadership().borrow().leader.clone();
-        let refusal = ToWorker::NotLeader { leader: leader.map(|(_, address)| address) };
+        // A node that has just joined knows the leader before it knows its address.
+        let leader = leader.map(|(_, address)| address).filter(|address| !address.is_empty());
+        let refusal = ToWorker::NotLeader { leader };
         drop(link.outgoing.send(refusal).await);
     }
 

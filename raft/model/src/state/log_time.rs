@@ -9,11 +9,14 @@ use serde::{Deserialize, Serialize};
 use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::id::{DurationMs, LogIndex, UnixMs};
-use crate::types::run::Run;
+use crate::types::run::{Run, Trigger};
 use crate::types::task::LogStamp;
 
 /// The longest time for which a leader leaves the log without an entry.
 pub const CLOCK_TICK: DurationMs = DurationMs(10 * 60_000);
+
+/// The smallest correction of the log time. A repeated command therefore changes nothing.
+pub const RESET_MIN: DurationMs = DurationMs(60_000);
 
 /// The shortest step of the log time that is a jump.
 const JUMP_MIN: DurationMs = DurationMs(15 * 60_000);
@@ -53,9 +56,9 @@ pub(crate) struct Reset {
 }
 
 impl Reset {
-    /// Whether a run may have started before its date had come.
-    pub(crate) fn voids(&self, logical_time: UnixMs, created: LogStamp) -> bool {
-        logical_time > self.trusted
+    /// Whether a run may have started before its date had come, or because of a run that did.
+    pub(crate) fn voids(&self, date: UnixMs, created: LogStamp, is_triggered: bool) -> bool {
+        (date > self.trusted || is_triggered)
             && created.index < self.until
             && (created.index >= self.since || created.at > self.to)
     }
@@ -64,25 +67,30 @@ impl Reset {
 impl State {
     /// Moves to the next log entry. Log time never goes back, even if the leader's clock does.
     pub(crate) fn advance(&mut self, index: LogIndex, proposed_at: UnixMs) {
-        if let Some(by) = self.jump_to(proposed_at)
-            && self.cluster_version() >= FormatVersion::V4
-        {
-            let jumps = &mut self.jumps.0;
-            jumps.iter_mut().for_each(|jump| jump.until = jump.until.after(by));
-            jumps.push(Jump {
-                index,
-                from: self.now,
-                by,
-                until: proposed_at.after(RETENTION_WAIT),
-            });
-            if jumps.len() > JUMPS_MAX {
-                let oldest = jumps.remove(0);
-                jumps[0].by.0 = jumps[0].by.0.saturating_add(oldest.by.0);
-            }
+        let by = proposed_at.since(self.now);
+        if by >= RESET_MIN && self.now.0 > 0 && self.cluster_version() >= FormatVersion::V4 {
+            let until = proposed_at.after(RETENTION_WAIT);
+            self.record(Jump { index, from: self.now, by, until });
         }
         let now = self.now.max(proposed_at);
         self.jumps.0.retain(|jump| jump.until > now);
+        self.steps.0.retain(|step| step.until > now);
         (self.now, self.applied) = (now, index);
+    }
+
+    fn record(&mut self, step: Jump) {
+        self.steps.0.retain(|earlier| earlier.by > step.by);
+        self.steps.0.push(step);
+        if step.by < JUMP_MIN {
+            return;
+        }
+        let jumps = &mut self.jumps.0;
+        jumps.iter_mut().for_each(|jump| jump.until = jump.until.after(step.by));
+        jumps.push(step);
+        if jumps.len() > JUMPS_MAX {
+            let oldest = jumps.remove(0);
+            jumps[0].by.0 = jumps[0].by.0.saturating_add(oldest.by.0);
+        }
     }
 
     /// Sets the log time back. The caller corrects the times that are stored in the state.
@@ -100,21 +108,36 @@ impl State {
         self.resets.0.push(Reset { since, until: self.applied, trusted, to });
         self.now = to;
         self.jumps.0.clear();
+        self.steps.0.clear();
         self.idempotency.set_time_back(to);
     }
 
-    /// Returns the first of the latest jumps that together explain an error of the log time.
+    /// Whether the log time is ahead of `time`, although it has made no such jump in the last day.
+    /// It is then more likely that the clock which shows `time` has gone back.
+    #[must_use]
+    pub fn is_ahead_without_jump(&self, time: UnixMs) -> bool {
+        let error = self.now.since(time);
+        error >= RESET_MIN && self.jump_behind(error).is_none()
+    }
+
+    /// Returns the latest step, or the first of the latest jumps, that explains an error of the
+    /// log time.
     fn jump_behind(&self, error: DurationMs) -> Option<&Jump> {
-        let mut left = Some(error).filter(|error| *error >= JUMP_MIN)?.0;
+        // A clock that is ahead may also run a little fast.
+        let mut left = error.0 - error.0 / 100;
+        if error < JUMP_MIN {
+            return self.steps.iter().rfind(|step| step.by.0 >= left);
+        }
         self.jumps.iter().rfind(|jump| {
             left = left.saturating_sub(jump.by.0);
-            left < JUMP_MIN.0
+            left == 0
         })
     }
 
     /// Whether a run started early under a wrong clock. Such a run counts for no date.
     pub(crate) fn ran_early(&self, run: &Run) -> bool {
-        self.resets.iter().any(|reset| reset.voids(run.logical_time, run.created))
+        let is_triggered = matches!(run.trigger, Trigger::Event { .. });
+        self.resets.iter().any(|reset| reset.voids(run.logical_time, run.created, is_triggered))
     }
 
     /// Returns the time up to which retention measures ages: `now`, less the recent jumps.

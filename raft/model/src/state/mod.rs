@@ -183,6 +183,9 @@ pub struct State {
     /// The jumps of the log time that retention does not count yet, oldest first.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     jumps: Since<4, Vec<log_time::Jump>>,
+    /// The recent steps of the log time, of any cause, that are longer than all later ones.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    steps: Since<4, Vec<log_time::Jump>>,
     /// The latest corrections of the log time, oldest first.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) resets: Since<4, Vec<log_time::Reset>>,

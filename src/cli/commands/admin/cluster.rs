@@ -42,7 +42,11 @@ pub enum ClusterVerb {
     /// Continue without the history records that no node has
     AcceptLoss,
     /// Set the log's time back after the cluster has followed a wrong clock
-    ResetClock,
+    ResetClock {
+        /// Continue even if the log's time made no such jump in the last day
+        #[arg(long)]
+        force: bool,
+    },
     /// Show, hold or finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeVerb),
@@ -124,7 +128,7 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
         ClusterVerb::AcceptLoss => accept_loss(global, &client).await?,
-        ClusterVerb::ResetClock => clock::reset(global, &client).await?,
+        ClusterVerb::ResetClock { force } => clock::reset(global, &client, force).await?,
         ClusterVerb::Debug => return health::debug(global).await,
         ClusterVerb::Promote(args) => {
             client.promote_member(args.node).await?;

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
+use crate::apply::propagate;
 use crate::format::Since;
 use crate::state::State;
+pub use crate::state::log_time::RESET_MIN;
 use crate::types::effect::Event;
 use crate::types::id::{DurationMs, LogIndex, RunId, TaskId, UnixMs};
+use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::run::{Run, RunStatus};
+use crate::types::run::{Run, RunStatus, Trigger};
 use crate::types::schedule::{Next, Schedule};
 use crate::types::task::{Task, TaskStatus};
 use crate::types::wait::Progress;
 use crate::types::workflow::{Action, TaskDefinition, Term, Wait};
-
-/// The smallest correction. A repeated command therefore changes nothing.
-pub const RESET_MIN: DurationMs = DurationMs(60_000);
 
 /// Sets the log time back, after the cluster has accepted the time of a clock that was ahead.
 ///
@@ -56,9 +56,30 @@ impl ResetClock {
         let timers = std::mem::take(&mut state.timers).into_iter();
         state.timers =
             timers.map(|(at, timer)| (state.timer_due(timer).unwrap_or(at), timer)).collect();
+        cancel_early_runs(state, output);
         output.schedules_advanced = true;
         output.events.push(Event::Settings);
         Ok(Reply::Done)
+    }
+}
+
+/// Cancels the scheduled runs for future dates that have started no task. They would start too
+/// early, and their schedules run them again.
+fn cancel_early_runs(state: &mut State, output: &mut Output) {
+    let has_started = |task: &Task| {
+        !task.attempts.is_empty()
+            || matches!(task.status, TaskStatus::Running(_) | TaskStatus::Nested)
+    };
+    let early = state.runs.iter().filter(|(_, run)| {
+        matches!(run.trigger, Trigger::Schedule { .. })
+            && run.logical_time > state.now()
+            && !run.tasks.iter().any(has_started)
+    });
+    // The latest go first, so that none is admitted in the place of an earlier one.
+    let mut early: Vec<_> = early.map(|(&id, run)| (run.logical_time, id)).collect();
+    early.sort_unstable();
+    for (_, id) in early.into_iter().rev() {
+        propagate::cancel_run(state, output, id, &Reason::clock_was_reset());
     }
 }
 

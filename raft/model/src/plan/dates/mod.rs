@@ -227,7 +227,9 @@ impl<'a> Dates<'a> {
             let oldest = dates_of(&records).into_iter().nth_back(wanted - 1);
             records.retain(|it| {
                 Some(it.logical_time) >= oldest
-                    && !resets.iter().any(|reset| reset.voids(it.logical_time, it.created))
+                    && !resets
+                        .iter()
+                        .any(|reset| reset.voids(it.logical_time, it.created, it.is_triggered))
             });
             if oldest.is_none() || dates_of(&records).len() >= limit {
                 return Ok(records);

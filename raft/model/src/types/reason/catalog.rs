@@ -67,6 +67,7 @@ reasons! {
         frozen Stop "the run around it was stopped";
     run_stopped_on_failure(task: Word) => "task {task} failed";
     run_replaced(run: Word) => "replaced by run {run}";
+    clock_was_reset() => "a wrong clock started it before its date";
 
     // Why a run did not succeed.
     task_failed(task: Word) => "{task} failed",
