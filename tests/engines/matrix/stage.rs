@@ -35,14 +35,17 @@ pub(super) struct Stage {
     pub(super) rig: Rig,
 }
 
-fn start_node(user: &mut User, addresses: &[SocketAddr], node: usize) -> Server {
+fn start_node(user: &mut User, addresses: &[SocketAddr], link: &Relay, node: usize) -> Server {
     let (name, lease) = (format!("node{node}"), format!("{LEASE:?}"));
     let mut command = user.program(binary());
     command.args(["server", "--no-tokens", "--no-worker", "--name", &name, "--lease", &lease]);
     command.args(["--listen", &addresses[node].to_string()]);
     command.arg("--data").arg(user.home.path().join(name));
-    if node > 0 {
-        // The first node must stay the leader, or the victims would get around their link.
+    if node == 0 {
+        // The victims learn this address, so it must not lead around their link.
+        command.args(["--advertise", &link.address.to_string()]);
+    } else {
+        // The first node must stay the leader, for the same reason.
         command.args(["--join", &addresses[0].to_string(), "--election-timeout", "4s"]);
     }
     let server = Server::of(user, &mut command);
@@ -53,8 +56,8 @@ fn start_node(user: &mut User, addresses: &[SocketAddr], node: usize) -> Server 
 impl Stage {
     pub(super) fn start(nodes: usize) -> Self {
         let addresses = Vec::from_iter((0..nodes).map(|_| ports::reserve(Ipv4Addr::LOCALHOST)));
-        let rig = Rig::with_server(|user| start_node(user, &addresses, 0));
         let link = Relay::to(addresses[0], Flow::Open);
+        let rig = Rig::with_server(|user| start_node(user, &addresses, &link, 0));
         let (victims, spares, followers) = (Vec::new(), Vec::new(), Vec::new());
         let mut stage = Self { victims, spares, link, followers, addresses, rig };
         stage.start_followers();
@@ -63,7 +66,7 @@ impl Stage {
 
     pub(super) fn start_followers(&mut self) {
         for node in 1..self.addresses.len() {
-            self.followers.push(start_node(&mut self.rig.user, &self.addresses, node));
+            self.followers.push(start_node(&mut self.rig.user, &self.addresses, &self.link, node));
         }
         self.rig.until("all nodes vote", || {
             let cluster = self.get("/v1/cluster");
@@ -73,7 +76,7 @@ impl Stage {
     }
 
     pub(super) fn start_leader(&mut self) {
-        self.rig.server = start_node(&mut self.rig.user, &self.addresses, 0);
+        self.rig.server = start_node(&mut self.rig.user, &self.addresses, &self.link, 0);
     }
 
     pub(super) fn add_victim(&mut self, system: System, flags: &str) {
