@@ -53,7 +53,7 @@ impl Hardware {
         for server in servers.iter().filter(|_| are_alike || rng.percent(50)) {
             machines.set_sync_time(server, self.sync);
         }
-        // The first server founds the cluster alone, so nobody could contradict its clock.
+        // The first server founds the cluster alone, so no peer could contradict its clock.
         if let [_, others @ ..] = servers
             && !others.is_empty()
         {

@@ -125,7 +125,7 @@ fn describe(violation: &str, cluster: &Cluster, hardware: &Hardware) -> String {
 struct Run {
     invariants: Invariants,
     nemesis: Option<Nemesis>,
-    /// What the hardware adds to each step of a recovery.
+    /// The delay that the hardware adds to each step of a recovery.
     slowness: Duration,
 }
 

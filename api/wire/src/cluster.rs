@@ -86,7 +86,7 @@ pub struct Member {
     pub last_contact_ms: Option<u64>,
 }
 
-/// What one node has measured about the members and about the time.
+/// One node's measurements of the members and of the time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measurements {
     /// The measurements of each member, by id.

@@ -28,7 +28,7 @@ use crate::types::{TypeConfig, Vote};
 
 type Voted = Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>;
 
-/// What this node has heard from leaders and candidates.
+/// The state of contact with leaders and candidates.
 #[derive(Debug)]
 pub(crate) struct Contact {
     delays: Arc<Delays>,
@@ -80,7 +80,7 @@ impl Contact {
         }
     }
 
-    /// Records that an election is under way.
+    /// Records that an election is in progress.
     pub(crate) fn note_election(&self) {
         self.heard().voted = Some(Instant::now());
     }
@@ -139,7 +139,7 @@ impl Inner {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Whether this node would stand in an election: it is a voter, and has disk space.
+    /// Whether this node can be a candidate: it is a voter, and has disk space.
     pub(crate) fn may_stand(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -165,7 +165,7 @@ impl Inner {
     /// Answers a request for this node's vote.
     pub(crate) async fn answer_vote(&self, candidacy: Candidacy) -> Voted {
         let (Candidacy { vote, last_log_id, leadership_transfer }, own) = (candidacy, self.vote());
-        // The target of a transfer stands in the term after that of the leader which chose it.
+        // The target of a transfer is a candidate in the term after the old leader's.
         let is_chosen =
             leadership_transfer && vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
         let has_leader = has_quorum(&self.raft, &self.delays)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Inner, Node};
 use crate::replica::wall_clock::ClockReading;
 
-/// What a node has measured about a member. The fields are `None` while that member is silent.
+/// A node's measurements of a member. The fields are `None` while that member is silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Vitals {

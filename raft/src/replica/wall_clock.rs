@@ -70,7 +70,7 @@ pub(crate) struct ClockReading {
     pub(crate) followed: UnixMs,
 }
 
-/// What a node knows about the time at one moment.
+/// A node's view of the time at one moment.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     /// This node's wall clock.

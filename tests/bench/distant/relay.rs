@@ -66,7 +66,7 @@ async fn relay(client: TcpStream, target: String) -> std::io::Result<()> {
 /// Copies one direction. Each chunk, and the end of the stream, arrives half a round trip late.
 async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
     let (queue, mut queued) = mpsc::unbounded_channel();
-    // Reading goes on while chunks wait, so that their delays overlap as on a real link.
+    // Reading continues while chunks wait, so that their delays overlap as on a real link.
     let read = async move {
         let mut buffer = vec![0; 64 * 1024];
         loop {
