@@ -544,7 +544,7 @@ pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
+pub(crate) fn merge(parts: [serde_json::Result<Value>; 2]) -> Map<String, Value> {
     let fields = |part| match part {
         Ok(Value::Object(fields)) => fields,
         Ok(_) | Err(_) => unreachable!("request bodies are structs with string keys"),

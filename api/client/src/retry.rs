@@ -1,14 +1,14 @@
 //! Reruns of finished runs.
 
 use quorate_model::RunId;
-use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope, RetryVersion};
+use quorate_wire::request::{Attribution, RetryOptions, RetryRunRequest, RetryScope, RetryVersion};
 use quorate_wire::view::{Preview, Started};
 use reqwest::Method;
 use serde_json::{Map, Value};
 
 use crate::Client;
 use crate::error::Error;
-use crate::request::Request;
+use crate::request::{Request, merge};
 use crate::run::path;
 
 /// A request to rerun all or part of a run.
@@ -100,7 +100,7 @@ impl Client {
         marks: &Marks,
         version: Option<RetryVersion>,
     ) -> Result<Started, Error> {
-        self.view(retry_request(id, retry, marks, version, false)).await
+        self.retry_with(id, retry, marks, &of_version(version)).await
     }
 
     /// Previews [`retry_version`](Self::retry_version).
@@ -115,15 +115,51 @@ impl Client {
         marks: &Marks,
         version: Option<RetryVersion>,
     ) -> Result<Preview, Error> {
-        self.view(retry_request(id, retry, marks, version, true)).await
+        self.preview_retry_with(id, retry, marks, &of_version(version)).await
     }
+
+    /// Like [`retry_marked`](Self::retry_marked), with all options.
+    ///
+    /// # Errors
+    ///
+    /// As for [`retry`](Self::retry).
+    pub async fn retry_with(
+        &self,
+        id: RunId,
+        retry: &Retry,
+        marks: &Marks,
+        options: &RetryOptions,
+    ) -> Result<Started, Error> {
+        self.view(retry_request(id, retry, marks, options, false)).await
+    }
+
+    /// Previews [`retry_with`](Self::retry_with).
+    ///
+    /// # Errors
+    ///
+    /// As for [`retry`](Self::retry).
+    pub async fn preview_retry_with(
+        &self,
+        id: RunId,
+        retry: &Retry,
+        marks: &Marks,
+        options: &RetryOptions,
+    ) -> Result<Preview, Error> {
+        self.view(retry_request(id, retry, marks, options, true)).await
+    }
+}
+
+fn of_version(version: Option<RetryVersion>) -> RetryOptions {
+    let mut options = RetryOptions::default();
+    options.version = version;
+    options
 }
 
 fn retry_request(
     id: RunId,
     retry: &Retry,
     marks: &Marks,
-    version: Option<RetryVersion>,
+    options: &RetryOptions,
     dry_run: bool,
 ) -> Request {
     let Retry { part, params, words: attribution, key } = retry;
@@ -135,10 +171,7 @@ fn retry_request(
         Part::From(task) => body.from = Some(task.clone()),
         Part::Only(task) => body.only = Some(task.clone()),
     }
-    let mut options = serde_json::json!(attribution);
-    if let Some(version) = version {
-        options["version"] = serde_json::json!(version);
-    }
+    let options = merge([serde_json::to_value(attribution), serde_json::to_value(options)]);
     let request =
         Request::write(Method::POST, format!("{}/retry", path(id))).fields(&body, &options);
     match key {

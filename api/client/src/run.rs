@@ -9,7 +9,7 @@ use quorate_model::{BundleId, ManualAction, RunId};
 use quorate_wire::page::{PAGE_LIMIT_DEFAULT, Page};
 use quorate_wire::request::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, Attribution, Empty, InlineWorkflow,
-    StartRunRequest, TaskActionRequest, TaskOutputs, VersionSelector, WAIT_DEFAULT,
+    StartOptions, StartRunRequest, TaskActionRequest, TaskOutputs, VersionSelector, WAIT_DEFAULT,
 };
 use quorate_wire::time::{Span, Time};
 use quorate_wire::view::{
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::Client;
 use crate::bundle::with_bundle;
 use crate::error::Error;
-use crate::request::{Request, segment};
+use crate::request::{Request, merge, segment};
 use crate::workflow::path as path_of_workflow;
 
 /// Number of digits in a run ID, without dashes.
@@ -98,11 +98,13 @@ pub struct InlineOptions {
     pub bundle: Option<BundleId>,
     /// Whether to store the file as a new version. Default: true. An unsaved run has version 0.
     pub save: bool,
+    /// How the run treats its date. This also applies to a stored workflow.
+    pub start: StartOptions,
 }
 
 impl Default for InlineOptions {
     fn default() -> Self {
-        Self { bundle: None, save: true }
+        Self { bundle: None, save: true, start: StartOptions::default() }
     }
 }
 
@@ -459,6 +461,7 @@ fn start_request(start: &Start, options: InlineOptions, dry_run: bool) -> Reques
         until,
         dry_run,
     };
+    let body = merge([serde_json::to_value(body), serde_json::to_value(options.start)]);
     let request = match what {
         WorkflowRef::Stored { name, version } => {
             let path = format!("{}/runs", path_of_workflow(&name));

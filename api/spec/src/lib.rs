@@ -72,6 +72,7 @@ mod report;
 mod retention;
 mod retry;
 mod rules;
+mod run_trigger;
 // For the server, which enforces what the analysis finds. Not a stable interface.
 mod s3;
 #[doc(hidden)]
@@ -116,6 +117,8 @@ pub use event::{Event, run_of_event};
 pub use format::format;
 pub use kind::{ahead_of_workers, job_kinds, prerequisite};
 pub use preload::is_plain_python;
+#[doc(hidden)]
+pub use run_trigger::fire_trigger;
 // For the worker, which checks the evaluated values. Not a stable interface.
 #[doc(hidden)]
 pub use kind::spark_rules as spark;

@@ -50,8 +50,7 @@ pub(crate) static TASK: Schema = Schema {
             "type": "string", "maxLength": 16384,
             "examples": ["params.region == \"eu\"", "failure()"],
         },
-        /// Start only after this task has succeeded or been skipped for the previous scheduled
-        /// time.
+        /// Start only after this task has succeeded on the last earlier date that did not skip it.
         "depends_on_past" [Single, Defaults]: {"type": "boolean", "default": false},
         /// Do not run the task, and treat it as succeeded.
         "disabled": {"type": "boolean", "default": false},

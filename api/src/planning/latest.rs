@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_model::command::{StartRun, WorkflowSource};
-use quorate_model::workflow::{Definition, TaskDefinition};
+use quorate_model::workflow::Definition;
 use quorate_model::{ArchivedRun, Name, Run, RunId, State, Trigger};
 use serde_json::{Map, Value};
 
@@ -73,21 +73,4 @@ pub(crate) fn own_labels(earlier: &ArchivedRun) -> BTreeMap<Name, String> {
     let mut labels = earlier.run.labels.clone();
     labels.retain(|name, value| earlier.definition.labels.get(name) != Some(value));
     labels
-}
-
-/// Returns the text in which the expressions of a task appear.
-pub(crate) fn text_of(definition: &Definition, task: &TaskDefinition) -> String {
-    serde_json::to_string(&(task, &definition.env, &definition.environment)).unwrap_or_default()
-}
-
-/// Whether expressions in `text` may read `root.name`, by name or through all of `root`.
-pub(crate) fn may_read(text: &str, root: &str, name: &str) -> bool {
-    let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-    text.match_indices(root).any(|(at, _)| {
-        let rest = &text[at + root.len()..];
-        match rest.strip_prefix('.') {
-            Some(path) => path.strip_prefix(name).is_some_and(|rest| !rest.starts_with(is_word)),
-            None => rest.trim_start().starts_with(['[', '|', '}']),
-        }
-    })
 }

@@ -16,7 +16,6 @@ pub(crate) struct Link {
     pub(crate) upstream: Name,
     pub(crate) window: String,
     timezone: Option<String>,
-    pub(crate) wanted: ExpectedResult,
     pub(crate) kind: LinkKind,
 }
 
@@ -32,27 +31,27 @@ impl Link {
     /// Lists the links to the workflows that `definition` reads. A trigger on failures reads no
     /// results, so it is left out.
     pub(crate) fn all(definition: &Definition) -> Vec<Self> {
-        let link = |upstream: &Name, window: &str, wanted, kind| {
+        let link = |upstream: &Name, window: &str, kind| {
             let (window, timezone) = (window.to_owned(), definition.timezone.clone());
-            Self { upstream: upstream.clone(), window, timezone, wanted, kind }
+            Self { upstream: upstream.clone(), window, timezone, kind }
         };
         let mut links = Vec::new();
         for (at, task) in definition.tasks.iter().enumerate().filter(|(_, task)| !task.disabled) {
             for read in task.wait().into_iter().flat_map(|wait| wait.dependencies()) {
                 let kind = LinkKind::Wait(at, read.task.clone());
-                links.push(link(&read.workflow, &read.window, read.wanted, kind));
+                links.push(link(&read.workflow, &read.window, kind));
             }
         }
         for (at, trigger) in definition.triggers.iter().enumerate() {
-            let (window, wanted) = match &trigger.source {
+            let window = match &trigger.source {
                 EventSource::Runs { wanted: ExpectedResult::Failed, .. }
                 | EventSource::Webhook { .. }
                 | EventSource::File { .. } => continue,
-                EventSource::Runs { wanted, .. } => ("same", *wanted),
-                EventSource::AllRuns { window, .. } => (window.as_str(), ExpectedResult::Succeeded),
+                EventSource::Runs { .. } => "same",
+                EventSource::AllRuns { window, .. } => window.as_str(),
             };
             let upstreams = trigger.source.upstreams().iter();
-            links.extend(upstreams.map(|name| link(name, window, wanted, LinkKind::Trigger(at))));
+            links.extend(upstreams.map(|name| link(name, window, LinkKind::Trigger(at))));
         }
         links
     }

@@ -4,11 +4,15 @@
 //! in `v1` parse the request and call it.
 
 pub(crate) mod approver;
+pub(crate) mod backfill_check;
 pub(crate) mod bypass;
+pub(crate) mod date_check;
+pub(crate) mod deletion;
 pub(crate) mod document;
 pub(crate) mod issue;
 pub(crate) mod latest;
 pub(crate) mod link;
+mod outdated;
 pub(crate) mod params;
 pub(crate) mod preview;
 pub(crate) mod references;
@@ -16,4 +20,3 @@ pub(crate) mod repair;
 pub(crate) mod rerun;
 pub(crate) mod safeguard;
 pub(crate) mod start;
-pub(crate) mod unmet_wait;

@@ -31,6 +31,9 @@ pub(crate) fn preview(
     | WorkflowSource::Unsaved { definition, .. } = &start.source
     {
         // The scratch state has no runs to conflict with.
+        let writer = app.with_state(|state| start.date_writer(state, definition));
+        warnings
+            .extend(writer.filter(|_| !start.options.replaces).map(super::date_check::waits_for));
         let refusal = app.with_state(|state| start.admit(state, definition)).err();
         warnings.extend(refusal.map(|refusal| {
             let message =

@@ -1,23 +1,24 @@
 //! Plans the rerun of a finished run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{self, RerunScope};
-use quorate_model::workflow::{Definition, TaskDefinition};
-use quorate_model::{
-    ArchivedRun, Json, Name, OUTPUT_BYTES_MAX, Run, RunId, Task, TaskEnd, Trigger,
-};
+use quorate_model::workflow::Definition;
+use quorate_model::{ArchivedRun, Json, OUTPUT_BYTES_MAX, RunId, Task, TaskEnd, Trigger};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope, RetryVersion};
+use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::issue::{refused, warning};
 use super::latest;
+use super::outdated::{Outdated, vars_of};
 use super::params::{self, read};
 use super::safeguard::{Marks, Safeguard};
-use crate::resource::run;
+use crate::backend::StoreError;
+use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
@@ -36,9 +37,10 @@ pub(crate) fn checked_rerun(
     let earlier = &if is_moved { on_latest(app, original)? } else { original.clone() };
     let marks = resolve_marks(&body, earlier)?;
     let mut start = plan_rerun(&body, &marks, app, earlier, attribution)?;
-    let (has_params, is_other) =
-        (!body.params.is_empty(), earlier.definition != original.definition);
-    let overrides = read(&earlier.definition, body.params).map_err(refused)?;
+    let (scope, is_other) =
+        (resolve_scope(&body, &earlier.definition)?, earlier.definition != original.definition);
+    let mut overrides = read(&earlier.definition, body.params).map_err(refused)?;
+    let mut warnings = follow_trigger(app, original, &earlier.definition, &mut overrides)?;
     if is_other || !overrides.is_empty() {
         let mut given = if is_other {
             let schedule = original.run.schedule().map(|id| id.name);
@@ -49,11 +51,14 @@ pub(crate) fn checked_rerun(
         given.extend(overrides);
         start = params::with_params(app, start, &earlier.definition, &given).map_err(refused)?;
     }
-    if has_params || start.params != original.run.params {
-        // The parameters changed, so items that ran with the old values are rerun.
-        start.head_start.ended.retain(|task| task.end != TaskEnd::Cancelled);
+    let mut outdated = Outdated::find(app, original, &start, &earlier.definition)?;
+    marks.keys().for_each(|&marked| outdated.except(marked));
+    if let changed @ [_, ..] = &outdated.tasks()[..]
+        && let Some(wider) = select(start.run, earlier, (scope, &marks), changed)
+    {
+        warnings.extend(outdated.explain(&start, &wider, earlier)?);
+        start.head_start = wider.head_start;
     }
-    let mut warnings = outdated(earlier, &start);
     if is_other {
         let (name, version) = (earlier.run.workflow.clone(), earlier.run.version);
         start.source = WorkflowSource::Stored { name, version };
@@ -68,7 +73,30 @@ pub(crate) fn checked_rerun(
     }
     safeguard.check_marks(&marks, earlier, &start)?;
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
+    plan::claim_date(&mut start, &earlier.definition, app.backend.cluster_version());
     Ok((start, warnings))
+}
+
+/// Adds to `overrides` the values that the run's trigger has passed since, and warns about each.
+fn follow_trigger(
+    app: &AppState,
+    original: &ArchivedRun,
+    definition: &Definition,
+    overrides: &mut Map<String, Value>,
+) -> Result<Vec<ValidationIssue>, ApiError> {
+    let newer = plan::newer_event_params(&BackendDates(&*app.backend), original);
+    let Some((mut values, run)) = newer.map_err(StoreError)? else { return Ok(Vec::new()) };
+    values.retain(|name, _| {
+        !overrides.contains_key(name) && definition.params.contains_key(name.as_str())
+    });
+    let warnings = values.keys().map(|name| {
+        let message =
+            format!("the trigger has fired again, so parameter {name} has the value of run {run}");
+        warning(message, format!("to use another value, pass --param {name}=VALUE"))
+    });
+    let warnings = warnings.collect();
+    overrides.append(&mut values);
+    Ok(warnings)
 }
 
 /// Returns a finished run as if it had executed the latest version.
@@ -171,6 +199,19 @@ fn reason_with_marks(reason: String, body: &RetryRunRequest) -> String {
     format!("marked {} as succeeded{separator}{reason}", tasks.join(", "))
 }
 
+fn select(
+    new: RunId,
+    earlier: &ArchivedRun,
+    (scope, marks): (RerunScope, &Marks),
+    changed: &[u32],
+) -> Option<StartRun> {
+    if marks.is_empty() {
+        plan::rerun_changed(new, earlier, scope, changed)
+    } else {
+        plan::rerun_marked_changed(new, earlier, marks, changed)
+    }
+}
+
 fn plan_rerun(
     body: &RetryRunRequest,
     marks: &Marks,
@@ -189,12 +230,7 @@ fn plan_rerun(
         let detail = format!("run {id} belongs to task {task} of run {of}; retry that run instead");
         return Err(ApiError::new(Code::Conflict, detail).of_run(of));
     }
-    let new = RunId(Uuid::now_v7());
-    let start = if marks.is_empty() {
-        plan::rerun(new, earlier, scope)
-    } else {
-        plan::rerun_marked(new, earlier, marks)
-    };
+    let start = select(RunId(Uuid::now_v7()), earlier, (scope, marks), &[]);
     let start = start.ok_or_else(|| {
         let detail = format!("run {id} has no failed tasks; use scope all to rerun every task");
         ApiError::new(Code::NothingFailed, detail).of_run(*id)
@@ -208,34 +244,7 @@ fn plan_rerun(
     }
     let (Attribution { by, reason }, since) = (attribution, past.data_since());
     let reason = reason_with_marks(reason, body);
+    // The rerun has no parent from which it could inherit variables.
     let (trigger, vars) = (Trigger::Retry { of: *id, by, reason, since }, vars_of(app, past));
     Ok(StartRun { trigger, vars, ..start })
-}
-
-/// Returns a run's variables, including those inherited from its parent runs, because the rerun has
-/// no parent.
-fn vars_of(app: &AppState, past: &Run) -> BTreeMap<Name, Json> {
-    let parent = past.owning_parent();
-    let around = parent.and_then(|parent| run::find(app, parent.task.run).ok());
-    let mut vars = around.map(|around| vars_of(app, &around.run)).unwrap_or_default();
-    vars.extend(past.vars.clone());
-    vars
-}
-
-/// Warns about reused tasks that refer to a parameter whose value changed.
-fn outdated(earlier: &ArchivedRun, start: &StartRun) -> Vec<ValidationIssue> {
-    let ArchivedRun { run: past, definition, .. } = earlier;
-    let (then, now) = (past.params.value(), start.params.value());
-    let names = definition.params.keys().map(Name::as_str);
-    let changed: Vec<&str> = names.filter(|&name| then.get(name) != now.get(name)).collect();
-    let done = start.head_start.ended.iter().filter(|task| task.origin.is_some());
-    let done = done.filter_map(|task| definition.tasks.get(task.task as usize));
-    let warn = |spec: &TaskDefinition| {
-        let text = latest::text_of(definition, spec);
-        let param = changed.iter().find(|name| latest::may_read(&text, "params", name))?;
-        let id = &spec.id;
-        let message = format!("task {id} ran with a different value of {param} and is not rerun");
-        Some(warning(message, format!("to rerun it too, retry from {id}")))
-    };
-    if changed.is_empty() { Vec::new() } else { done.filter_map(warn).collect() }
 }

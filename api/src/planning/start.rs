@@ -7,9 +7,9 @@ use quorate_model::{Command, Name, Reply};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::Started;
 
+use super::date_check;
 use super::preview::preview;
 use super::safeguard::Safeguard;
-use super::unmet_wait;
 use crate::server::error::ApiError;
 use crate::server::request::{RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
@@ -25,7 +25,7 @@ pub(crate) async fn begin(
     let guard = Safeguard::of(&write.context);
     let mut start = start.and_then(|start| guard.check_scripts(&start.source).map(|()| start));
     if let Ok(planned) = &start {
-        match unmet_wait::check(&write.context, planned).await {
+        match date_check::check(&write.context, planned).await {
             Ok(more) => warnings.extend(more),
             Err(refusal) => start = Err(refusal),
         }
@@ -36,10 +36,12 @@ pub(crate) async fn begin(
         caller.check_source(app, &start.source).await?;
         return preview(app, start, warnings);
     }
+    let is_replacing = start.as_ref().is_ok_and(|start| start.options.replaces);
     let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
     let Reply::RunStarted { run, version } = done.reply else {
         return Err(done.unexpected());
     };
+    warnings.extend(write.context.app.with_state(|it| date_check::overlaps(it, run, is_replacing)));
     let location = HeaderValue::from_str(&format!("/v1/runs/{run}"));
     let location = location.expect("a run ID is a valid header value");
     let view = Started { id: run, workflow, version, warnings };

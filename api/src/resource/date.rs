@@ -41,6 +41,12 @@ impl DateSource for BackendDates<'_> {
     ) -> Result<Vec<RunRecord>, String> {
         self.0.date_records(workflow, range, dates_max).map_err(|error| error.0)
     }
+
+    fn run(&self, id: RunId) -> Result<Option<ArchivedRun>, String> {
+        let mut live = None;
+        self.0.with_state(&mut |state| live = state.live_run(id));
+        live.map_or_else(|| self.0.finished_run(id), |run| Ok(Some(run))).map_err(|error| error.0)
+    }
 }
 
 /// Reads the dates of a workflow in batches, newest first.

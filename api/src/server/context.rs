@@ -133,9 +133,7 @@ impl AppState {
 
 /// Returns a run from the live state, with its workflow definition.
 pub(crate) fn live_run(state: &State, id: RunId) -> Option<ArchivedRun> {
-    let run = state.runs().get(&id)?;
-    let definition = Arc::clone(state.definition(run.definition));
-    Some(ArchivedRun { id, run: Arc::clone(run), definition })
+    state.live_run(id)
 }
 
 fn permit(semaphore: &Arc<Semaphore>, max: usize) -> Result<OwnedSemaphorePermit, ApiError> {

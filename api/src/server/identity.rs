@@ -87,6 +87,8 @@ macro_rules! plain_command {
             | Command::ExpireRuns(_)
             | Command::ForgetNamespace(_)
             | Command::RefreshWait(_)
+            | Command::CheckGate(_)
+            | Command::RecordSettings(_)
             | Command::PutBundle(_)
             | Command::PutSetting(_)
             | Command::RaiseAlert(_)

@@ -33,6 +33,8 @@ macro_rules! internal_command {
             | Command::ExpireRuns(_)
             | Command::ForgetNamespace(_)
             | Command::RefreshWait(_)
+            | Command::CheckGate(_)
+            | Command::RecordSettings(_)
             | Command::MintNodeId(_)
             | Command::WithdrawWorker(_)
             | Command::JudgeClock(_)

@@ -2,11 +2,12 @@
 
 use axum::Json;
 use axum::http::{StatusCode, header};
-use quorate_model::command::{AmendRun, DeleteRun, PauseWorkflow, ResumeWorkflow};
+use quorate_model::command::{AmendRun, PauseWorkflow, ResumeWorkflow};
 use quorate_model::{Amendment, ArchivedRun, Command, Name, RunId};
 use quorate_wire::request::{Attribution, UpdateRunRequest, UpdateWorkflowRequest};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
+use crate::planning::deletion::plan_delete;
 use crate::resource::precondition::Precondition;
 use crate::resource::run::{check_labels, check_priority, explain_not_found, find};
 use crate::server::error::{ApiError, bad_header};
@@ -42,8 +43,7 @@ pub(super) async fn delete_run(Path(run): Path<RunId>, write: WriteRequest) -> A
     write.context.query(&[])?;
     write.context.app.backend.catch_up().await?;
     let found = find(&write.context.app, run);
-    let workflow = found.map(|found| found.run.workflow.clone());
-    let delete = workflow.map(|workflow| Command::DeleteRun(DeleteRun { run, workflow }));
+    let delete = found.map(|found| plan_delete(&write.context.app, &found));
     let done = write.commit(delete).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }

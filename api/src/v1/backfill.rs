@@ -28,6 +28,7 @@ use serde_json::{Map, Value};
 use crate::planning::issue::refused;
 use crate::planning::link::Link;
 use crate::planning::safeguard::Safeguard;
+use crate::planning::{backfill_check, date_check};
 use crate::resource::schedule::{
     missing_schedule, no_such_schedule, point, resolve, workflow_zone,
 };
@@ -86,10 +87,16 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
             Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()
         );
     }
+    let warnings = match &planned {
+        Ok(start) => backfill_check::warnings(&write.context, &start.first).await?,
+        Err(_) => Vec::new(),
+    };
     let command = planned.map(|start| Command::StartBackfill(Box::new(start)));
     let done = write.commit(command).await?;
     let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
-    Ok(done.on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill }))))
+    // A repeated request would be warned about its own runs.
+    let warnings = if done.replayed { Vec::new() } else { warnings };
+    Ok(done.on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill, warnings }))))
 }
 
 /// Lists a backfill's scheduled times. Each names its schedule if there are several schedules.
@@ -158,7 +165,8 @@ fn plan(
     vars.extend(given.map(|(name, value)| (name.clone(), quorate_model::Json::new(value))));
     let first =
         BackfillSegment::new(schedule, version, instants, quorate_model::Json::new(&params));
-    let first = BackfillSegment { vars: Since(vars), ..first };
+    let options = Since(date_check::options(times.replace, times.ignore_upstream));
+    let first = BackfillSegment { vars: Since(vars), options, ..first };
     check(guard, &first, &definition)?;
     let dependents = if body.dependents {
         caller.check_dependents(app, &first.schedule.workflow)?;
@@ -313,7 +321,8 @@ fn dependents(
         backfilled.entry(one.id.workflow.clone()).or_default().extend(times);
         let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
         let portion = BackfillSegment::new(schedule, version, instants, params);
-        let portion = BackfillSegment { vars: first.vars.clone(), ..portion };
+        let portion =
+            BackfillSegment { vars: first.vars.clone(), options: first.options, ..portion };
         check(guard, &portion, &one.definition)?;
         portions.push(portion);
     }
@@ -513,7 +522,7 @@ async fn set_status(Path(id): Path<u64>, write: WriteRequest, to: BackfillStatus
     let command =
         SetBackfillStatus { backfill, to, word: quorate_model::Attribution { by, reason } };
     let done = write.commit(Ok(Command::SteerBackfill(command))).await?;
-    Ok(done.on(Json(BackfillAccepted { id: backfill })))
+    Ok(done.on(Json(BackfillAccepted { id: backfill, warnings: Vec::new() })))
 }
 
 /// Returns the first unfinished backfill of a repair, so that one id controls the whole repair.

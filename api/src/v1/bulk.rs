@@ -12,7 +12,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
-use quorate_model::command::{CancelRun, DeleteRun, StartRun};
+use quorate_model::command::{CancelRun, StartRun};
 use quorate_model::format::Since;
 use quorate_model::{
     ArchivedRun, Command, DurationMs, FormatVersion, IdempotencyKey, Name, Reply, Run, RunId,
@@ -28,10 +28,11 @@ use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::planning::date_check;
+use crate::planning::deletion::plan_delete;
 use crate::planning::latest::newer_than;
 use crate::planning::rerun::checked_rerun;
 use crate::planning::safeguard::Safeguard;
-use crate::planning::unmet_wait;
 use crate::resource::date;
 use crate::resource::listing::{self, FILTER_PARAMETERS, Filter};
 use crate::resource::run::{explain_not_found, grace_period};
@@ -284,7 +285,7 @@ impl Batch {
             let found = found.as_ref().ok_or_else(|| ApiError::no_such_run(*id));
             let mut command = found.and_then(|found| self.command(found));
             if let Ok(Command::StartRun(start)) = &command {
-                command = unmet_wait::check(&self.write.context, start).await.and(command);
+                command = date_check::check(&self.write.context, start).await.and(command);
             }
             let result = match &outage {
                 Some(failure) => Err(failure.clone()),
@@ -366,9 +367,7 @@ impl Batch {
                 let Attribution { by, reason } = attribution.clone();
                 Ok(Command::CancelRun(CancelRun { run, reason, by, grace: *grace }))
             }
-            Action::Delete => {
-                Ok(Command::DeleteRun(DeleteRun { run, workflow: found.run.workflow.clone() }))
-            }
+            Action::Delete => Ok(plan_delete(&self.write.context.app, found)),
         }
     }
 

@@ -285,7 +285,8 @@ routes! {
         list_workflow_runs: get VIEWER [Workflow] listing::of_workflow => 200 Page<RunView>,
         /// Start a run of a stored workflow
         create_workflow_run: post OPERATOR [Workflow]
-            start::stored(StartRunRequest, VersionSelector) => 201 Started | 200 Preview;
+            start::stored(StartRunRequest, VersionSelector, StartOptions)
+            => 201 Started | 200 Preview;
     "/v1/dependencies" Namespace lookups(workflow):
         /// Get the map of calls, waits and triggers between workflows
         ///
@@ -331,7 +332,7 @@ routes! {
         /// Store an inline workflow and start a run of it
         ///
         /// With `save=false`, the workflow is not stored.
-        create_run: post AUTHOR [Filtered] start::inline(StartRunRequest, InlineWorkflow)
+        create_run: post AUTHOR [Filtered] start::inline(StartRunRequest, InlineWorkflow, StartOptions)
             => 201 Started | 200 Preview;
     "/v1/runs/{run}" Namespace:
         /// Get a run
@@ -495,7 +496,7 @@ routes! {
             => 200 ScheduleAccepted;
     "/v1/schedules/{schedule}/trigger" Namespace:
         /// Start a run now with the parameters of a schedule
-        trigger_schedule: post OPERATOR [Schedule] start::of_schedule(StartRunRequest)
+        trigger_schedule: post OPERATOR [Schedule] start::of_schedule(StartRunRequest, StartOptions)
             => 201 Started | 200 Preview;
     "/v1/workflows/{name}/repairs" Namespace:
         /// Repair dates of a workflow

@@ -32,5 +32,6 @@ pub(super) async fn create(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     let nothing = || ApiError::new(Code::NothingFailed, detail);
     let done = write.commit(planned.and_then(|(_, command)| command.ok_or_else(nothing))).await?;
     let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
-    Ok(done.on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill }))))
+    Ok(done
+        .on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill, warnings: Vec::new() }))))
 }

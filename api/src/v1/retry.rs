@@ -12,15 +12,22 @@ use crate::server::response::ApiResult;
 
 pub(super) async fn retry(Path(id): Path<RunId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (body, attribution, RetryOptions { version, .. }): (RetryRunRequest, _, _) =
-        read_three(write.text()?.as_bytes())?;
+    let (body, attribution, RetryOptions { version, replace, ignore_upstream, .. }): (
+        RetryRunRequest,
+        _,
+        _,
+    ) = read_three(write.text()?.as_bytes())?;
     let is_dry = body.dry_run;
     write.context.app.backend.catch_up().await?;
     let earlier = run::find(&write.context.app, id)?;
     let workflow = earlier.run.workflow.clone();
     let planned = checked_rerun(&write.context, body, version, attribution, &earlier);
     let (start, warnings) = match planned {
-        Ok((start, warnings)) => (Ok(start), warnings),
+        Ok((mut start, warnings)) => {
+            (start.options.0.replaces, start.options.0.ignores_upstream) =
+                (replace, ignore_upstream);
+            (Ok(start), warnings)
+        }
         Err(failure) => (Err(failure), Vec::new()),
     };
     start::begin(&write, start, is_dry, workflow, warnings).await

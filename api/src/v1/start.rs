@@ -4,27 +4,28 @@ use std::sync::Arc;
 
 use quorate_expression::Zone;
 use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::format::Since;
 use quorate_model::plan::{self, Dates};
 use quorate_model::workflow::Definition;
 use quorate_model::{
     Attribution, FormatVersion, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger, UnixMs,
 };
 use quorate_wire::error::Code;
-use quorate_wire::request::{InlineWorkflow, StartRunRequest, VersionSelector};
+use quorate_wire::request::{InlineWorkflow, StartOptions, StartRunRequest, VersionSelector};
 use quorate_wire::time::now;
 use uuid::Uuid;
 
 use crate::planning::document::Document;
 use crate::planning::issue::refused;
 use crate::planning::params::{position, with_params};
-use crate::planning::references;
 use crate::planning::safeguard::Safeguard;
 use crate::planning::start::begin;
+use crate::planning::{date_check, references};
 use crate::resource::date::BackendDates;
 use crate::resource::run::{check_labels, check_priority};
 use crate::resource::schedule::{missing_schedule, resolve};
 use crate::resource::workflow::find;
-use crate::server::body::invalid;
+use crate::server::body::{invalid, read_three};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::{Format, Path, WriteRequest};
@@ -36,7 +37,8 @@ const INLINE_NAME: &str = "inline";
 
 pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (body, VersionSelector { version }): (StartRunRequest, _) = write.fields()?;
+    let (body, VersionSelector { version }, options): (StartRunRequest, _, _) =
+        read_three(write.text()?.as_bytes())?;
     check_request(&body)?;
     // The name must resolve to the current version, even if this node is behind.
     write.context.app.backend.catch_up().await?;
@@ -44,7 +46,7 @@ pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     let start = match find(&write, &name, version) {
         Ok((version, definition)) => {
             let source = WorkflowSource::Stored { name: name.clone(), version };
-            plan_run(body, &write, source, &definition, None).await
+            plan_run((body, options), &write, source, &definition, None).await
         }
         Err(failure) => Err(failure),
     };
@@ -52,7 +54,8 @@ pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 }
 
 pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
-    let mut body: StartRunRequest = write.read()?;
+    write.context.query(&[])?;
+    let (mut body, options): (StartRunRequest, _) = write.fields()?;
     check_request(&body)?;
     write.context.app.backend.catch_up().await?;
     let id = write.context.app.with_state(|state| resolve(state, &id));
@@ -68,7 +71,7 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
                 params.append(&mut body.params);
                 body.params = params;
                 let source = WorkflowSource::Stored { name: name.clone(), version };
-                plan_run(body, &write, source, &definition, Some(&id.name)).await
+                plan_run((body, options), &write, source, &definition, Some(&id.name)).await
             }
             None => Err(write.context.app.with_state(|state| missing_schedule(state, &id))),
         },
@@ -82,12 +85,14 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
     let (bundle, is_saved) =
         (query.parsed("bundle")?, query.one("save")?.is_none() || query.flag("save")?);
     let name = query.one("name")?.map(str::to_owned);
-    let (document, body) = match write.format()? {
+    let (document, body, options) = match write.format()? {
         Format::Yaml => {
-            (Document::of(&write, Some(or_inline(name)), bundle).await?, StartRunRequest::default())
+            let document = Document::of(&write, Some(or_inline(name)), bundle).await?;
+            (document, StartRunRequest::default(), StartOptions::default())
         }
         Format::Json => {
-            let (body, inline): (StartRunRequest, InlineWorkflow) = write.fields()?;
+            let (body, inline, options): (StartRunRequest, InlineWorkflow, _) =
+                read_three(write.text()?.as_bytes())?;
             check_request(&body)?;
             let tree = inline.workflow;
             if let Some(stored) = tree.as_str().and_then(|text| text.parse::<Name>().ok()) {
@@ -100,7 +105,7 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
             let text = tree.as_str().map_or_else(|| tree.to_string(), str::to_owned);
             let read =
                 Document::read(&write, text, Some(or_inline(inline.name.or(name))), bundle).await?;
-            (read.map_err(refused)?.with_files()?, body)
+            (read.map_err(refused)?.with_files()?, body, options)
         }
     };
     let Document { name, definition, warnings } = document;
@@ -112,7 +117,7 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
         WorkflowSource::Unsaved { name: name.clone(), definition: spec }
     };
     let is_dry = body.dry_run;
-    let start = plan_run(body, &write, source, &definition, None).await;
+    let start = plan_run((body, options), &write, source, &definition, None).await;
     begin(&write, start, is_dry, name, warnings).await
 }
 
@@ -127,7 +132,7 @@ fn check_request(body: &StartRunRequest) -> Result<(), ApiError> {
 
 /// Validates the request against the workflow and the cluster, and builds the command.
 async fn plan_run(
-    body: StartRunRequest,
+    (body, options): (StartRunRequest, StartOptions),
     write: &WriteRequest,
     source: WorkflowSource,
     definition: &Definition,
@@ -163,12 +168,20 @@ async fn plan_run(
     } else {
         Trigger::Manual
     };
-    let about = StartRun { note: Attribution { by, reason: note }, ..StartRun::new(run, source) };
+    if options.replace && !has_date {
+        let why = "needs a logical time; without one, the run has a date of its own";
+        return Err(invalid("replace", why));
+    }
+    let mut options = Since(date_check::options(options.replace, options.ignore_upstream));
+    options.0.is_dated = has_date && app.backend.cluster_version() >= FormatVersion::V4;
+    let about =
+        StartRun { options, note: Attribution { by, reason: note }, ..StartRun::new(run, source) };
     let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
     let start =
         StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
     match with_params(app, start, definition, &params) {
-        Ok(start) if found.is_empty() => {
+        Ok(mut start) if found.is_empty() => {
+            plan::claim_date(&mut start, definition, app.backend.cluster_version());
             Safeguard::of(&write.context).check_start(&start, definition, None)?;
             return Ok(start);
         }

@@ -147,7 +147,7 @@ impl Bare {
         self.apply(command.into()).answer.reply.unwrap()
     }
 
-    fn apply(&self, request: Request) -> Committed {
+    pub(crate) fn apply(&self, request: Request) -> Committed {
         let mut inner = self.inner();
         inner.index += 1;
         let index = LogIndex(inner.index);

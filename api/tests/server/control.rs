@@ -3,6 +3,7 @@
 use quorate_model::{DurationMs, Outcome, RunId, TaskId};
 use serde_json::{Value, json};
 
+use crate::repair::leader::Leader;
 use crate::site::{CHAIN, ONE, Site};
 
 const DAY: DurationMs = DurationMs(24 * 3_600_000);
@@ -56,7 +57,7 @@ async fn rerun_starts_at_the_failed_task() {
 }
 
 #[tokio::test]
-async fn rerun_warns_about_tasks_that_used_an_old_parameter() {
+async fn rerun_repeats_or_names_the_tasks_that_used_an_old_parameter() {
     let site = Site::new();
     let source = "\
 params: {day: monday, days: 1}
@@ -78,8 +79,15 @@ tasks:
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert_eq!(
         warnings[0]["message"],
-        "task load ran with a different value of day and is not rerun"
+        "task load runs again in full, because params.day has changed"
     );
+    let rerun = Leader(&site.bare).run(started["id"].as_str().unwrap().parse().unwrap()).unwrap();
+    let ends = [0, 1].map(|at| rerun.run.tasks[at].end());
+    assert_eq!(ends, [None, Some(quorate_model::TaskEnd::Succeeded)]);
+    let body = json!({ "params": { "day": "tuesday" }, "only": "tell" });
+    let started = site.post(&format!("/v1/runs/{run}/retry"), &body).await.is(201);
+    let message = "task load is not rerun, although params.day has changed";
+    assert_eq!(started["warnings"][0]["message"], message);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Limits on an operator's overrides and manual actions, and on the data that a viewer sees.
 
+mod conditions;
 mod marks;
 
 use axum::http::Method;
@@ -255,51 +256,6 @@ async fn version_from_before_an_approval_cannot_be_run() {
 
 const PAY: &str = "{id: pay, needs: ok, trigger_rule: none_failed, run: x}";
 const BIG: &str = "{id: big, when: 'params.amount > 100', noop: true}";
-
-#[tokio::test]
-async fn rerun_cannot_reuse_a_condition_for_other_parameters() {
-    let switch = "{id: big, switch: [{when: 'params.amount > 100', then: ok}, {else: other}]}";
-    for (head, big) in [
-        ("params: {amount: 5, note: a}", BIG),
-        ("params: {amount: 5, note: a}", switch),
-        ("params: {amount: {type: int}, note: a}", BIG),
-        ("params: {amount: 5, note: a}\nallow_overrides: params.amount", BIG),
-    ] {
-        let office = Office::with(&format!(
-            "{head}\ntasks:\n- {{id: build, run: x}}\n- {big}\n- {OK}, needs: [big, build]}}\n\
-             - {PAY}\n- {{id: other, noop: true}}"
-        ))
-        .await;
-        let run = started(&office.submit(json!({"params": {"amount": 5}})).await);
-        office.succeed(run, 0, "{}");
-        office.fail(run, 3);
-        let more = json!({"amount": 1_000_000});
-        let reused = "reusing task big with this value of params.amount";
-        refused(&office.retry(run, json!({"from": "build", "params": more})).await, reused);
-
-        // The value cannot be changed in an earlier rerun either.
-        let step = started(&office.retry(run, json!({"only": "build", "params": more})).await);
-        office.succeed(step, 0, "{}");
-        refused(&office.retry(step, json!({"from": "build"})).await, reused);
-
-        for body in [
-            json!({}),
-            json!({"from": "build"}),
-            json!({"from": "build", "params": {"note": "b", "amount": 6}}),
-            json!({"from": "big", "params": more}),
-        ] {
-            office.retry(run, body).await.is(201);
-        }
-    }
-}
-
-#[tokio::test]
-async fn partial_run_cannot_prepare_a_condition_for_a_rerun() {
-    let tasks = format!("[{BIG}, {OK}, needs: big}}, {PAY}]");
-    let office = Office::with(&format!("params: {{amount: 500}}\ntasks: {tasks}")).await;
-    bypasses(&office.submit(json!({"until": "big", "params": {"amount": 5}})).await);
-    office.submit(json!({"until": "big", "params": {"amount": 900}})).await.is(201);
-}
 
 #[tokio::test]
 async fn action_in_a_child_run_cannot_decide_the_approval_of_its_parent() {

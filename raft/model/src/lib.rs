@@ -85,8 +85,8 @@ pub use types::bundle::{BUNDLES_MAX, Bundle, BundleId, BundleIdError};
 pub use types::calendar::{Calendar, Shift, calendar};
 pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt};
 pub use types::checksum::{AttemptFiles, Checksum};
-pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, Parent};
-pub use types::concurrency::{ConcurrencyTicket, Preemption, QUEUED_RUNS_MAX};
+pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, OnceOnly, Parent};
+pub use types::concurrency::{ConcurrencyTicket, DateOptions, Preemption, QUEUED_RUNS_MAX};
 pub use types::connection::{
     AttemptConnections, Connection, ConnectionUse, Endpoint, PinnedConnection,
 };
@@ -95,6 +95,7 @@ pub use types::date_record::{DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Outline
 pub use types::effect::{Dispatch, Effect, Event};
 pub use types::exit::{ExitCodes, Reschedule, SAVED_STATE_BYTES_MAX};
 pub use types::failure::FailedTask;
+pub use types::gate::{Gap, Gate, WatchedDates};
 pub use types::id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
     NAME_BYTES_MAX, NAME_CHARS_MAX, NAME_UTF8_BYTES_MAX, NAMESPACE_BYTES_MAX, Name, NameError,
@@ -117,6 +118,7 @@ pub use types::namespace_record::{
 };
 pub use types::pool::Pool;
 pub use types::reason::{Reason, ReasonArgument, ReasonCode};
+pub use types::received::{RECEIVED_MAX, Received};
 pub use types::rejection::Rejection;
 pub use types::repair::{KeptTasks, RepairDate, RepairMode, RepairStep, RunValues};
 pub use types::reply::{Answer, Reply};

@@ -18,7 +18,6 @@ mod resolutions;
 pub(super) mod retention;
 mod schedules;
 mod sessions;
-mod triggers;
 mod upgrade;
 mod waits;
 
@@ -136,11 +135,7 @@ fn begin(
 
 /// Finds a run in the live state or in the history.
 pub(super) fn find_run(node: &Node, id: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
-    let live = node.with_state(|state| {
-        let run = Arc::clone(state.runs().get(&id)?);
-        let definition = Arc::clone(state.definition(run.definition));
-        Some(ArchivedRun { id, run, definition })
-    });
+    let live = node.with_state(|state| state.live_run(id));
     if live.is_some() { Ok(live) } else { node.history().get(id) }
 }
 

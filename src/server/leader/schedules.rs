@@ -16,7 +16,7 @@ use quorate_model::{Command, Json, Name, Request, RunId, SettingKind, Settings, 
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
-use super::{find_run, propose, triggers};
+use super::{find_run, propose};
 use crate::caps::Caps;
 use crate::dates::NodeDates;
 
@@ -66,9 +66,11 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
             let budget = Budget::new();
             let due = due.into_iter().take_while(|_| budget.has_fuel());
             let history = planner.history();
-            commands.extend(
-                due.map_while(|due| history.decide(|| triggers::fire(&planner, due, &vars))),
-            );
+            let fire = |due| {
+                let run = RunId(uuid::Uuid::now_v7());
+                quorate_api::spec::fire_trigger(&NodeDates(&planner), due, run, &vars)
+            };
+            commands.extend(due.map_while(|due| history.decide(|| fire(due))));
             commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));
             let repairs = history.decide(|| advance_repairs(&planner, &backfills, &vars));
             commands.extend(repairs.unwrap_or_default());

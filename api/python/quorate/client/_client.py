@@ -88,6 +88,8 @@ class Client:
         priority: int | None = None,
         version: int | None = None,
         note: str | None = None,
+        replace: bool = False,
+        ignore_upstream: bool = False,
         idempotency_key: str | None = None,
     ) -> str:
         """Start a stored workflow, and return the ID of the run.
@@ -98,6 +100,7 @@ class Client:
         maps = {"params": params, "vars": variables, "labels": labels}
         body: Json = {key: dict(sorted(value.items())) for key, value in maps.items() if value}
         body |= _given(logical_time=logical_time, priority=priority, version=version, note=note)
+        body |= _given(replace=replace or None, ignore_upstream=ignore_upstream or None)
         path = route("workflows", workflow, "runs")
         started = self.request("POST", path, body, idempotency_key=idempotency_key)
         for warning in started.get("warnings", []):

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, kept_results};
 use quorate_model::{
-    ArchivedRun, BackfillId, BackfillTime, Date, DateState, Json, KeptTasks, MAIN, Name,
+    ArchivedRun, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN, Name,
     RepairDate, RepairMode, RunId, RunValues, Trigger,
 };
 use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
-use quorate_wire::view::{RepairAction, RepairCause, RepairDateView, RepairTask};
+use quorate_wire::view::{RepairAction, RepairCause, RepairDateView};
 use serde_json::{Map, Value};
 
 use super::artifacts::Artifacts;
@@ -56,7 +56,12 @@ impl<'a> Planner<'a> {
     pub(super) fn new(context: &'a RequestContext, dates: &'a Dates<'a>) -> Self {
         Self {
             guard: Safeguard::of(context),
-            upstream: Upstream { app: &context.app, dates, recomputed: BTreeMap::new() },
+            upstream: Upstream {
+                app: &context.app,
+                dates,
+                recomputed: BTreeMap::new(),
+                planned: BTreeMap::new(),
+            },
             artifacts: Artifacts::new(&context.app),
             task_count: 0,
             warnings: BTreeSet::new(),
@@ -146,6 +151,7 @@ impl<'a> Planner<'a> {
         let Workflow { name, version, .. } = workflow;
         let dates = self.upstream.recomputed.entry(name.clone()).or_default();
         dates.entry(instant.at).or_default().extend(tasks);
+        self.upstream.planned.entry(name.clone()).or_default().insert(instant.at);
         self.steps.push(Step { workflow: name.clone(), version: *version, instant, plan });
     }
 
@@ -160,7 +166,7 @@ impl<'a> Planner<'a> {
         let earlier = date.newest().map(|record| app.run(record.run)).transpose()?.flatten();
         let prepared = self.prepare(workflow, target, earlier.as_ref())?;
         let Some((values, start)) = prepared else { return Ok(()) };
-        let mut selection = Selection::new(app, definition, date, &start)?;
+        let mut selection = Selection::new(app, self.upstream.dates, definition, date, &start)?;
         target.requested.iter().for_each(|&at| selection.add(at, RepairCause::Requested));
         for link in changed {
             if let LinkKind::Wait(at, _) = link.kind {
@@ -171,23 +177,17 @@ impl<'a> Planner<'a> {
         if target.is_whole {
             selection.add_broken();
         }
-        for link in &workflow.links {
-            // An upstream date may have failed since the wait accepted it.
-            if let LinkKind::Wait(at, _) = link.kind
-                && definition.tasks[at].action.wait().is_some()
-                && !selection.chosen.contains_key(&at)
-                && self.upstream.unmet(link, date)?.iter().any(|read| !read.runs.is_empty())
-            {
-                selection.invalidate(at);
-            }
+        let gaps = self.upstream.gaps(workflow, date)?;
+        // An upstream date may have failed since the wait accepted it.
+        for gap in gaps.iter().filter(|gap| gap.state != DateState::Missing) {
+            let wait = gap.wait.map(|at| at as usize);
+            let wait = wait.filter(|&at| definition.tasks[at].action.wait().is_some());
+            wait.into_iter().for_each(|at| selection.invalidate(at));
         }
         let instant = BackfillTime { at: date.at, since: start.trigger.since(date.at) };
         let kept = self.checked(workflow, &mut selection, start, earlier.as_ref())?;
-        self.warn(workflow, date, &selection, &kept)?;
-        let chosen = selection.chosen.iter().map(|(&at, &cause)| (&definition.tasks[at], cause));
-        let chosen = chosen.filter(|(spec, _)| !spec.disabled);
-        let tasks: Vec<_> =
-            chosen.map(|(spec, cause)| RepairTask { id: spec.id.clone(), cause }).collect();
+        self.warn((workflow, date), &selection, &gaps, &kept)?;
+        let tasks = selection.tasks();
         let ids = tasks.iter().map(|task| task.id.clone()).collect();
         let reused = kept.reused.values().flatten();
         self.views.push(RepairDateView {
@@ -216,10 +216,9 @@ impl<'a> Planner<'a> {
         Target { date, is_per_schedule, .. }: &Target,
         earlier: Option<&ArchivedRun>,
     ) -> Result<Option<(RunValues, StartRun)>, ApiError> {
-        let release = if earlier.is_some_and(|earlier| earlier.run.parent.is_some()) {
-            Release::Blocked(
-                "a task of another workflow started it; repair that workflow".to_owned(),
-            )
+        let release = if let Some(parent) = earlier.and_then(|it| it.run.parent.as_ref()) {
+            let run = parent.task.run;
+            Release::Blocked(format!("a task of run {run} started it; repair that run's workflow"))
         } else if date.schedule.is_some() && !workflow.definition.schedules.is_empty() {
             Release::Untriggered
         } else {
@@ -322,23 +321,21 @@ impl<'a> Planner<'a> {
     /// Warns about waits that cannot end well, and about reused results of old code.
     fn warn(
         &mut self,
-        workflow: &Workflow,
-        date: &Date,
+        (workflow, date): (&Workflow, &Date),
         selection: &Selection<'_>,
+        gaps: &[Gap],
         kept: &KeptTasks,
     ) -> Result<(), ApiError> {
-        let Workflow { name, definition, links, .. } = workflow;
+        let Workflow { name, definition, .. } = workflow;
         if !date.other_runs.is_empty() {
             self.warnings.insert(format!(
                 "runs of {name} that override variables do not count; this repair uses the usual variables"
             ));
         }
-        for link in links.iter().filter(|link| self.guard.caller.may_read(&link.upstream)) {
-            if matches!(link.kind, LinkKind::Wait(at, _) if selection.chosen.contains_key(&at))
-                && let Some(unmet) = self.upstream.unmet(link, date)?.pop()
-            {
-                let (reader, upstream) = (label(workflow, date), &link.upstream);
-                let (at, state) = (workflow.zone().date_time(unmet.at.0), unmet.state);
+        for Gap { wait, workflow: upstream, local: at, state, .. } in gaps {
+            let is_chosen = wait.is_some_and(|at| selection.chosen.contains_key(&(at as usize)));
+            if is_chosen && self.guard.caller.may_read(upstream) {
+                let reader = label(workflow, date);
                 self.warnings.insert(format!(
                     "{reader} reads {upstream} {at}, which is {state} and is not part of this repair"
                 ));

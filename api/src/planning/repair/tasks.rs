@@ -1,17 +1,19 @@
 //! Selects the tasks that repair one date, and the results that they reuse.
 
+use std::cell::LazyCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::carry_over;
+use quorate_model::plan::{Dates, NewValues, Reads, carry_over};
 use quorate_model::workflow::{Definition, Graph, TaskDefinition};
 use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, RunId, TaskEnd};
-use quorate_wire::view::RepairCause;
+use quorate_wire::view::{RepairCause, RepairTask};
 
 use super::artifacts::Artifacts;
-use crate::planning::latest::{may_read, text_of};
+use super::unreadable;
+use crate::resource::date::BackendDates;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
@@ -36,6 +38,8 @@ pub(super) struct Selection<'a> {
     /// The runs that hold the results, with the tasks of `definition`.
     runs: BTreeMap<RunId, ArchivedRun>,
     priors: Vec<Prior>,
+    /// The tasks that would get another value than before, each with the name of that value.
+    changed: BTreeMap<usize, String>,
     /// The tasks that run, each with its own cause if it has one.
     pub(super) chosen: BTreeMap<usize, Option<RepairCause>>,
 }
@@ -44,23 +48,41 @@ impl<'a> Selection<'a> {
     /// Reads the results of `date` for a run with the values of `start`.
     pub(super) fn new(
         app: &AppState,
+        dates: &Dates<'_>,
         definition: &'a Arc<Definition>,
         date: &'a Date,
         start: &StartRun,
     ) -> Result<Self, ApiError> {
-        let mut runs = BTreeMap::new();
+        let source = BackendDates(&*app.backend);
+        let values = NewValues::of(start, definition, &source);
+        let (mut runs, mut compared) = (BTreeMap::new(), BTreeMap::new());
         for id in date.tasks().filter_map(|(_, task)| task.run).collect::<BTreeSet<_>>() {
             // An imported result has no outputs, like one whose run has expired.
-            let found = app.run(id)?.filter(|found| !found.run.is_imported());
-            runs.extend(found.map(|found| (id, carry_over(&found, definition))));
+            let Some(found) = app.run(id)?.filter(|it| !it.run.is_imported()) else { continue };
+            runs.insert(id, carry_over(&found, definition));
+            compared.insert(id, values.against(found));
         }
+        let holders: BTreeMap<_, _> = date.tasks().map(|(id, task)| (id, task.run)).collect();
+        let changed = definition.tasks.iter().enumerate().filter_map(|(at, spec)| {
+            Some((at, compared.get(&(*holders.get(&spec.id)?)?)?.of_task(&spec.id)?))
+        });
         let (graph, priors, chosen) = (Graph::new(&definition.tasks), Vec::new(), BTreeMap::new());
-        let mut new = Self { definition, graph, date, runs, priors, chosen };
-        new.priors = (0..definition.tasks.len()).map(|at| new.prior(at, start)).collect();
+        let mut new =
+            Self { definition, graph, date, runs, priors, changed: changed.collect(), chosen };
+        new.priors = (0..definition.tasks.len()).map(|at| new.prior(at)).collect();
+        if new.priors.iter().any(|prior| matches!(prior, Prior::Broken(_, Some(_)))) {
+            // The finished items of a failed task may have read data that has changed since.
+            let outdated = dates.outdated_reads(start.source.name(), date).map_err(unreadable)?;
+            for (prior, spec) in new.priors.iter_mut().zip(&definition.tasks) {
+                if let Prior::Broken(_, resumed) = prior {
+                    resumed.take_if(|_| outdated.contains_key(&spec.id));
+                }
+            }
+        }
         Ok(new)
     }
 
-    fn prior(&self, at: usize, start: &StartRun) -> Prior {
+    fn prior(&self, at: usize) -> Prior {
         let spec = &self.definition.tasks[at];
         if spec.hook.is_some() || spec.disabled {
             return Prior::Fixed;
@@ -74,9 +96,7 @@ impl<'a> Selection<'a> {
         let source = task.run.and_then(|run| self.runs.get(&run));
         let misfit = source.and_then(|source| match source.run.tasks[at].end() {
             None => Some(RepairCause::GraphChanged),
-            Some(_) => {
-                self.had_other_values(spec, source, start).then_some(RepairCause::ValuesChanged)
-            }
+            Some(_) => self.changed.contains_key(&at).then_some(RepairCause::ValuesChanged),
         });
         let source = source.map(|source| source.id).filter(|_| misfit.is_none());
         match (task.state, misfit) {
@@ -93,23 +113,22 @@ impl<'a> Selection<'a> {
         }
     }
 
-    fn had_other_values(
-        &self,
-        spec: &TaskDefinition,
-        source: &ArchivedRun,
-        start: &StartRun,
-    ) -> bool {
-        // A variable also reaches sub-workflows and environments, so any task may have read it.
-        if source.run.vars != start.vars {
-            return true;
-        }
-        if source.run.params == start.params {
-            return false;
-        }
-        let (then, now) = (source.run.params.value(), start.params.value());
-        let text = text_of(self.definition, spec);
-        let mut used = then.as_object().into_iter().flatten();
-        used.any(|(name, value)| now.get(name) != Some(value) && may_read(&text, "params", name))
+    /// Describes the tasks that run.
+    pub(super) fn tasks(&self) -> Vec<RepairTask> {
+        let enabled = self.chosen.iter().filter(|(at, _)| !self.definition.tasks[**at].disabled);
+        let describe = |(&at, &cause): (&usize, &Option<RepairCause>)| {
+            let spec = &self.definition.tasks[at];
+            let cell = self.date.task(spec.id.as_str());
+            let earlier = cell.and_then(|cell| self.runs.get(&cell.run?));
+            let lost = cell.is_some_and(|cell| cell.end == Some(TaskEnd::Lost))
+                || earlier.is_some_and(|it| it.run.tasks[at].is_lost(spec));
+            // A task that only follows another one may still repeat lost work.
+            let cause = cause.or(lost.then_some(RepairCause::Failed));
+            let changed =
+                self.changed.get(&at).filter(|_| cause == Some(RepairCause::ValuesChanged));
+            RepairTask { id: spec.id.clone(), cause, changed: changed.cloned(), lost }
+        };
+        enabled.map(describe).collect()
     }
 
     /// Runs a task and its downstream tasks.
@@ -167,7 +186,11 @@ impl<'a> Selection<'a> {
             let readable = self.upstream_of(readers).into_iter();
             inputs.extend(readable.filter(|&at| !definition.tasks[at].artifacts.is_empty()));
             let undone = self.undone_setups();
-            let text = serde_json::to_string(&(&running, &definition.outputs)).unwrap_or_default();
+            let reads = LazyCell::new(|| {
+                let tasks = running.iter().map(|spec| Reads::of_task(definition, spec));
+                let outputs = definition.outputs.values().map(|text| Reads::of_template(text));
+                tasks.chain(outputs).fold(Reads::default(), Reads::merged)
+            });
             for (at, spec) in definition.tasks.iter().enumerate() {
                 let (id, is_input) = (spec.id.as_str(), inputs.contains(&at));
                 let cause = match self.priors[at] {
@@ -179,7 +202,7 @@ impl<'a> Selection<'a> {
                     Prior::Broken(cause, _) => {
                         (is_input || upstream.contains(&at)).then_some(cause)
                     }
-                    Prior::Expired => (is_input || may_read(&text, "tasks", id) || self.steers(at))
+                    Prior::Expired => (is_input || reads.has_task(spec) || self.steers(at))
                         .then_some(RepairCause::ResultExpired),
                     Prior::Reusable(run) if is_input && checked.insert(at) => {
                         (!artifacts.exist(run, id)?).then_some(RepairCause::ArtifactsGone)

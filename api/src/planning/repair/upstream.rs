@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::plan::{Dates, ResolvedTrigger, event_seen_from, missing_outputs};
-use quorate_model::workflow::{EventSource, ExpectedResult};
-use quorate_model::{BACKFILL_TIMES_MAX, Date, DateState, Name, RunId, SettingKind, UnixMs};
+use quorate_model::plan::{
+    Dates, PlannedDates, Reader, ResolvedTrigger, event_seen_from, missing_outputs,
+};
+use quorate_model::workflow::EventSource;
+use quorate_model::{BACKFILL_TIMES_MAX, Date, Gap, Name, RunId, SettingKind, UnixMs};
 use quorate_spec::{Event, run_of_event};
 use serde_json::{Map, Value, json};
 
@@ -20,6 +22,8 @@ pub(super) struct Upstream<'a> {
     pub(super) dates: &'a Dates<'a>,
     /// The tasks that the repair runs on the dates planned so far.
     pub(super) recomputed: BTreeMap<Name, BTreeMap<UnixMs, BTreeSet<Name>>>,
+    /// The dates of `recomputed`.
+    pub(super) planned: PlannedDates,
 }
 
 /// What the workflow triggers say about a run that the repair starts in their place.
@@ -49,23 +53,16 @@ impl Upstream<'_> {
         self.dates.list(&link.upstream, span, BACKFILL_TIMES_MAX).map_err(unreadable)
     }
 
-    /// Returns the upstream dates that `link` needs, that have not succeeded and are not repaired.
-    pub(super) fn unmet(&self, link: &Link, date: &Date) -> Result<Vec<Date>, ApiError> {
-        let planned = self.recomputed.get(&link.upstream);
-        let is_unmet = |read: &Date| {
-            let state = match &link.kind {
-                LinkKind::Wait(_, Some(task)) => read.task(task.as_str()).map(|task| task.state),
-                LinkKind::Wait(_, None) | LinkKind::Trigger(_) => None,
-            };
-            link.wanted == ExpectedResult::Succeeded
-                && state.unwrap_or(read.state) != DateState::Succeeded
-                && !planned.is_some_and(|planned| planned.contains_key(&read.at))
-        };
-        Ok(self.read(link, date)?.into_iter().filter(is_unmet).collect())
+    /// Returns the incomplete upstream dates of a date, except those that the repair completes.
+    pub(super) fn gaps(&self, workflow: &Workflow, date: &Date) -> Result<Vec<Gap>, ApiError> {
+        self.dates.gaps(&self.reader(workflow, date)).map_err(unreadable)
     }
 
-    /// Evaluates the workflow triggers for a date. No wait protects a triggered workflow from an
-    /// incomplete upstream date, so the repair must.
+    fn reader<'r>(&'r self, workflow: &'r Workflow, date: &Date) -> Reader<'r> {
+        Reader::of_date(&workflow.name, &workflow.definition, date, &self.planned)
+    }
+
+    /// Evaluates the workflow triggers for a date. A date whose run could only fail is blocked.
     pub(super) fn release(&self, workflow: &Workflow, date: &Date) -> Result<Release, ApiError> {
         let mut found = Release::Untriggered;
         for trigger in 0..workflow.definition.triggers.len() {
@@ -94,8 +91,8 @@ impl Upstream<'_> {
             let read = self.read(link, date)?;
             let last = read.iter().find(|read| read.schedule.is_some()).or_else(|| read.first());
             let newest = last.and_then(Date::newest).map(|record| record.run);
-            if newest.is_none() || !self.unmet(link, date)?.is_empty() {
-                blocker = Some(&link.upstream);
+            if newest.is_none() {
+                blocker = Some(link.upstream.clone());
             }
             // An hour or a day follows the one before it, even without an upstream interval.
             let before = UnixMs(date.at.0.saturating_sub(u64::from(link.window != "same")));
@@ -104,7 +101,9 @@ impl Upstream<'_> {
             runs.extend(newest);
             is_triggered |= !read.is_empty();
         }
-        match blocker {
+        let (reader, spec) = (self.reader(workflow, date), &workflow.definition.triggers[trigger]);
+        let gap = self.dates.trigger_gap(&reader, spec).map_err(unreadable)?;
+        match gap.map(|gap| gap.workflow).or(blocker) {
             _ if !is_triggered => Ok(Release::Untriggered),
             Some(name) => Ok(Release::Blocked(format!(
                 "{name} is not complete for this date; repair it first"

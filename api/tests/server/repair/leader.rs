@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use quorate_api::backend::Backend;
 use quorate_model::command::UpgradeCluster;
@@ -28,11 +27,15 @@ impl DateSource for Leader<'_> {
     ) -> Result<Vec<RunRecord>, String> {
         self.0.date_records(name, range, max).map_err(|error| error.0)
     }
+
+    fn run(&self, id: RunId) -> Result<Option<ArchivedRun>, String> {
+        Ok(Leader::run(self, id))
+    }
 }
 
 impl Leader<'_> {
     pub(crate) fn upgrade(&self) {
-        let upgrade = UpgradeCluster { to: FormatVersion::V3, release_hold: false };
+        let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: false };
         self.0.commit(Command::UpgradeCluster(upgrade));
     }
 
@@ -43,11 +46,7 @@ impl Leader<'_> {
     }
 
     pub(crate) fn run(&self, id: RunId) -> Option<ArchivedRun> {
-        let live = self.read(|state| {
-            let run = Arc::clone(state.runs().get(&id)?);
-            Some(ArchivedRun { id, definition: Arc::clone(state.definition(run.definition)), run })
-        });
-        live.or_else(|| self.0.finished_run(id).unwrap())
+        self.read(|state| state.live_run(id)).or_else(|| self.0.finished_run(id).unwrap())
     }
 
     /// Returns the tasks that wait for a worker, in the order in which their runs were created.

@@ -1,6 +1,6 @@
 //! Plans of repairs, their limits, and the roles and safeguards that apply to them.
 
-mod leader;
+pub(crate) mod leader;
 mod property;
 mod warehouse;
 

@@ -46,7 +46,7 @@ pub use namespace::{
 pub use repair::{RepairCell, RepairRequest};
 pub use run::{
     CancelOptions, InlineWorkflow, RetryOptions, RetryRunRequest, RetryScope, RetryVersion,
-    StartRunRequest, UpdateRunRequest, VersionSelector,
+    StartOptions, StartRunRequest, UpdateRunRequest, VersionSelector,
 };
 pub use run_list::{RUN_TRIGGERS, RunOrder, RunOrderError, RunSortKey};
 use serde::de::Error as _;
@@ -138,6 +138,12 @@ pub struct BackfillTimes {
     /// Variables to override in every run, including those of dependent workflows.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub vars: BTreeMap<Name, Value>,
+    /// Cancel the unfinished runs that have the same date and values, instead of waiting for them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replace: bool,
+    /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_upstream: bool,
 }
 
 impl BackfillTimes {

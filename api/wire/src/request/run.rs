@@ -112,6 +112,26 @@ pub struct RetryOptions {
     /// Workflow version to run. Default: `original`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<RetryVersion>,
+    /// Cancel the unfinished runs that have the same date and values, instead of waiting for them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replace: bool,
+    /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_upstream: bool,
+}
+
+/// How a new run treats the other runs of its date, and its upstream dates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// Cancel the unfinished runs that have the same date and values, instead of waiting for them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replace: bool,
+    /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_upstream: bool,
 }
 
 /// The workflow version of a rerun.

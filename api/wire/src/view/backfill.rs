@@ -154,4 +154,7 @@ impl BackfillView {
 pub struct BackfillAccepted {
     /// Backfill ID.
     pub id: BackfillId,
+    /// Warnings about the dates of a new backfill.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<crate::error::ValidationIssue>,
 }

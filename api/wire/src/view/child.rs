@@ -26,7 +26,7 @@ pub struct ChildView {
 
 impl ChildView {
     pub(super) fn of(child: &Child) -> Self {
-        let &Child { attempt, run, begun, ended, ruling: _, cause: _ } = child;
+        let &Child { attempt, run, begun, ended, .. } = child;
         Self {
             attempt: attempt.0,
             run,

@@ -67,11 +67,7 @@ impl RepairDateView {
         if self.tasks.is_empty() {
             return "none; a new run completes the date".to_owned();
         }
-        let describe = |RepairTask { id, cause }: &RepairTask| match cause {
-            Some(cause) => format!("{id} ({})", cause.text()),
-            None => id.to_string(),
-        };
-        self.tasks.iter().map(describe).collect::<Vec<_>>().join(", ")
+        self.tasks.iter().map(|task| task.describe(str::to_owned)).collect::<Vec<_>>().join(", ")
     }
 
     /// Describes the parameters and variables, such as `vars.stage="dev"`.
@@ -105,6 +101,25 @@ pub struct RepairTask {
     /// Why the task runs. Absent if it follows another task that runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<RepairCause>,
+    /// The value that differs from the one that the task received, such as `params.region`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<String>,
+    /// Whether the task was lost, so that its work may have been done. The cause is then `failed`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
+}
+
+impl RepairTask {
+    /// Describes the task and why it runs. `translate` maps the fixed phrases.
+    pub fn describe(&self, translate: impl Fn(&'static str) -> String) -> String {
+        let Self { id, cause, changed, lost } = self;
+        let cause = cause.map(|cause| if *lost { "lost, outcome unknown" } else { cause.text() });
+        match (cause.map(translate), changed) {
+            (Some(cause), Some(changed)) => format!("{id} ({cause}: {changed})"),
+            (Some(cause), None) => format!("{id} ({cause})"),
+            (None, _) => id.to_string(),
+        }
+    }
 }
 
 /// Why a repair runs a task.

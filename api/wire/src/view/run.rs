@@ -332,7 +332,10 @@ impl RunView {
             version: run.version,
             state: RunState::from(&**run),
             stopping,
-            waits_for: run.is_queued().then(|| queued_reason(run, definition)),
+            waits_for: run
+                .is_queued()
+                .then(|| queued_reason(run, definition))
+                .or_else(|| gated_reason(run)),
             pause: run.pause.as_ref().map(PauseView::of),
             interventions: Vec::new(),
             alerts: Vec::new(),
@@ -407,6 +410,9 @@ impl RunView {
             let waits_for = waits_for.map(|(quota, limit)| format!("{quota} (limit {limit})"));
             return Self { alerts, waits_for, ..self };
         }
+        if found.run.waits_for_writer().is_some() {
+            return Self { alerts, ..self };
+        }
         Self { alerts, ..self.with_blockers(state.queue_blockers(found.id)) }
     }
 
@@ -436,12 +442,21 @@ impl RunView {
 
 /// Describes what a queued run waits for, without looking at other runs.
 pub(super) fn queued_reason(run: &Run, definition: &Definition) -> String {
+    if let Some(writer) = run.waits_for_writer() {
+        return format!("run {writer} to finish, because it has the same date and values");
+    }
     if run.waits_for_quota() {
         return format!("the live runs quota of namespace {}", run.workflow.namespace_str());
     }
     let limit = definition.concurrency.as_ref().map_or(1, |spec| spec.limit);
     let limit = run.turn.as_ref().and_then(|turn| *turn.raised_limit).unwrap_or(limit);
     format!("a free slot (workflow {} has a concurrency limit of {limit})", run.workflow)
+}
+
+/// Describes the upstream date for which the ready tasks of a run wait.
+pub(super) fn gated_reason(run: &Run) -> Option<String> {
+    let gap = run.awaited_date()?;
+    Some(format!("{} to finish its run for {}", gap.workflow, gap.local))
 }
 
 /// The origin of a rerun.

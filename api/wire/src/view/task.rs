@@ -399,7 +399,8 @@ impl TaskView {
     pub fn within(self, state: &State, run: RunId) -> Self {
         let id = TaskId { run, index: self.position };
         let status = state.task(id).map(|task| &task.status);
-        let may_begin = matches!(status, Ok(TaskStatus::Ready)) && !state.is_held(run);
+        let may_begin =
+            matches!(status, Ok(TaskStatus::Ready)) && !state.is_held(run) && !state.is_gated(run);
         if !may_begin && !matches!(status, Ok(TaskStatus::Running(_))) {
             return self;
         }
@@ -511,7 +512,7 @@ fn waits_for(
     let plain = |text: &str| Some(vec![MessagePart::text(text)]);
     let timed = |text: &str, time| Some(vec![MessagePart::text(text), time]);
     match &task.status {
-        TaskStatus::Waiting(_) if run.waits_for_quota() => {
+        TaskStatus::Waiting(_) if run.waits_for_quota() || run.waits_for_writer().is_some() => {
             plain(&super::run::queued_reason(run, definition))
         }
         TaskStatus::Waiting(_) if run.status == RunStatus::Queued => plain("its run to start"),
@@ -524,6 +525,9 @@ fn waits_for(
         TaskStatus::Ready | TaskStatus::Deciding if run.preemption().is_some() => {
             plain("its preempted run to continue")
         }
+        TaskStatus::Ready | TaskStatus::Deciding if run.is_gated() => plain(
+            super::run::gated_reason(run).as_deref().unwrap_or("a check of its upstream dates"),
+        ),
         TaskStatus::Deciding => plain("its condition to be evaluated"),
         TaskStatus::Ready => plain(&BlockedReason::full(&spec.demand).to_string()),
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) && spec.poll.is_none() => {

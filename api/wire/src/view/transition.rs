@@ -188,7 +188,7 @@ impl TransitionView {
     }
 
     fn of_child(child: &Child) -> impl Iterator<Item = Self> + use<> {
-        let &Child { attempt, run, begun, ended, ruling: _, cause: _ } = child;
+        let &Child { attempt, run, begun, ended, .. } = child;
         let began = Self {
             attempt: Some(attempt.0),
             child: Some(run),

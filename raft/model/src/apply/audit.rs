@@ -82,6 +82,8 @@ impl Command {
             | Self::ExpireRuns(_)
             | Self::ForgetNamespace(_)
             | Self::RefreshWait(_)
+            | Self::CheckGate(_)
+            | Self::RecordSettings(_)
             | Self::MintNodeId(_)
             | Self::WithdrawWorker(_)
             | Self::JudgeClock(_)

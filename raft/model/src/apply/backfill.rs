@@ -46,7 +46,11 @@ impl State {
         if found.is_finished() && found.repair.is_some() {
             found.repair.0 = Some(Arc::from([]));
         }
-        found.is_finished().then_some(found.status)
+        let status = found.is_finished().then_some(found.status);
+        if let Some(definition) = found.definition.0.take_if(|_| status.is_some()) {
+            self.release_definition(definition);
+        }
+        status
     }
 
     /// Drops the pending triggers that the rest of a repair waits for, and returns the unfinished

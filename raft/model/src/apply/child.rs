@@ -4,19 +4,21 @@
 //! and stopping or pausing the parent run propagates to the child.
 
 use crate::apply::output::Output;
-use crate::apply::{attempt, concurrency, intervention, propagate};
+use crate::apply::{attempt, concurrency, gate, intervention, propagate};
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
-use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, Parent};
+use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, OnceOnly, Parent};
+use crate::types::concurrency::DateOptions;
 use crate::types::effect::Event;
 use crate::types::failure::FailedTask;
 use crate::types::id::{Json, LogIndex, Name, RunId, TaskId};
 use crate::types::intervention::{Pause, PauseScope};
 use crate::types::reason::Reason;
+use crate::types::received::Received;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::task::{ForcedResult, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
-use crate::types::workflow::Definition;
+use crate::types::workflow::{Definition, OnLost};
 
 /// Starts a child run as the next attempt of a task, which must already be dequeued.
 pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run, of: Parent) {
@@ -33,6 +35,8 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run,
         ended: None,
         ruling: None,
         cause: Since(None),
+        received: Since(None),
+        once_only: Since(None),
     });
     if is_awaited {
         found.status = TaskStatus::Nested;
@@ -40,7 +44,9 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run,
     } else {
         propagate::end_task(state, output, task, TaskEnd::Succeeded);
     }
-    propagate::create_run(state, output, id, Run { parent: Some(Box::new(of)), ..run });
+    gate::on_task_started(state, output, task);
+    let run = Run { parent: Some(Box::new(of)), ..run };
+    propagate::create_run(state, output, id, run, DateOptions::default());
 }
 
 /// Passes the result of a child run to the task that waits for it.
@@ -59,12 +65,14 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         // The tasks of the run and their errors are private to its namespace.
         (why, cause) = (Some(Reason::awaited_run_did_not_succeed(&id, &run.workflow)), None);
     }
+    let (received, once_only) = (received_by(run), once_only(state, run));
     let stamp = state.stamp();
     let found = state.task_mut(task);
     let mut forced = None;
     if let Some(child) = found.children.last_mut() {
         child.ended = Some((end, stamp));
         child.cause = Since(cause.map(Box::new));
+        (child.received.0, child.once_only.0) = (received, once_only);
         forced = child.ruling.take();
     }
     if let Some(ForcedResult { end, outputs }) = forced.filter(|_| end != RunEnd::Succeeded) {
@@ -86,6 +94,9 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
             output.events.push(Event::Task(task));
         }
         RunEnd::Succeeded => succeed(state, output, task, collected, COLLECTED_BYTES_MAX),
+        RunEnd::Failed | RunEnd::TimedOut if once_only.is_some_and(|it| it.is_lost) => {
+            fail_without_retry(state, output, task, end);
+        }
         // Items have their own retries, and a cancelled run should not be retried.
         RunEnd::Failed if is_sub_workflow => {
             attempt::retry_or_fail(state, output, task, TaskEnd::Failed)
@@ -95,6 +106,38 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
             propagate::end_task(state, output, task, TaskEnd::Failed);
         }
     }
+}
+
+/// Returns the settings that the finished work of a run received. Those of another namespace are
+/// private.
+fn received_by(run: &Run) -> Option<Box<Received>> {
+    run.owning_parent()?;
+    let done =
+        |task: &&Task| !task.children.is_empty() || !task.end().is_some_and(TaskEnd::is_failure);
+    Received::of_all(run.tasks.iter().filter(done).flat_map(Task::all_received))
+}
+
+/// Describes the work of a finished run that a retry of its parent task must not repeat.
+fn once_only(state: &State, run: &Run) -> Option<OnceOnly> {
+    if state.cluster_version() < FormatVersion::V4 {
+        return None;
+    }
+    let tasks = || run.tasks.iter().zip(&state.definition(run.definition).tasks);
+    let is_lost = tasks().any(|(task, spec)| task.is_lost(spec));
+    // A reused task may stand for such work in an earlier run.
+    let has_any = tasks().any(|(task, spec)| {
+        let has_begun = spec.on_lost != OnLost::Retry && task.attempts_begun.0 > 0;
+        has_begun || task.origin.is_some() || task.once_only().is_some()
+    });
+    (is_lost || has_any).then_some(OnceOnly { version: run.version, is_lost })
+}
+
+fn fail_without_retry(state: &mut State, output: &mut Output, task: TaskId, end: RunEnd) {
+    if state.task_definition(task).is_ok_and(|it| it.retry.limit > 0 && it.for_each.is_none()) {
+        state.set_note(task, Some(&Reason::child_outcome_unknown()));
+    }
+    let end = if end == RunEnd::TimedOut { TaskEnd::TimedOut } else { TaskEnd::Failed };
+    propagate::end_task(state, output, task, end);
 }
 
 /// Returns the results of a loop's items, and how many items have outputs.

@@ -5,24 +5,27 @@
 use std::collections::BTreeMap;
 
 use crate::apply::output::Output;
-use crate::apply::{alert, preemption, propagate, quota, wait};
+use crate::apply::{alert, intervention, preemption, propagate, quota, wait, writers};
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::state::concurrency::{
-    ConcurrencyGroup, RunKey, concurrency_of, group_key, index_run, needlessly_preempted,
-    next_to_start, preemption_victim,
+    ConcurrencyGroup, RunKey, concurrency_of, finishing_blocker, group_key, index_run,
+    needlessly_preempted, next_to_start, preemption_victim,
 };
 use crate::state::handover::{Handover, next_handover};
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId};
 use crate::types::run::{Run, RunStatus, RunStop};
-use crate::types::workflow::OnConflict;
+use crate::types::workflow::{OnConflict, PRIORITY_MAX};
 
 /// Starts or queues a new run.
 pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
     let spec = concurrency_of(state, id).map(|spec| (spec.limit, spec.on_conflict));
     if let Some((limit, OnConflict::Replace)) = spec {
         replace_oldest(state, output, id, limit);
+    }
+    if writers::enter(state, output, id) {
+        return;
     }
     if quota::applies(state, id) {
         quota::set_waiting(state, output, id, true);
@@ -136,6 +139,10 @@ fn fill(state: &mut State, output: &mut Output) {
         }
         while let Some(run) = preemption_victim(state, &name) {
             preemption::preempt_run(state, output, run);
+        }
+        while let Some((run, waiting)) = finishing_blocker(state, &name) {
+            let priority = state.runs[&waiting].priority.max(1 - PRIORITY_MAX);
+            intervention::prioritize(state, output, run, priority);
         }
         while let Some(run) = needlessly_preempted(state, &name) {
             preemption::end_preemption(state, output, run);

@@ -1,7 +1,7 @@
-//! Pausing and resuming runs, and shortening the grace period of a cancellation.
+//! Pausing, resuming and prioritizing runs, and shortening the grace period of a cancellation.
 
 use crate::apply::output::Output;
-use crate::apply::{child, concurrency};
+use crate::apply::{child, concurrency, gate};
 use crate::state::State;
 use crate::types::effect::{Dispatch, Event};
 use crate::types::id::{DurationMs, RunId, TaskId, UnixMs};
@@ -53,8 +53,12 @@ pub(crate) fn continue_run(state: &mut State, output: &mut Output, run: RunId, s
     let found = state.run_mut(run);
     found.timed_from = found.timed_from.after(now.since(since));
     state.set_run_timeout(run);
-    for task in state.ready_tasks(run) {
-        state.enqueue(task);
+    let ready = state.ready_tasks(run);
+    if !ready.is_empty() {
+        gate::before_queuing(state, output, run);
+    }
+    if !state.is_gated(run) {
+        ready.into_iter().for_each(|task| state.enqueue(task));
     }
     concurrency::reindex(state, output, run);
     output.events.push(Event::Run(run));
@@ -84,5 +88,20 @@ pub(crate) fn limit_grace_period(
             output.stop(Dispatch::of(task, running), why);
             output.events.push(Event::Task(task));
         }
+    }
+}
+
+/// Sets the priority of a run and its awaited child runs, and requeues their ready tasks.
+pub(crate) fn prioritize(state: &mut State, output: &mut Output, run: RunId, priority: i32) {
+    let is_going = state.runs.get(&run).is_some_and(|found| found.can_start_tasks());
+    let mut queued = if is_going { state.ready_tasks(run) } else { Vec::new() };
+    queued.retain(|&id| state.task(id).is_ok_and(|task| task.status == TaskStatus::Ready));
+    queued.iter().for_each(|&task| state.dequeue(task));
+    state.run_mut(run).priority = priority;
+    queued.into_iter().for_each(|task| state.enqueue(task));
+    state.running_tasks(run).into_iter().for_each(|task| state.update_preemptible(task));
+    concurrency::reindex(state, output, run);
+    for child in state.children_of(run) {
+        prioritize(state, output, child, priority);
     }
 }

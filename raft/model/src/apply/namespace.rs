@@ -39,6 +39,10 @@ pub(super) fn delete(
             listed.remove(name);
         }
     }
+    let own = state.backfills.values().filter(|it| it.schedule.workflow.is_in(name));
+    for definition in own.filter_map(|it| *it.definition).collect::<Vec<_>>() {
+        state.release_definition(definition);
+    }
     state.backfills.retain(|_, backfill| !backfill.schedule.workflow.is_in(name));
     super::wait::on_grants_changed(state, output, name);
     Ok(())

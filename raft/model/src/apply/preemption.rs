@@ -11,12 +11,13 @@
 //! ```
 //!
 //! Finished tasks are not repeated. A task that must not run twice is never stopped, so the work
-//! that needs its place waits for it to finish.
+//! that needs its place waits for it to finish. Under a limit of 1, a run that has finished a task
+//! is not suspended at all. It inherits the priority of the run that waits for it.
 
 use crate::apply::output::Output;
 use crate::apply::{child, concurrency, intervention};
 use crate::state::State;
-use crate::state::preemption::{has_running_work, is_cleaning_up, is_restartable};
+use crate::state::preemption::{has_running_work, is_cleaning_up, is_restartable, keeps_place};
 use crate::types::concurrency::Preemption;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{RunId, TaskId};
@@ -58,7 +59,7 @@ pub(crate) fn preempt_run(state: &mut State, output: &mut Output, id: RunId) {
         &Pause { scope, by, reason, mark: stamp, reason_code: ReasonCode::default() },
     );
     preempt_attempts(state, output, id);
-    free_place_if_idle(state, output, id);
+    free_places(state, output, id, false);
 }
 
 /// Preempts the attempts of a run and its descendants. Hooks that have started may finish.
@@ -75,11 +76,18 @@ fn preempt_attempts(state: &mut State, output: &mut Output, id: RunId) {
 
 /// Frees the place of a preempted run, or of a preempted ancestor, once nothing in it is running.
 pub(crate) fn free_place_if_idle(state: &mut State, output: &mut Output, run: RunId) {
+    free_places(state, output, run, true);
+}
+
+/// With `has_drained`, an attempt has just ended, and may have succeeded before it was stopped.
+fn free_places(state: &mut State, output: &mut Output, run: RunId, has_drained: bool) {
     let leaves = |run: &Run| run.preemption().is_some_and(|found| !found.is_quiet);
     let leaving: Vec<RunId> =
         state.self_and_ancestors(run).filter(|(_, run)| leaves(run)).map(|(id, _)| id).collect();
     for id in leaving {
-        if !has_running_work(state, id)
+        if has_drained && keeps_place(state, id) && !state.is_within_preempted(id) {
+            end_preemption(state, output, id);
+        } else if !has_running_work(state, id)
             && let Some(preemption) = state.run_mut(id).preemption_mut()
         {
             preemption.is_quiet = true;

@@ -8,10 +8,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::apply::output::Output;
-use crate::apply::{alert, child, concurrency, import, job, preemption, wait};
+use crate::apply::{alert, child, concurrency, gate, import, job, preemption, wait, writers};
 use crate::format::FormatVersion;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition, task_rules};
+use crate::types::concurrency::DateOptions;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, RunId, TaskId};
 use crate::types::reason::Reason;
@@ -23,7 +24,13 @@ use crate::types::workflow::{
 };
 
 /// Creates a run and starts its first tasks, unless the concurrency limit queues it.
-pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, mut run: Run) {
+pub(crate) fn create_run(
+    state: &mut State,
+    output: &mut Output,
+    id: RunId,
+    mut run: Run,
+    options: DateOptions,
+) {
     if state.cluster_version() >= FormatVersion::V3 {
         let number = state.last_serial.saturating_add(1);
         run.serial.0 = run.serial.followed_by(number);
@@ -41,7 +48,11 @@ pub(crate) fn create_run(state: &mut State, output: &mut Output, id: RunId, mut 
         return import::register(state, output, id);
     }
     state.set_run_deadline(id);
+    gate::install(state, id, options.ignores_upstream);
     concurrency::enter(state, output, id);
+    if options.replaces {
+        writers::replace(state, output, id);
+    }
 }
 
 /// Starts the first tasks of a new run, and the successors of tasks that are already finished.
@@ -171,6 +182,7 @@ pub(crate) fn make_ready(state: &mut State, output: &mut Output, task: TaskId) {
 pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status: TaskStatus) {
     let stamp = state.stamp();
     let is_sensor = state.task_definition(task).is_ok_and(|spec| spec.poll.is_some());
+    gate::before_queuing(state, output, task.run);
     wait::unset_deadline(state, task);
     let found = state.task_mut(task);
     found.status = status;
@@ -325,6 +337,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     }
     output.events.push(Event::Task(task));
     wait::mark_task_ended(state, output, task);
+    gate::on_ended(state, output, task.run, Some(task.position()));
 }
 
 fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
@@ -355,6 +368,7 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     let stop = stop.cloned();
     state.unset_run_timeout(id);
     state.unset_run_deadline(id);
+    state.set_gate(id, None);
     alert::run_ended(state, id, end);
     unpause(state, output, id);
     let run = state.run_mut(id);
@@ -375,6 +389,8 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
         state.set_timer(at, Timer::Retire(id));
     }
     concurrency::reindex(state, output, id);
+    writers::leave(state, output, id);
+    gate::on_ended(state, output, id, None);
     state.record_backfill_result(output, id, end);
     output.events.push(Event::Run(id));
     wait::mark_changed(state, output, id);
@@ -436,6 +452,7 @@ pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: 
     }
     state.unset_run_timeout(run);
     state.unset_run_deadline(run);
+    state.set_gate(run, None);
     unpause(state, output, run);
     let found = state.run_mut(run);
     let has_begun = found.status != RunStatus::Queued;

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apply::output::{Output, RunChange};
-use crate::apply::propagate;
+use crate::apply::{gate, propagate};
 use crate::format::FormatVersion;
 use crate::state::State;
 use crate::state::wait::ConditionState;
@@ -79,8 +79,9 @@ fn observe(
     since: LogIndex,
 ) -> bool {
     if state.cluster_version() >= FormatVersion::V3 {
+        let may_overlap = state.cluster_version() >= FormatVersion::V4;
         return !state.ran_early(upstream.1)
-            && progress.observe_date(wanted, upstream, (since, state.applied()));
+            && progress.observe_date(wanted, upstream, (since, state.applied()), may_overlap);
     }
     let (id, run, definition) = upstream;
     progress.observe_run(wanted, id, run, definition)
@@ -154,12 +155,16 @@ pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
     let is_overdue = awaited.until.is_some_and(|until| until <= now);
     let (end, note) = match state.evaluate_condition(wait, awaited, &ConditionState::Open) {
         ConditionState::Holds if definition.tasks[task.position()].past.is_some() => {
+            gate::watch_wait(state, task, wait);
             unregister(state, task);
             state.task_mut(task).past_met.0 = Some(state.applied());
             propagate::queue(state, output, task, TaskStatus::Deciding);
             return;
         }
-        ConditionState::Holds => (TaskEnd::Succeeded, None),
+        ConditionState::Holds => {
+            gate::watch_wait(state, task, wait);
+            (TaskEnd::Succeeded, None)
+        }
         ConditionState::Fails(why) => (TaskEnd::Failed, Some(why)),
         ConditionState::Open if is_overdue => {
             (wait.on_timeout.end(), Some(Reason::wait_timed_out()))
@@ -176,6 +181,10 @@ pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
                 times.chain(awaited.until).chain(sensors_can_decide.then_some(awaited.next_look));
             let wakes = times.filter(|at| *at > now).min();
             let is_due = sensors_can_decide && awaited.next_look <= now;
+            if is_due {
+                // The report of the sensor ends the wait.
+                gate::watch_wait(state, task, wait);
+            }
             set_wake_timer(state, task, wakes);
             update_sensor_dispatch(state, output, task, is_due);
             return;

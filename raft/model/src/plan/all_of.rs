@@ -8,9 +8,6 @@ use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::run::{ArchivedRun, RunEnd};
 use crate::types::workflow::EventSource;
 
-/// The most dates of one upstream workflow in a period; more than one for each minute of a day.
-const DATES_MAX: usize = 2_000;
-
 /// A date on which all upstream workflows have succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompletedDate {
@@ -49,19 +46,7 @@ impl ResolvedTrigger {
         let mut since = UnixMs(logical_time.0.saturating_sub(u64::from(window != "same")));
         let (mut runs, mut last) = (BTreeMap::new(), None);
         for workflow in workflows {
-            let listed = dates.list(workflow, period.clone(), DATES_MAX + 1)?;
-            let mut required: Vec<_> = listed.into_iter().map(|date| date.seen_by(None)).collect();
-            if required.iter().all(|date| date.schedule.is_none()) {
-                required.retain(|date| !date.runs.is_empty());
-                required.truncate(1);
-            } else if required.len() > DATES_MAX {
-                return Err(format!(
-                    "{workflow} has more than {DATES_MAX} dates in the period; use a shorter \
-                     `logical_time`"
-                ));
-            } else {
-                required.retain(|date| date.schedule.is_some());
-            }
+            let required = dates.required(workflow, period.clone(), |date| date.seen_by(None))?;
             if required.is_empty() || required.iter().any(|date| date.state != DateState::Succeeded)
             {
                 return Ok(None);

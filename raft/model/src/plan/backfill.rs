@@ -74,7 +74,7 @@ pub fn dependent_workflows(state: &State, of: &Name) -> Vec<Name> {
 pub fn due_backfills(state: &State) -> Vec<DueBackfill> {
     let due = state.due_backfills.iter().filter_map(|&id| {
         let backfill = Arc::clone(state.backfills().get(&id)?);
-        let definition = state.version_definition(&backfill.schedule.workflow, backfill.version);
+        let definition = state.backfill_definition(&backfill);
         Some(DueBackfill { id, backfill, definition })
     });
     due.collect()

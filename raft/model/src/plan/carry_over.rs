@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::reads::Reads;
 use crate::types::id::{Json, Name};
 use crate::types::run::{ArchivedRun, Run};
 use crate::types::task::{Task, TaskEnd, TaskStatus};
@@ -20,8 +21,9 @@ pub fn carry_over(earlier: &ArchivedRun, definition: &Arc<Definition>) -> Archiv
     }
     let results = old.tasks.iter().zip(&earlier.run.tasks);
     let results: BTreeMap<_, _> = results.map(|found| (&found.0.id, found)).collect();
-    let (read, read_before) = (outputs_read(definition), outputs_read(old));
-    let newly_read: Vec<_> = read.difference(&read_before).collect();
+    let (reads, reads_before) = (reads_beyond(definition, old), reads_beyond(old, definition));
+    let read_before: BTreeSet<_> = reads_before.outputs().collect();
+    let newly_read: Vec<_> = reads.outputs().filter(|it| !read_before.contains(it)).collect();
     let task = |new: &TaskDefinition| {
         if new.disabled {
             return Task { status: TaskStatus::Ended(TaskEnd::Disabled), ..Task::waiting() };
@@ -62,8 +64,14 @@ fn has_same_role(old: &TaskDefinition, new: &TaskDefinition, task: &Task) -> boo
     is_same_action
         && (old.hook, old.disabled) == (new.hook, new.disabled)
         && old.for_each.is_some() == new.for_each.is_some()
+        // An unfinished loop compares its items one by one when it resumes.
+        && (items(old) == items(new) || task.end().is_some_and(TaskEnd::is_failure))
         && new.artifacts.iter().all(|path| old.artifacts.contains(path))
         && (task.end() == Some(TaskEnd::Succeeded) || has_same_rules)
+}
+
+fn items(task: &TaskDefinition) -> Option<&Json> {
+    task.for_each.as_ref().map(|each| &each.items)
 }
 
 fn ids<'a>(definition: &'a Definition, positions: &[u32]) -> BTreeSet<&'a Name> {
@@ -84,19 +92,14 @@ fn arms<'a>(
     conditions.zip(switch.all_targets().map(|targets| ids(definition, targets))).collect()
 }
 
-/// Returns the task and the key of each `tasks.TASK.outputs.KEY` in the file, also with the task
-/// in brackets.
-fn outputs_read(definition: &Definition) -> BTreeSet<(&str, &str)> {
-    let ends_path = |letter: char| !letter.is_alphanumeric() && !"_-.".contains(letter);
-    let paths = definition.source.split(ends_path).filter_map(|word| word.strip_prefix("tasks."));
-    let pairs = paths.filter_map(|path| path.split_once(".outputs."));
-    let subscripts = definition.source.split("tasks[").skip(1).filter_map(|rest| {
-        let (task, rest) = rest.split_once(']')?;
-        let key = rest.strip_prefix(".outputs.")?.split(ends_path).next()?;
-        Some((task.trim_matches(['"', '\'', '\\']), key))
-    });
-    pairs
-        .chain(subscripts)
-        .map(|(task, key)| (task, key.split('.').next().unwrap_or(key)))
-        .collect()
+/// Returns what a version reads in its outputs, and in the tasks that `other` lacks or defines
+/// differently.
+fn reads_beyond(definition: &Definition, other: &Definition) -> Reads {
+    let known: BTreeMap<_, _> = other.tasks.iter().map(|task| (&task.id, task)).collect();
+    let differs = |task: &&TaskDefinition| {
+        definition.env != other.env || known.get(&task.id).is_none_or(|found| found != task)
+    };
+    let tasks = definition.tasks.iter().filter(differs).map(|it| Reads::of_task(definition, it));
+    let outputs = definition.outputs.values().map(|text| Reads::of_template(text));
+    tasks.chain(outputs).fold(Reads::default(), Reads::merged)
 }

@@ -14,6 +14,7 @@ use crate::state::State;
 use crate::types::child::NESTING_MAX;
 use crate::types::id::{Attempt, Json, RunId, TaskId, UnixMs};
 use crate::types::reuse::ReusedTasks;
+use crate::types::task::Task;
 use crate::types::workflow::{Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 
 /// The most bytes of a non-list value quoted in the error.
@@ -76,7 +77,8 @@ fn workflow(
         );
         return Err(failed("workflow", reason));
     };
-    let version = version.unwrap_or_else(|| found.latest().0);
+    let resumed = state.task(task).ok().and_then(Task::once_only).map(|it| it.version);
+    let version = resumed.or(*version).unwrap_or_else(|| found.latest().0);
     let Some(definition) = state.version_definition(workflow, version) else {
         let latest = found.latest().0;
         let reason =

@@ -16,7 +16,8 @@ use super::parse_cache::ParseCache;
 use super::placement::{self, assignments};
 use super::preemption::preemptions;
 use super::{BYTES_PER_PASS, Budget, take_up_to};
-use crate::apply::command::{AssignTask, Command, FailTask};
+use crate::apply::command::{AssignTask, Command, FailTask, RecordSettings};
+use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::id::{Name, RunId, TaskId, WorkerId};
 use crate::types::run::Run;
@@ -32,6 +33,8 @@ pub struct Draft {
     assigned: Vec<(Command, Option<Unrendered>)>,
     preempted: Vec<Command>,
     cache: ParseCache,
+    /// Whether the cluster can record the settings that a task receives.
+    records_settings: bool,
 }
 
 impl Draft {
@@ -100,7 +103,9 @@ impl Draft {
         let mut excerpt = state.excerpt(&needed.runs, &needed.workflows);
         let decided: BTreeSet<RunId> = deciding.iter().map(|task| task.run).collect();
         needed.runs.difference(&decided).for_each(|&run| drop_item_tasks(&mut excerpt, run));
-        Self { excerpt, deciding, assigned, preempted: Vec::new(), cache: ParseCache::default() }
+        let (preempted, cache) = (Vec::new(), ParseCache::default());
+        let records_settings = state.cluster_version() >= FormatVersion::V4;
+        Self { excerpt, deciding, assigned, preempted, cache, records_settings }
     }
 
     /// Shares parsed parameters and outputs with other passes.
@@ -127,15 +132,20 @@ impl Draft {
         self,
         complete: impl Fn(&State, Command) -> (Command, T),
     ) -> Vec<(Command, T)> {
-        let Self { excerpt: state, deciding, assigned, preempted, cache } = self;
+        let Self { excerpt: state, deciding, assigned, preempted, cache, records_settings } = self;
         let mut rendering = Rendering::new(cache);
+        let record = |rendering: &mut Rendering, task| {
+            let received = rendering.take_received().filter(|_| records_settings)?;
+            Some(complete(&state, Command::RecordSettings(RecordSettings { task, received })))
+        };
 
         let budget = Budget::new();
-        let decided = deciding.into_iter().take_while(|_| budget.has_fuel()).map(|task| {
-            with_task_fuel(|| {
+        let decided = deciding.into_iter().take_while(|_| budget.has_fuel()).flat_map(|task| {
+            let decided = with_task_fuel(|| {
                 let decided = decision::decide(&state, &mut rendering, task);
                 complete(&state, decided.unwrap_or_else(|error| failure(task, &error)))
-            })
+            });
+            record(&mut rendering, task).into_iter().chain([decided])
         });
         let mut planned: Vec<_> =
             take_up_to(decided, BYTES_PER_PASS, |(command, _)| decision::bytes(command)).collect();
@@ -147,7 +157,9 @@ impl Draft {
                 break;
             }
             if let (Command::AssignTask(assign), Some(unrendered)) = (&mut command, unrendered) {
-                match with_task_fuel(|| rendering.task(&state, assign.task, unrendered)) {
+                let rendered = with_task_fuel(|| rendering.task(&state, assign.task, unrendered));
+                planned.extend(record(&mut rendering, assign.task));
+                match rendered {
                     Ok(rendered) => {
                         bytes += rendered.as_ref().map_or(0, placement::bytes);
                         assign.rendered = rendered;

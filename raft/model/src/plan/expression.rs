@@ -15,11 +15,12 @@ use serde_json::{Value, json};
 
 use super::parse_cache::ParseCache;
 use super::render_pass::{ParamPath, RenderPass};
-use super::variable::{Variables, run_overrides};
+use super::variable::{SettingsLog, Variables, run_overrides};
 use super::{connection, take_up_to, wait};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
+use crate::types::received::Received;
 use crate::types::run::{Run, RunStatus};
 use crate::types::setting::SettingKind;
 use crate::types::task::{Rendered, Task, TaskEnd, TaskStatus};
@@ -44,6 +45,7 @@ pub struct TemplateError {
 pub(super) struct Rendering {
     cache: ParseCache,
     latest: Option<(RunId, Renderer)>,
+    log: SettingsLog,
 }
 
 /// Whether serialized JSON may contain a template. Works on the escaped form of its strings.
@@ -84,7 +86,15 @@ impl Unrendered {
 
 impl Rendering {
     pub(super) fn new(cache: ParseCache) -> Self {
-        Self { cache, latest: None }
+        Self { cache, latest: None, log: SettingsLog::default() }
+    }
+
+    /// Returns the stored settings that were read since the last call.
+    pub(super) fn take_received(&mut self) -> Option<Received> {
+        let received = Some(self.log.take()).filter(|it| !it.digests.is_empty())?;
+        // The context caches the values, and would hide the next task's reads.
+        self.latest = None;
+        Some(received)
     }
 
     /// Renders what the worker receives in place of the task's definition.
@@ -102,6 +112,7 @@ impl Rendering {
             (Unrendered::Work, _) => return Ok(None),
         };
         let mut pass = self.pass(state, &scope)?;
+        pass.log = Some(self.log.clone());
         pass.keeps_types = *definition.keeps_types;
         pass.namespace.clone_from(&definition.namespace);
         let env = pass.env(state, definition, task)?;
@@ -180,7 +191,8 @@ impl Rendering {
             Some((_, renderer)) => renderer,
             None => {
                 let of_all = state.settings(SettingKind::Variable);
-                let variables = Variables::new(of_all, definition, &run_overrides(state, run));
+                let variables = Variables::new(of_all, definition, &run_overrides(state, run))
+                    .with_log(&self.log);
                 let mut renderer =
                     Renderer::new(definition, id, run, Some(variables), self.cache.clone())?;
                 if let RunStatus::Ending { end, .. } = run.status {

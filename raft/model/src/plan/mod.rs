@@ -7,11 +7,13 @@ mod backfill;
 mod bundle;
 mod candidate;
 mod carry_over;
+mod changes;
 mod child;
 mod connection;
 mod dates;
 mod decision;
 mod draft;
+mod event_params;
 mod expression;
 mod forecast;
 mod free_capacity;
@@ -22,6 +24,7 @@ mod parse_cache;
 mod placement;
 mod preemption;
 mod pruning;
+mod reads;
 mod render_pass;
 mod repair;
 mod rerun;
@@ -39,24 +42,31 @@ pub use all_of::CompletedDate;
 pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps};
 pub use bundle::unused_bundles;
 pub use carry_over::carry_over;
+pub use changes::{Changes, NewValues};
 pub use connection::{
     CONNECTION, ConnectionPlace, Service, connection_for, connection_names, connection_places,
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
-pub use dates::{DateSource, Dates, MemoryDates, PREVIOUS, window_ranges};
+pub use dates::{
+    DateSource, Dates, MemoryDates, PREVIOUS, PlannedDates, Reader, SKIPPED_DATES_MAX,
+    window_ranges,
+};
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;
+pub use event_params::{claim_date, event_params, newer_event_params};
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use forecast::Forecast;
 pub use interval::scheduled_interval_start;
 pub use parse_cache::ParseCache;
 pub use placement::ASSIGNMENTS_MAX;
 pub use pruning::{Dependents, Headroom, HistoryEntry, Surplus};
+pub use reads::Reads;
 pub use repair::{FindRun, kept_results, repair_steps};
 pub use rerun::{
-    PartialRun, RerunScope, partial_run, rerun, rerun_marked, reuse_results, select_tasks,
+    PartialRun, RerunScope, partial_run, rerun, rerun_changed, rerun_marked, rerun_marked_changed,
+    reuse_results, select_tasks,
 };
 pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
 pub use retention_policy::{RetentionLimits, RetentionPolicy};

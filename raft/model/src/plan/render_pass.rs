@@ -10,6 +10,7 @@ use quorate_expression::{
 use serde_json::Value;
 
 use super::expression::TemplateError;
+use super::variable::SettingsLog;
 use crate::state::State;
 use crate::types::namespace::Namespace;
 use crate::types::secret::{SecretPlace, SecretSlot};
@@ -35,6 +36,8 @@ pub(super) struct RenderPass {
     pub(super) secrets: Vec<SecretSlot>,
     /// The distinct setup scripts of the environments selected so far.
     pub(super) setups: Vec<String>,
+    /// Receives the selected environments.
+    pub(super) log: Option<SettingsLog>,
 }
 
 /// The location of a string in a task's parameters.
@@ -111,6 +114,7 @@ impl RenderPass {
             named,
             secrets: Vec::new(),
             setups: Vec::new(),
+            log: None,
         }
     }
 
@@ -176,6 +180,9 @@ impl RenderPass {
         let place = "environment";
         let name = self.text(place, name)?;
         let found = state.find_setting(SettingKind::Environment, &self.namespace, &name);
+        if let Some(log) = &self.log {
+            log.note(SettingKind::Environment, &name, found.map(|(_, it)| it));
+        }
         let setup = found.and_then(|(_, it)| it.value.setup()).map(str::to_owned);
         if let Some(setup) = setup.filter(|setup| !self.setups.contains(setup)) {
             self.setups.push(setup);

@@ -164,7 +164,16 @@ impl NextDate<'_> {
         let RepairDate { mode, values, kept, .. } = self.plan;
         if self.runs_as_planned(date) {
             self.check_upstream(definition)?;
-            return Ok(RepairStep::Run(values.clone(), kept_results(kept, definition, self.find)?));
+            let mut results = kept_results(kept, definition, self.find)?;
+            if !kept.resumed.is_empty() {
+                // An upstream date may have changed since the plan was made.
+                let workflow = &self.due.backfill.schedule.workflow;
+                let outdated = Dates::new(self.source).outdated_reads(workflow, date)?;
+                let is_outdated =
+                    |at: u32| outdated.contains_key(&definition.tasks[at as usize].id);
+                results.ended.retain(|it| it.end != TaskEnd::Cancelled || !is_outdated(it.task));
+            }
+            return Ok(RepairStep::Run(values.clone(), results));
         }
         let is_good = date.state == DateState::Succeeded && !date.is_stale();
         match mode {

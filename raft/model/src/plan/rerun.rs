@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::expression::last_attempt;
 use crate::apply::command::{ChildWork, StartChild, StartRun, WorkflowSource};
+use crate::format::Since;
 use crate::state::{State, trigger_rule};
 use crate::types::child::COLLECTED_BYTES_MAX;
 use crate::types::id::{Json, RunId};
+use crate::types::received::Received;
 use crate::types::reuse::{Origin, ReusedTask, ReusedTasks};
 use crate::types::run::{ArchivedRun, RunEnd, Trigger};
 use crate::types::task::{TaskEnd, TaskStatus};
@@ -34,7 +36,20 @@ pub enum RerunScope {
 /// Outside the scope, tasks that ended well keep their results and outputs. The rest are excluded.
 #[must_use]
 pub fn rerun(run: RunId, earlier: &ArchivedRun, scope: RerunScope) -> Option<StartRun> {
-    start_with(run, earlier, reused_tasks(earlier, scope)?)
+    rerun_changed(run, earlier, scope, &[])
+}
+
+/// Like [`rerun`], where the `changed` tasks would get other values than before. They run again
+/// with their downstream tasks, unless the scope names tasks that do not need them. A task that was
+/// unfinished does not resume.
+#[must_use]
+pub fn rerun_changed(
+    run: RunId,
+    earlier: &ArchivedRun,
+    scope: RerunScope,
+    changed: &[u32],
+) -> Option<StartRun> {
+    start_with(run, earlier, reused_tasks(earlier, scope, changed)?)
 }
 
 /// Plans a rerun of the failures in which the tasks of `marked` count as succeeded, with the given
@@ -46,6 +61,17 @@ pub fn rerun_marked(
     earlier: &ArchivedRun,
     marked: &BTreeMap<u32, Option<Json>>,
 ) -> Option<StartRun> {
+    rerun_marked_changed(run, earlier, marked, &[])
+}
+
+/// Combines [`rerun_marked`] and [`rerun_changed`].
+#[must_use]
+pub fn rerun_marked_changed(
+    run: RunId,
+    earlier: &ArchivedRun,
+    marked: &BTreeMap<u32, Option<Json>>,
+    changed: &[u32],
+) -> Option<StartRun> {
     let mut assumed = earlier.clone();
     for (&at, outputs) in marked {
         let task = Arc::make_mut(&mut assumed.run).tasks.get_mut(at as usize)?;
@@ -56,13 +82,16 @@ pub fn rerun_marked(
     let past = EarlierRun { earlier: &assumed, graph: Graph::new(&earlier.definition.tasks) };
     let failed = dag(&earlier.definition).filter(|&at| past.needs_rerun(at));
     let after = marked.keys().flat_map(|&at| past.graph.successors(at as usize)).copied();
-    let mut chosen = past.downstream(failed.chain(after).collect(), &[], true);
+    let mut chosen =
+        past.downstream(failed.chain(after).chain(changed.iter().copied()).collect(), &[], true);
     marked.keys().for_each(|&at| chosen[at as usize] = false);
     let mut head_start = past.head_start(&chosen, RerunScope::Failed);
     // Items that ran before may depend on the outputs of a marked task.
     let follows_mark =
         |at: u32| needs(&earlier.definition, at).iter().any(|n| marked.contains_key(n));
-    head_start.ended.retain(|task| task.end != TaskEnd::Cancelled || !follows_mark(task.task));
+    head_start.ended.retain(|task| {
+        task.end != TaskEnd::Cancelled || !(follows_mark(task.task) || changed.contains(&task.task))
+    });
     start_with(run, earlier, head_start)
 }
 
@@ -91,6 +120,7 @@ fn start_with(run: RunId, earlier: &ArchivedRun, head_start: ReusedTasks) -> Opt
         concurrency_key: past.turn.as_ref().map(|turn| turn.key.clone()).unwrap_or_default(),
         head_start,
         earlier_serial: past.serial,
+        is_foreign_call: past.is_foreign_call,
         ..StartRun::new(run, source)
     })
 }
@@ -109,19 +139,37 @@ fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
             first: None,
         }
     };
-    let found = reused_tasks(earlier, RerunScope::Failed).unwrap_or_else(all);
+    let found = reused_tasks(earlier, RerunScope::Failed, &[]).unwrap_or_else(all);
     let outputs = found.ended.iter().filter_map(|done| done.outputs.as_ref());
     let bytes: usize = outputs.map(|outputs| outputs.as_str().len()).sum();
     if bytes <= REUSED_BYTES_MAX { found } else { ReusedTasks::default() }
 }
 
-fn reused_tasks(earlier: &ArchivedRun, scope: RerunScope) -> Option<ReusedTasks> {
+fn reused_tasks(earlier: &ArchivedRun, scope: RerunScope, changed: &[u32]) -> Option<ReusedTasks> {
     let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
-    let chosen = past.chosen(scope);
+    let chosen = past.chosen(scope, &[]);
     // Hooks always run again, and a failed hook alone justifies a rerun.
     let is_any = chosen.contains(&true)
         || (scope == RerunScope::Failed && (past.has_failed_hook() || past.has_late_result()));
-    is_any.then(|| past.head_start(&chosen, scope))
+    if !is_any {
+        return None;
+    }
+    let chosen = match scope {
+        _ if changed.is_empty() => chosen,
+        RerunScope::Failed => past.chosen(scope, changed),
+        RerunScope::From(_) => {
+            let selected = (0..).zip(&chosen).filter(|(_, it)| **it).map(|(at, _)| at).collect();
+            let definition = &earlier.definition;
+            let needed = reachable(definition, selected, |at| needs(definition, at));
+            let needed =
+                changed.iter().copied().filter(|&at| needed.get(at as usize) == Some(&true));
+            past.chosen(scope, &needed.collect::<Vec<_>>())
+        }
+        RerunScope::All | RerunScope::Only(_) => chosen,
+    };
+    let mut kept = past.head_start(&chosen, scope);
+    kept.ended.retain(|task| task.end != TaskEnd::Cancelled || !changed.contains(&task.task));
+    Some(kept)
 }
 
 /// An earlier child run whose results a task may reuse.
@@ -131,14 +179,19 @@ pub struct PartialRun {
     pub run: RunId,
     /// The definition that the sub-workflow would execute now. `None` for a `for_each` run.
     executes: Option<DefinitionId>,
+    /// Whether it is an earlier attempt of the same task, with work that must not repeat.
+    is_once_only: bool,
 }
 
 /// The earlier child run that completed some of a task's items or sub-workflow tasks.
 #[must_use]
 pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
-    let run = state.task(start.task).ok()?.origin?.run;
+    let found = state.task(start.task).ok()?;
+    let attempt = found.children.last().filter(|_| found.once_only().is_some());
+    let is_once_only = attempt.is_some();
+    let run = attempt.map(|child| child.run).or(found.origin.map(|origin| origin.run))?;
     let ChildWork::Workflow { version, env, .. } = &start.work else {
-        return Some(PartialRun { run, executes: None });
+        return Some(PartialRun { run, executes: None, is_once_only });
     };
     let task = state.task_definition(start.task).ok()?;
     let Action::Workflow(call) = &task.action else { return None };
@@ -146,17 +199,18 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let effective =
         state.version_definition(&call.workflow, *version)?.called_by(task, env).ok()?;
     let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
-    Some(PartialRun { run, executes })
+    Some(PartialRun { run, executes, is_once_only })
 }
 
 /// Marks the successful work of an earlier child run as reused, provided that its inputs are
-/// unchanged.
+/// unchanged. Work that must not repeat is reused in any case, and keeps its parameters.
 #[must_use]
 pub fn reuse_results(mut work: ChildWork, begun: PartialRun, earlier: &ArchivedRun) -> ChildWork {
-    if let ChildWork::Workflow { params, head_start: reused, .. } = &mut work {
+    if let ChildWork::Workflow { version, params, head_start: reused, .. } = &mut work {
         let is_same =
             begun.executes == Some(earlier.definition.id()) && *params == earlier.run.params;
-        if is_same {
+        if is_same || (begun.is_once_only && *version == earlier.run.version) {
+            params.clone_from(&earlier.run.params);
             *reused = reusable_in_child(earlier);
         }
         return work;
@@ -197,8 +251,9 @@ pub fn select_tasks(
     until: Option<u32>,
 ) -> Option<ReusedTasks> {
     let graph = Graph::new(&definition.tasks);
-    let after = from.map(|from| reachable(definition, from, |at| graph.successors(at as usize)));
-    let before = until.map(|until| reachable(definition, until, |at| needs(definition, at)));
+    let after =
+        from.map(|from| reachable(definition, vec![from], |at| graph.successors(at as usize)));
+    let before = until.map(|until| reachable(definition, vec![until], |at| needs(definition, at)));
     let is_in =
         |marks: &Option<Vec<bool>>, at: u32| marks.as_ref().is_none_or(|marks| marks[at as usize]);
     let (chosen, others): (Vec<u32>, Vec<u32>) =
@@ -237,21 +292,22 @@ impl EarlierRun<'_> {
         ReusedTasks { ended: others.chain(resumed).collect(), first }
     }
 
-    /// For each task, whether it runs again.
-    fn chosen(&self, scope: RerunScope) -> Vec<bool> {
+    /// For each task, whether it runs again. The tasks in `also` do.
+    fn chosen(&self, scope: RerunScope, also: &[u32]) -> Vec<bool> {
         let definition = &*self.earlier.definition;
-        let (open, before): (Vec<u32>, Vec<bool>) = match scope {
+        let (mut open, before): (Vec<u32>, Vec<bool>) = match scope {
             RerunScope::Failed => {
                 (dag(definition).filter(|&at| self.needs_rerun(at)).collect(), vec![])
             }
             RerunScope::All => (dag(definition).collect(), vec![]),
             RerunScope::From(first) => {
-                (vec![first], reachable(definition, first, |at| needs(definition, at)))
+                (vec![first], reachable(definition, vec![first], |at| needs(definition, at)))
             }
             RerunScope::Only(first) => {
                 return (0..).zip(&definition.tasks).map(|(at, _)| at == first).collect();
             }
         };
+        open.extend(also);
         // Tasks that were deliberately excluded stay excluded, unless the scope names a starting
         // task.
         self.downstream(open, &before, !matches!(scope, RerunScope::From(_)))
@@ -334,7 +390,8 @@ pub(super) fn resumable(earlier: &ArchivedRun, at: u32) -> Option<ReusedTask> {
     let child = task.children.last().map(|child| child.run);
     let run = child.or_else(|| task.origin.map(|origin| origin.run))?;
     let origin = Some(Origin { run, started_at: None, exit_code: None });
-    Some(ReusedTask::new(at, TaskEnd::Cancelled, origin))
+    let received = Since(Received::of_all(task.all_received()));
+    Some(ReusedTask { received, ..ReusedTask::new(at, TaskEnd::Cancelled, origin) })
 }
 
 pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> ReusedTask {
@@ -354,6 +411,7 @@ pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> Reus
         origin,
         item_ends: task.item_ends.clone(),
         items_with_outputs: task.items_with_outputs,
+        received: Since(Received::of_all(task.all_received())),
     }
 }
 
@@ -370,10 +428,13 @@ fn needs(definition: &Definition, at: u32) -> &[u32] {
     definition.tasks.get(at as usize).map_or(&[], |spec| &spec.needs)
 }
 
-/// Marks a task and every task reachable from it.
-fn reachable<'a>(definition: &Definition, from: u32, next: impl Fn(u32) -> &'a [u32]) -> Vec<bool> {
+/// Marks some tasks and every task reachable from them.
+fn reachable<'a>(
+    definition: &Definition,
+    mut open: Vec<u32>,
+    next: impl Fn(u32) -> &'a [u32],
+) -> Vec<bool> {
     let mut marks = vec![false; definition.tasks.len()];
-    let mut open = vec![from];
     while let Some(at) = open.pop() {
         if let Some(mark) = marks.get_mut(at as usize).filter(|mark| !**mark) {
             *mark = true;

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::dates::window_ranges;
 use super::expression::{RESPONSE, Rendering, TaskScope, TemplateError};
 use crate::apply::command::{BeginWait, Command};
-use crate::format::Since;
 use crate::state::State;
 use crate::state::wait::ConditionState;
 use crate::types::id::{TaskId, UnixMs};
@@ -67,13 +66,7 @@ fn progress(
                     "{window:?} matches no time range near {logical_time}"
                 )));
             }
-            let windows = found.into_iter().map(|range| DependencyWindow {
-                from: range.start,
-                to: range.end,
-                latest: None,
-                lookup: Since::default(),
-            });
-            Ok(Progress::Runs(windows.collect()))
+            Ok(Progress::Runs(found.into_iter().map(DependencyWindow::new).collect()))
         }
         Term::Look { .. } => Ok(Progress::Look),
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;
-use crate::state::preemption::yields_place;
+use crate::state::preemption::{keeps_place, yields_place};
 use crate::types::concurrency::QUEUED_RUNS_MAX;
 use crate::types::id::{Name, RunId};
 use crate::types::rejection::Rejection;
@@ -53,7 +53,7 @@ pub(crate) struct ConcurrencyGroup {
     preempted: BTreeMap<RunKey, RunId>,
     /// Runs that are waiting to start.
     queued: BTreeMap<RunKey, RunId>,
-    /// Runs that were paused while queued, or wait for a quota. Other runs overtake them.
+    /// Runs that were paused while queued, or wait for their date or a quota. Other runs overtake them.
     #[serde(rename = "parked")]
     pub(super) paused: BTreeMap<RunKey, RunId>,
 }
@@ -141,6 +141,9 @@ impl State {
     #[must_use]
     pub fn queue_blockers(&self, id: RunId) -> Option<QueueBlockers> {
         let run = self.runs.get(&id).filter(|run| run.is_queued())?;
+        if let Some(writer) = run.waits_for_writer() {
+            return Some(QueueBlockers { begun: vec![writer], queued: 0 });
+        }
         let group = self.groups.by_name.get(&group_key(run)?)?;
         let queued = group.in_order().take_while(|(_, ahead)| **ahead != id).count();
         Some(QueueBlockers { begun: group.active.values().copied().collect(), queued })
@@ -175,7 +178,7 @@ pub(crate) fn inherits_preemptible(state: &State, run: RunId) -> bool {
 }
 
 /// Checks whether a group accepts another run. Preemptible runs do not count against other runs,
-/// and they queue instead of being skipped.
+/// and they queue instead of being skipped. A call from another namespace makes no run skip.
 pub(crate) fn check_admission(
     state: &State,
     (workflow, key): (&Name, &str),
@@ -189,7 +192,8 @@ pub(crate) fn check_admission(
     let workflow = || workflow.clone();
     match on_conflict {
         OnConflict::Skip if !is_preemptible => {
-            let others = group.all().filter(|(place, _)| !place.gives_way);
+            let is_own = |run: RunId| state.runs.get(&run).is_some_and(|it| !*it.is_foreign_call);
+            let others = group.all().filter(|(place, run)| !place.gives_way && is_own(*run));
             let others: Vec<RunId> = others.map(|(_, run)| run).collect();
             let run = others.first().filter(|_| others.len() >= limit as usize);
             run.map_or(Ok(()), |&run| {
@@ -217,6 +221,7 @@ pub(crate) fn index_run(
     let runs = match run.status {
         RunStatus::Ended { .. } => return Some(name),
         RunStatus::Queued if run.pause.is_some() || run.waits_for_quota() => &mut group.paused,
+        RunStatus::Queued if run.waits_for_writer().is_some() => &mut group.paused,
         RunStatus::Queued => &mut group.queued,
         _ if run.is_queued() => &mut group.preempted,
         RunStatus::Running | RunStatus::Stopping(_) | RunStatus::Ending { .. } => &mut group.active,
@@ -248,21 +253,37 @@ pub(super) fn limit_of(state: &State, run: RunId) -> usize {
 /// may depend on the older ones.
 pub(crate) fn preemption_victim(state: &State, name: &GroupKey) -> Option<RunId> {
     let group = state.groups.by_name.get(name)?;
-    // A lender would take the place, and hand it back to the preempted run at once.
-    group.urgent().next().filter(|_| group.lenders().next().is_none())?;
+    group.urgent().next()?;
     let yields = |run: &&RunId| !is_preempted(state, run) && yields_place(state, **run);
     let found = group.preemptible().find(yields)?;
+    lacks_place(state, name, group).map(|_| *found)
+}
+
+/// Returns a preemptible run that must finish before a queued run can start, and that queued run.
+pub(crate) fn finishing_blocker(state: &State, name: &GroupKey) -> Option<(RunId, RunId)> {
+    let group = state.groups.by_name.get(name)?;
+    group.urgent().next()?;
+    let blocks = |run: &&RunId| {
+        state.runs.get(run).is_some_and(|it| it.is_preemptible() && it.preemption().is_none())
+            && keeps_place(state, **run)
+    };
+    Some((*group.preemptible().find(blocks)?, lacks_place(state, name, group)?))
+}
+
+/// Returns a non-preemptible run for which a preemptible run should make room.
+fn lacks_place(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Option<RunId> {
+    // A lender would take the place, and hand it back to the preempted run at once.
+    group.urgent().next().filter(|_| group.lenders().next().is_none())?;
     let stay = group.active.values().filter(|run| !is_preempted(state, run)).count();
     // The queued run may depend on the run that it would preempt, such as yesterday's.
     let waits_for_others = |run: &RunId| {
         let spec = state.runs.get(run).map(|run| state.definition(run.definition));
         spec.is_some_and(|spec| spec.waits_for(&name.0))
     };
-    let mut urgent = group.urgent().zip(stay..);
-    let lacks_place = |((_, run), ahead): ((_, &RunId), _)| {
-        ahead >= limit_of(state, *run) && !waits_for_others(run)
-    };
-    urgent.any(lacks_place).then_some(*found)
+    let mut urgent = group.urgent().map(|(_, &run)| run).zip(stay..);
+    let found =
+        urgent.find(|(run, ahead)| *ahead >= limit_of(state, *run) && !waits_for_others(run));
+    found.map(|(run, _)| run)
 }
 
 fn is_preempted(state: &State, run: &RunId) -> bool {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::format::Since;
 use crate::state::trigger_rule;
 use crate::types::date_record::{DateInput, Outline, Part, RunRecord, TaskOutline, TaskRecord};
 use crate::types::id::RunId;
 use crate::types::run::{Run, RunEnd, RunStatus, Trigger};
-use crate::types::task::TaskEnd;
+use crate::types::task::{Task, TaskEnd};
 use crate::types::workflow::{
-    Action, Definition, EventSource, ExpectedResult, Graph, Node, TaskDefinition, Term,
+    Action, Definition, ExpectedResult, Graph, Node, TaskDefinition, Term,
 };
 
 impl RunRecord {
@@ -19,7 +20,7 @@ impl RunRecord {
     /// which belong to no date.
     #[must_use]
     pub fn of(id: RunId, run: &Run, definition: &Definition) -> Option<Self> {
-        if !run.counts_for_dependents() {
+        if run.items().is_some() || run.is_unsaved() {
             return None;
         }
         let ended = if let RunStatus::Ended { end, mark, .. } = run.status {
@@ -37,7 +38,8 @@ impl RunRecord {
             is_expired: false,
             outline: Arc::new(outline(definition)),
             is_ignored: false,
-            schedule: run.schedule().map(|schedule| schedule.name),
+            schedule: (definition.schedule_with(&run.params).cloned())
+                .or_else(|| run.schedule().map(|schedule| schedule.name)),
             rerun_of: if let Trigger::Retry { of, .. } = run.trigger { Some(of) } else { None },
             params_hash: xxh3_64(run.params.as_str().as_bytes()),
             vars_hash: run.vars_hash(),
@@ -46,8 +48,23 @@ impl RunRecord {
             was_withdrawn: run.was_withdrawn(definition),
             triggers: triggers_read(run, definition),
             tasks: tasks(id, run, definition),
+            is_foreign_call: run.is_foreign_call,
+            sibling_call: Since(
+                run.parent.as_ref().filter(|it| *it.has_siblings).map(|it| it.task),
+            ),
+            is_requested: Since(is_requested(run)),
+            is_idle: ended.is_none() && run.is_untouched(definition),
         })
     }
+}
+
+/// Only a run from format 4 has a claim, so an older record keeps its format.
+fn is_requested(run: &Run) -> bool {
+    let is_automatic = matches!(
+        run.trigger,
+        Trigger::Schedule { .. } | Trigger::Event { .. } | Trigger::Task { .. }
+    );
+    !is_automatic && run.turn.as_ref().is_some_and(|turn| turn.date_claim.is_some())
 }
 
 fn tasks(id: RunId, run: &Run, definition: &Definition) -> Vec<TaskRecord> {
@@ -65,21 +82,23 @@ fn tasks(id: RunId, run: &Run, definition: &Definition) -> Vec<TaskRecord> {
         spec.action.wait().is_some_and(|wait| wait.terms().all(is_own))
     };
     let all = (0..).zip(run.tasks.iter().zip(&definition.tasks));
-    all.map(|(at, (task, spec))| TaskRecord {
-        part: if Part::of(task, spec) == Part::LeftOut && waits_for_itself(spec) {
-            Part::Reused(id)
-        } else {
-            Part::of(task, spec)
-        },
-        end: task.end(),
-        is_failure: task.end().is_some_and(|end| is_failure(at, end)),
-        ended_after: task.ended.map_or(0, |it| it.index.0.saturating_sub(run.created.index.0)),
-        worked_for: task
-            .ended
-            .zip(*task.past_met)
-            .map_or(0, |(end, met)| end.index.0.saturating_sub(met.0)),
-    })
-    .collect()
+    let record = |(at, (task, spec)): (u32, (&Task, &TaskDefinition))| {
+        let is_unstarted =
+            task.attempts_begun.0 == 0 && task.end().is_some_and(TaskEnd::is_failure);
+        let ended = task.ended.filter(|_| !is_unstarted).map(|mark| mark.index.0);
+        TaskRecord {
+            part: if Part::of(task, spec) == Part::LeftOut && waits_for_itself(spec) {
+                Part::Reused(id)
+            } else {
+                Part::of(task, spec)
+            },
+            end: task.end(),
+            is_failure: task.end().is_some_and(|end| is_failure(at, end)),
+            ended_after: ended.map_or(0, |end| end.saturating_sub(run.created.index.0)),
+            worked_for: ended.zip(*task.past_met).map_or(0, |(end, met)| end.saturating_sub(met.0)),
+        }
+    };
+    all.map(record).collect()
 }
 
 fn outline(definition: &Definition) -> Outline {
@@ -125,13 +144,7 @@ fn triggers_read(run: &Run, definition: &Definition) -> Vec<DateInput> {
     for spec in &definition.triggers {
         let is_other = matches!(&run.trigger, Trigger::Schedule { .. })
             || matches!(&run.trigger, Trigger::Event { trigger, .. } if *trigger != spec.name);
-        let window = match &spec.source {
-            EventSource::Runs { wanted: ExpectedResult::Failed, .. }
-            | EventSource::Webhook { .. }
-            | EventSource::File { .. } => continue,
-            EventSource::Runs { .. } => "same",
-            EventSource::AllRuns { window, .. } => window,
-        };
+        let Some((window, _)) = spec.reads() else { continue };
         for workflow in spec.source.upstreams().iter().filter(|_| !is_other).cloned() {
             let window = window.to_owned();
             inputs.push(DateInput {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::state::State;
 use crate::state::concurrency::{ConcurrencyGroup, GroupKey, group_key, limit_of};
 use crate::state::preemption::has_running_work;
-use crate::types::id::{Name, RunId, UnixMs};
+use crate::types::id::{DurationMs, Name, RunId, UnixMs};
 use crate::types::run::RunStatus;
 use crate::types::wait::Progress;
 use crate::types::workflow::Term;
@@ -26,7 +26,11 @@ pub(crate) struct Handover {
 /// Returns the next handover. Repeating this ends: a run that gets a place has either never
 /// started, or waits for no run and therefore keeps the place.
 pub(crate) fn next_handover(state: &State) -> Option<Handover> {
-    let mut queues = state.wait_index.queues.iter();
+    let gaps = state.gates.closed.iter().filter_map(|id| state.runs.get(id)?.awaited_date());
+    let read: BTreeSet<&Name> = gaps.map(|gap| &gap.workflow).collect();
+    let read = read.into_iter().flat_map(|workflow| state.groups.of(workflow));
+    let read = read.filter(|(_, group)| group.in_order().next().is_some()).map(|(name, _)| name);
+    let mut queues = state.wait_index.queues.iter().chain(read);
     queues.find_map(|name| handover_in(state, name, state.groups.by_name.get(name)?))
 }
 
@@ -34,7 +38,7 @@ pub(crate) fn next_handover(state: &State) -> Option<Handover> {
 pub(super) fn is_idle(state: &State, id: RunId) -> bool {
     state.runs.get(&id).is_some_and(|run| run.status == RunStatus::Running)
         && !has_running_work(state, id)
-        && state.ready_tasks(id).is_empty()
+        && (state.runs[&id].awaited_date().is_some() || state.ready_tasks(id).is_empty())
 }
 
 fn handover_in(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Option<Handover> {
@@ -46,6 +50,7 @@ fn handover_in(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Opti
         run.is_queued()
             && run.pause.is_none()
             && !run.waits_for_quota()
+            && run.waits_for_writer().is_none()
             && group_key(run).as_ref() == Some(name)
             && !state.is_within_preempted(id)
             && (active <= limit_of(state, id) || idle.len() == active)
@@ -112,7 +117,8 @@ fn awaited_runs(state: &State, id: RunId) -> Vec<RunId> {
 /// Returns the logical dates that a run or its descendants still wait for.
 pub(super) fn open_windows(state: &State, id: RunId) -> Vec<(&Name, Range<UnixMs>)> {
     let Some(run) = state.runs.get(&id) else { return Vec::new() };
-    let mut found = Vec::new();
+    let gated = run.awaited_date().map(|gap| (&gap.workflow, gap.at..gap.at.after(DurationMs(1))));
+    let mut found = Vec::from_iter(gated);
     for (task, spec) in run.tasks.iter().zip(&state.definition(run.definition).tasks) {
         if let Some(child) = task.child() {
             found.extend(open_windows(state, child.run));

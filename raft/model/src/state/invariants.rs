@@ -38,6 +38,8 @@ impl State {
         self.check_shares()?;
         self.check_timers()?;
         check_groups(self)?;
+        self.check_writers()?;
+        self.check_gates()?;
         self.check_schedules()?;
         self.check_backfills()?;
         self.check_secrets()?;
@@ -54,12 +56,13 @@ impl State {
         Ok(())
     }
 
-    /// A definition is kept exactly as long as a whole version or a live run uses it.
+    /// A definition is kept exactly as long as a whole version, a live run or a backfill uses it.
     fn check_definitions(&self) -> Result<(), String> {
         let by_versions = self.workflows.keys().flat_map(|name| self.whole_versions(name));
         let by_runs = self.runs.values().map(|run| run.definition);
         let mut uses: BTreeMap<DefinitionId, u64> = BTreeMap::new();
-        for id in by_versions.chain(by_runs) {
+        let by_backfills = self.backfills.values().filter_map(|it| *it.definition);
+        for id in by_versions.chain(by_runs).chain(by_backfills) {
             *uses.entry(id).or_default() += 1;
         }
         let counted: BTreeMap<_, _> =

@@ -17,6 +17,7 @@ mod date;
 pub(crate) mod deadlock;
 mod delta;
 pub(crate) mod fence;
+mod gate;
 mod grace;
 pub(crate) mod handover;
 pub(crate) mod idempotency;
@@ -42,6 +43,7 @@ pub(crate) mod usage;
 pub(crate) mod versions;
 pub(crate) mod wait;
 pub(crate) mod wait_index;
+pub(crate) mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -189,6 +191,10 @@ pub struct State {
     /// The latest corrections of the log time, oldest first.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) resets: Since<4, Vec<log_time::Reset>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) writers: Since<4, writers::Writers>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) gates: Since<4, gate::GateIndex>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -421,7 +427,7 @@ impl State {
         if found.status != TaskStatus::Deciding {
             return Err(Rejection::NotDeciding { task: id, status: found.status.to_string() });
         }
-        if self.is_held(id.run) {
+        if self.is_held(id.run) || self.is_gated(id.run) {
             return Err(Rejection::RunPaused { run: id.run });
         }
         self.task_definition(id)

@@ -1,8 +1,11 @@
 //! Queries that decide whether a run or an attempt can be preempted.
 
+use crate::format::FormatVersion;
 use crate::state::State;
+use crate::state::concurrency::limit_of;
 use crate::types::id::{RunId, TaskId};
 use crate::types::run::{Run, RunStatus};
+use crate::types::task::TaskEnd;
 use crate::types::workflow::OnLost;
 
 pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
@@ -21,7 +24,26 @@ pub(crate) fn yields_place(state: &State, id: RunId) -> bool {
         let is_held_with_another = run.is_held() && state.is_within_preempted(id);
         // The lender would hand the place back at once, so apply would never end.
         let is_lent = run.turn.as_ref().is_some_and(|turn| *turn.has_lent_place);
-        is_held_with_another || run.status == RunStatus::Running && run.is_preemptible() && !is_lent
+        let is_low = run.status == RunStatus::Running && run.is_preemptible() && !is_lent;
+        is_held_with_another || is_low && !keeps_place(state, id)
+    })
+}
+
+/// Whether a run or a descendant has a limit of 1 and work that it would not repeat. Another run
+/// between its tasks could overwrite what they pass to each other.
+pub(crate) fn keeps_place(state: &State, id: RunId) -> bool {
+    state.cluster_version() >= FormatVersion::V4
+        && (limit_of(state, id) == 1 && has_lasting_work(state, id)
+            || state.children_of(id).into_iter().any(|child| keeps_place(state, child)))
+}
+
+fn has_lasting_work(state: &State, id: RunId) -> bool {
+    let Some(run) = state.runs.get(&id) else { return false };
+    run.tasks.iter().zip(&state.definition(run.definition).tasks).any(|(task, spec)| {
+        let lasts = task.end() == Some(TaskEnd::Succeeded) || spec.on_lost != OnLost::Retry;
+        let mut children = task.children.iter();
+        (spec.may_write() && task.attempts_begun.0 > 0 && lasts)
+            || children.any(|child| child.ended.is_some() || has_lasting_work(state, child.run))
     })
 }
 

@@ -122,7 +122,7 @@ impl State {
                 && find_blocker(self, vec![id], &mut BTreeSet::new(), waits).is_some()
         };
         let mut stalled = self.shares_with_queued_runs().filter(|share| {
-            !self.waiters.is_empty()
+            !(self.waiters.is_empty() && self.gates.closed.is_empty())
                 && !share.active_runs.is_empty()
                 && share.active_runs.iter().all(is_stalled)
         });

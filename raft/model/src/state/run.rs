@@ -1,14 +1,28 @@
 //! Queries about live runs and their ancestors, and the timers of runs.
 
 use std::iter::successors;
+use std::sync::Arc;
 
 use crate::state::State;
 use crate::types::id::{RunId, TaskId, UnixMs};
-use crate::types::run::Run;
+use crate::types::run::{ArchivedRun, Run};
 use crate::types::timer::Timer;
 use crate::types::workflow::OnMasterLoss;
 
 impl State {
+    /// Returns a live run with its definition.
+    #[must_use]
+    pub fn live_run(&self, id: RunId) -> Option<ArchivedRun> {
+        let run = Arc::clone(self.runs.get(&id)?);
+        Some(ArchivedRun { id, definition: Arc::clone(self.definition(run.definition)), run })
+    }
+
+    /// See [`Run::is_gated`].
+    #[must_use]
+    pub fn is_gated(&self, id: RunId) -> bool {
+        self.runs.get(&id).is_some_and(|run| run.is_gated())
+    }
+
     /// Whether the task's attempts continue without a leader.
     pub(crate) fn outlives_lease(&self, task: TaskId) -> bool {
         let spec = self.task_definition(task).map(|spec| spec.on_master_loss);

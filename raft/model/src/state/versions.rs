@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::state::State;
 use crate::state::packed::{Outline, PackedVersion, PackedVersions};
+use crate::types::backfill::Backfill;
 use crate::types::bundle::BundleId;
 use crate::types::id::Name;
 use crate::types::workflow::{
@@ -73,6 +74,16 @@ impl State {
         }
         let (packed, base) = self.packed_with_base(workflow)?;
         packed.unpack(versions.range(..number).count(), base).map(Arc::new)
+    }
+
+    /// Returns the definition that the runs of a backfill execute, even if newer versions have
+    /// displaced it.
+    pub(crate) fn backfill_definition(&self, backfill: &Backfill) -> Option<Arc<Definition>> {
+        let workflow = &backfill.schedule.workflow;
+        let oldest = *self.workflows.get(workflow)?.versions.keys().next()?;
+        let held = backfill.definition.filter(|_| backfill.version < oldest);
+        let held = held.map(|id| Arc::clone(self.definition(id)));
+        held.or_else(|| self.version_definition(workflow, backfill.version))
     }
 
     /// Returns the outlines of a workflow's versions, newest first.

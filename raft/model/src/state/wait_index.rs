@@ -53,10 +53,10 @@ fn remove<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<TaskId>>, key: &K, task: TaskI
 }
 
 impl State {
-    /// Whether the leader has to look up the dates of a waiting task.
+    /// Whether the leader has to look up the dates of a waiting task or of a gate.
     #[must_use]
     pub fn has_due_lookups(&self) -> bool {
-        !self.wait_index.due.is_empty()
+        !self.wait_index.due.is_empty() || !self.gates.due.is_empty()
     }
 
     /// Subscribes a task to the runs that it waits for.

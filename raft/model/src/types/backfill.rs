@@ -18,12 +18,14 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::format::Since;
+use crate::types::concurrency::DateOptions;
 use crate::types::id::{BackfillId, Json, Name, RunId, UnixMs};
 use crate::types::intervention::Attribution;
 use crate::types::reason::ReasonCode;
 use crate::types::repair::RepairDate;
 use crate::types::schedule::{ScheduleId, instant_id};
 use crate::types::task::LogStamp;
+use crate::types::workflow::DefinitionId;
 
 /// Maximum number of scheduled times per request: enough for a year of hourly runs.
 pub const BACKFILL_TIMES_MAX: usize = 10_000;
@@ -78,6 +80,12 @@ pub struct Backfill {
     /// The next backfill of the same request.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub next: Since<3, Option<BackfillId>>,
+    /// The options of the runs.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub options: Since<4, DateOptions>,
+    /// The definition of `version`, which an unfinished backfill keeps through any number of deploys.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub definition: Since<4, Option<DefinitionId>>,
 }
 
 /// A past scheduled time.

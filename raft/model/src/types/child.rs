@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::format::Since;
 use crate::types::failure::FailedTask;
 use crate::types::id::{Attempt, DurationMs, Json, Name, RunId, TaskId};
+use crate::types::received::Received;
 use crate::types::run::{Run, RunEnd};
-use crate::types::task::{ForcedResult, LogStamp, OUTPUT_BYTES_MAX};
+use crate::types::task::{ForcedResult, LogStamp, OUTPUT_BYTES_MAX, Outcome, Task, TaskEnd};
+use crate::types::workflow::{OnLost, TaskDefinition};
 
 /// Maximum nesting depth, not counting the outermost run: five sub-workflows, each with `for_each`.
 /// Deeper nesting probably means that a workflow calls itself.
@@ -38,6 +40,42 @@ pub struct Child {
     /// Why the child run failed. It may be in the history by the time its parent's alert is raised.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub cause: Since<3, Option<Box<FailedTask>>>,
+    /// The stored settings that the run's successful tasks received.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub received: Since<4, Option<Box<Received>>>,
+    /// Set if the finished run has work that a later attempt must not repeat.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub once_only: Since<4, Option<OnceOnly>>,
+}
+
+/// The work of a child run that may happen only once, such as a task with `on_lost: fail`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OnceOnly {
+    /// The version of the run. A later attempt resumes it.
+    pub version: u32,
+    /// Whether the outcome of a task is unknown, so that only a user may start another attempt.
+    pub is_lost: bool,
+}
+
+impl Task {
+    /// Whether the task, or a task in its child run, ended without a known outcome.
+    #[must_use]
+    pub fn is_lost(&self, spec: &TaskDefinition) -> bool {
+        let once_only = self.children.last().and_then(|child| *child.once_only);
+        // A held task ends as cancelled when its run is stopped.
+        let was_held = spec.on_lost != OnLost::Retry
+            && self.end() == Some(TaskEnd::Cancelled)
+            && self.attempts.last().is_some_and(|last| last.outcome == Outcome::Lost);
+        self.end() == Some(TaskEnd::Lost)
+            || was_held
+            || self.end().is_none_or(TaskEnd::is_failure) && once_only.is_some_and(|it| it.is_lost)
+    }
+
+    /// Returns the work of earlier child runs that the next attempt must not repeat.
+    #[must_use]
+    pub fn once_only(&self) -> Option<OnceOnly> {
+        self.children.iter().rev().find_map(|child| *child.once_only)
+    }
 }
 
 /// The parent task of a child run.
@@ -65,6 +103,9 @@ pub struct Parent {
     /// Whether the task belongs to another namespace than the child run.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_foreign: Since<3, bool>,
+    /// Whether the parent run may call the same workflow from other tasks or items too.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_siblings: Since<4, bool>,
 }
 
 /// The items of a `for_each` task. Each is one task of the child run.

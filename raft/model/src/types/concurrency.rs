@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
-use crate::types::id::UnixMs;
+use crate::types::id::{RunId, UnixMs};
 
 /// The state of a preempted run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -42,4 +42,25 @@ pub struct ConcurrencyTicket {
     /// See [`Run::waits_for_quota`](crate::Run::waits_for_quota).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub over_quota: Since<3, bool>,
+    /// The digest of the run's values, if it takes turns with the other runs of its date.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub date_claim: Since<4, Option<u64>>,
+    /// See [`Run::waits_for_writer`](crate::Run::waits_for_writer).
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub behind: Since<4, Option<RunId>>,
+}
+
+/// How a new run treats the other runs of its date, and its upstream dates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DateOptions {
+    /// Whether a user chose the logical date of a manual run. Otherwise the date is only the time
+    /// of the request, which another request may share by chance.
+    pub is_dated: bool,
+    /// Whether the run cancels the unfinished runs of its date that have the same values.
+    pub replaces: bool,
+    /// Whether tasks start even if an upstream date is incomplete. A wait that runs still waits.
+    pub ignores_upstream: bool,
+    /// The digest of the values that identify the run's work, if these are not all its values.
+    pub(crate) values: Option<u64>,
 }

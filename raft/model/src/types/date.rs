@@ -2,18 +2,18 @@
 //!
 //! ```text
 //!            run 1     run 2     run 3        date
-//! extract    ok        reused    left out     ok       for each task, the most recently
-//! eu         failed    ok        left out     ok       started run that executes it counts
+//! extract    ok        reused    left out     ok       for each task, the run that executed it
+//! eu         failed    ok        left out     ok       last counts
 //! us         failed    left out  failed       failed
 //! ```
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::types::date_parts::originals;
 use crate::types::date_record::{DATE_RUNS_MAX, Outline, Part, RunRecord, TaskRecord};
 use crate::types::id::{LogIndex, Name, RunId, UnixMs};
 use crate::types::run::RunEnd;
@@ -105,6 +105,8 @@ pub struct Date {
     pub(crate) outline: Arc<Outline>,
     /// In the order of the outline.
     pub(crate) cells: Vec<DateTask>,
+    /// The schedules that have this time, if they do separate work.
+    pub(crate) due: Vec<Name>,
 }
 
 impl Date {
@@ -115,7 +117,14 @@ impl Date {
     #[must_use]
     pub fn fold(at: UnixMs, runs: Vec<RunRecord>) -> Self {
         let is_ad_hoc = runs.iter().all(|run| run.vars_hash.is_some() && run.since == at);
-        Self::fold_where(at, runs, |run| is_ad_hoc || run.vars_hash.is_none())
+        Self::fold_where((at, Vec::new()), runs, |run| is_ad_hoc || run.vars_hash.is_none())
+    }
+
+    /// Requires a run of each of these schedules.
+    pub(crate) fn expecting(mut self, due: Vec<Name>) -> Self {
+        let runs = std::mem::take(&mut self.runs);
+        let date = Self::fold_where((self.at, due), runs, |_| true);
+        Self { since: self.since, other_runs: self.other_runs, ..date }
     }
 
     /// Combines the runs that a reader with these variables accepts: those with the same ones, or
@@ -131,7 +140,7 @@ impl Date {
             return self;
         }
         self.runs.append(&mut self.other_runs);
-        let date = Self::fold_where(self.at, self.runs, counts);
+        let date = Self::fold_where((self.at, self.due), self.runs, counts);
         Self { schedule: self.schedule, since: self.since, ..date }
     }
 
@@ -140,7 +149,7 @@ impl Date {
     }
 
     fn fold_where(
-        at: UnixMs,
+        (at, due): (UnixMs, Vec<Name>),
         mut runs: Vec<RunRecord>,
         counts: impl Fn(&RunRecord) -> bool,
     ) -> Self {
@@ -149,48 +158,21 @@ impl Date {
         runs.drain(..runs.len().saturating_sub(DATE_RUNS_MAX));
         runs.iter_mut().for_each(|run| run.is_ignored = false);
         let other_runs: Vec<_> = runs.extract_if(.., |run| !counts(run)).collect();
-        let date = Self::worst_schedule(at, &runs).unwrap_or_else(|| Self::combine(at, runs));
+        let date = Self::worst_part(at, runs, &due);
         let since =
             other_runs.last().filter(|_| date.runs.is_empty()).map_or(date.since, |it| it.since);
-        Self { since, other_runs, ..date }
+        Self { since, other_runs, due, ..date }
     }
 
-    /// Schedules with different parameters do separate work, so the one in the worst state decides.
-    /// Among equals, the oldest results are the first to become stale.
-    fn worst_schedule(at: UnixMs, runs: &[RunRecord]) -> Option<Self> {
-        let known = &runs.iter().max_by_key(|run| run.version)?.outline.schedules;
-        if known.is_empty() {
-            return None;
-        }
-        let names: Vec<_> = originals(runs).iter().map(|run| run.schedule.as_ref()).collect();
-        let each = known.iter().filter(|name| names.contains(&Some(name))).map(|name| {
-            let mut runs = runs.to_vec();
-            for (run, own) in runs.iter_mut().zip(&names) {
-                run.is_ignored = own.is_some_and(|own| own != name && known.contains(own));
-            }
-            Self { schedule: Some(name.clone()), ..Self::combine(at, runs) }
-        });
-        each.min_by_key(|date| (date.state, date.newest().map(|run| run.created.index)))
-    }
-
-    /// Returns the date without the runs of other schedules.
-    #[must_use]
-    pub fn of_schedule(&self, name: &Name) -> Self {
-        let runs = self.runs.iter().zip(originals(&self.runs));
-        let own = runs.filter(|(_, first)| first.schedule.as_ref().is_none_or(|own| own == name));
-        let date = Self::fold(self.at, own.map(|(run, _)| run.clone()).collect());
-        Self { schedule: Some(name.clone()), ..date }
-    }
-
-    fn combine(at: UnixMs, runs: Vec<RunRecord>) -> Self {
+    pub(super) fn combine(at: UnixMs, runs: Vec<RunRecord>) -> Self {
         let outline = required_tasks(&runs);
         let table = Table::new(&runs, &outline);
         let cells: Vec<_> = (0..outline.tasks.len()).map(|task| table.cell(task)).collect();
         let outdated = table.outdated(&outline, &cells);
         let since = runs.iter().rev().map(|run| run.since).find(|&since| since < at).unwrap_or(at);
         let state = DateState::Missing;
-        let mut date =
-            Self { at, since, state, schedule: None, runs, other_runs: Vec::new(), outline, cells };
+        let (schedule, other_runs, due) = (None, Vec::new(), Vec::new());
+        let mut date = Self { at, since, state, schedule, runs, other_runs, outline, cells, due };
         date.state = date.overall_state();
         date.mark_stale(outdated);
         date
@@ -239,7 +221,11 @@ impl Date {
                     && (own.params_hash == other.params_hash || own.version != other.version)
             })
         });
-        Self::fold_where(self.at, alike.map(|(run, _)| RunRecord::clone(run)).collect(), |_| true)
+        Self::fold_where(
+            (self.at, Vec::new()),
+            alike.map(|(run, _)| RunRecord::clone(run)).collect(),
+            |_| true,
+        )
     }
 
     /// Returns the list of runs that has `run`.
@@ -289,13 +275,57 @@ impl Date {
         }
     }
 
+    /// Whether the date would count as succeeded without a run that has changed its data.
+    #[must_use]
+    pub fn succeeds_without(&self, run: RunId) -> bool {
+        let own = self.runs.iter().find(|found| found.run == run);
+        let others = || self.runs.iter().filter(|found| found.run != run).cloned().collect();
+        let without = || Self::fold_where((self.at, self.due.clone()), others(), |_| true);
+        let is_green = |date: &Self| date.state == DateState::Succeeded && !date.is_stale();
+        own.is_some_and(|own| own.tasks.iter().any(TaskRecord::has_worked))
+            && !is_green(self)
+            && is_green(&without())
+    }
+
+    pub(crate) fn has_run(&self, run: RunId) -> bool {
+        self.all_runs().any(|found| found.run == run)
+    }
+
+    /// Returns the date without the unfinished runs that have not changed its data yet.
+    pub(crate) fn without_idle_runs(&self) -> Cow<'_, Self> {
+        if !self.runs.iter().any(|run| run.is_idle) {
+            return Cow::Borrowed(self);
+        }
+        let runs = self.runs.iter().filter(|run| !run.is_idle).cloned().collect();
+        Cow::Owned(Self::fold_where((self.at, self.due.clone()), runs, |_| true))
+    }
+
+    /// Returns the state for a reader that starts now. A complete date stays complete until the
+    /// first task of another run starts.
+    pub(crate) fn settled_state(&self) -> DateState {
+        let is_complete = self.without_idle_runs().state == DateState::Succeeded;
+        if is_complete { DateState::Succeeded } else { self.state }
+    }
+
+    /// Whether the date has succeeded, and no run that holds a result ended after `run`.
+    pub(crate) fn was_completed_by(&self, run: RunId) -> bool {
+        let order = |run: &RunRecord| Some((run.ended?.1.index, run.run));
+        let own = self.runs.iter().find(|found| found.run == run).and_then(order);
+        let mut holders = self.tasks().filter_map(|(_, task)| self.holder(task));
+        self.state == DateState::Succeeded && holders.all(|run| order(run) <= own)
+    }
+
     fn overall_state(&self) -> DateState {
         let Some(newest) = self.newest() else { return DateState::Missing };
-        let Some((end, _)) = newest.ended else { return DateState::Running };
+        let Some((end, mark)) = newest.ended else { return DateState::Running };
         let has = |state| self.tasks().any(|(_, task)| task.state == state);
-        if self.cells.iter().filter_map(|task| self.holder(task)).any(|run| run.ended.is_none()) {
+        let mut holders = self.cells.iter().filter_map(|task| self.holder(task));
+        let has_succeeded_since = holders.any(|run| {
+            run.ended.is_some_and(|(end, at)| end == RunEnd::Succeeded && at.index > mark.index)
+        });
+        if self.runs.iter().any(|run| run.counts() && run.ended.is_none()) {
             DateState::Running
-        } else if end != RunEnd::Succeeded || has(DateState::Failed) {
+        } else if (end != RunEnd::Succeeded && !has_succeeded_since) || has(DateState::Failed) {
             DateState::Failed
         } else if has(DateState::Missing) {
             DateState::Incomplete
@@ -303,17 +333,6 @@ impl Date {
             DateState::Succeeded
         }
     }
-}
-
-/// Returns the first run of each run's chain of reruns. The runs must be sorted oldest first.
-fn originals(runs: &[RunRecord]) -> Vec<&RunRecord> {
-    let mut known = BTreeMap::new();
-    let all = runs.iter().map(|run| {
-        let original = run.rerun_of.and_then(|of| known.get(&of).copied()).unwrap_or(run);
-        known.insert(run.run, original);
-        original
-    });
-    all.collect()
 }
 
 /// Returns the highest version since the last complete run. Rerunning a part of an older version
@@ -347,8 +366,9 @@ impl<'a> Table<'a> {
     fn cell(&self, task: usize) -> DateTask {
         let all = || 0..self.runs.len();
         // A copy of a result counts only if the run that produced it is gone.
-        let holder = all()
-            .rfind(|&run| self.has_own_result(run, task))
+        let own = all().filter(|&run| self.has_own_result(run, task));
+        let holder = own
+            .reduce(|older, newer| if self.outlasts(older, newer, task) { older } else { newer })
             .or_else(|| all().rfind(|&run| self.columns[run][task].part != Part::LeftOut));
         let found = holder.map(|run| (&self.runs[run], &self.columns[run][task]));
         let state = match found {
@@ -367,6 +387,19 @@ impl<'a> Table<'a> {
             ended,
             read: LogIndex(ended.0.saturating_sub(found.map_or(0, |(_, task)| task.worked_for))),
         }
+    }
+
+    /// Whether an older run has changed a task's data after a newer run, or may still do so.
+    fn outlasts(&self, older: usize, newer: usize, task: usize) -> bool {
+        let [first, second] = [older, newer].map(|run| &self.columns[run][task]);
+        let is_later = self.runs[older].end_index(first) > self.runs[newer].end_index(second);
+        // The record of a task that failed without starting has no time, but its run has one.
+        let is_after_failure = second.ended_after > 0
+            || self.runs[newer]
+                .ended
+                .is_some_and(|it| self.runs[older].end_index(first) > it.1.index);
+        let is_overwritten = first.has_worked() && is_later && is_after_failure;
+        second.end.is_some() && (first.end.is_none() || is_overwritten)
     }
 
     /// Whether a run executes a task, or is the rerun in which a user marked it as succeeded.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::types::id::{Json, LogIndex, Name, RunId, UnixMs};
+use crate::format::Since;
+use crate::types::id::{Json, LogIndex, Name, RunId, TaskId, UnixMs};
 use crate::types::run::{Run, RunEnd};
 use crate::types::task::{LogStamp, Task, TaskEnd};
 use crate::types::workflow::{Definition, TaskDefinition};
@@ -43,7 +44,7 @@ pub struct RunRecord {
     /// it once per version.
     #[serde(skip)]
     pub outline: Arc<Outline>,
-    /// Set by the fold if the run belongs to another schedule than the one that decides the date.
+    /// Set by the fold if the run belongs to another part of the date than the one that decides it.
     #[serde(skip)]
     pub(crate) is_ignored: bool,
     pub(crate) schedule: Option<Name>,
@@ -56,6 +57,18 @@ pub struct RunRecord {
     pub(crate) triggers: Vec<DateInput>,
     /// In the order of the outline.
     pub(crate) tasks: Vec<TaskRecord>,
+    /// See [`Run::is_foreign_call`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) is_foreign_call: Since<4, bool>,
+    /// The calling task, if its run may call this workflow several times.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) sibling_call: Since<4, Option<TaskId>>,
+    /// Whether a user started the run: by hand, as a rerun or in a backfill.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) is_requested: Since<4, bool>,
+    /// Whether the run is unfinished, and has not changed any data yet.
+    #[serde(skip)]
+    pub(crate) is_idle: bool,
 }
 
 /// The tasks of a definition, with their dependencies.
@@ -94,7 +107,8 @@ pub(crate) struct TaskRecord {
     pub(crate) end: Option<TaskEnd>,
     /// Whether the task failed and nothing handled the failure.
     pub(crate) is_failure: bool,
-    /// The log entries between the run's creation and the task's end.
+    /// The log entries between the run's creation and the task's end. Zero if the task failed
+    /// without having started.
     pub(crate) ended_after: u64,
     /// The log entries between the end of the task's wait and its own end.
     pub(crate) worked_for: u64,
@@ -116,6 +130,15 @@ impl Part {
             None if task.end() == Some(TaskEnd::Disabled) && !spec.disabled => Self::LeftOut,
             None => Self::Executed,
         }
+    }
+}
+
+impl TaskRecord {
+    /// Whether the task has ended after it may have changed data.
+    pub(crate) fn has_worked(&self) -> bool {
+        let is_unstarted =
+            |end| matches!(end, TaskEnd::Skipped | TaskEnd::Disabled | TaskEnd::UpstreamFailed);
+        self.part == Part::Executed && self.ended_after > 0 && !self.end.is_none_or(is_unstarted)
     }
 }
 
@@ -144,13 +167,6 @@ impl RunRecord {
     }
 }
 
-impl Definition {
-    /// Whether two schedules may run for the same time with different parameters.
-    pub(crate) fn has_separate_schedules(&self) -> bool {
-        self.schedules.windows(2).any(|pair| pair[0].params != pair[1].params)
-    }
-}
-
 impl Run {
     /// Identifies the overridden variables, including inherited ones. `None` if there are none.
     pub(crate) fn vars_hash(&self) -> Option<u64> {
@@ -171,11 +187,13 @@ impl Run {
 
     /// Whether the run was cancelled before any of its tasks could have an effect.
     pub(crate) fn was_withdrawn(&self, definition: &Definition) -> bool {
-        let is_untouched = |(task, spec): (&Task, &TaskDefinition)| {
-            spec.hook.is_some() || spec.poll.is_some() || task.attempts_begun.0 == 0
-        };
-        self.end() == Some(RunEnd::Cancelled)
-            && self.tasks.iter().zip(&definition.tasks).all(is_untouched)
+        self.end() == Some(RunEnd::Cancelled) && self.is_untouched(definition)
+    }
+
+    /// Whether no task that may change data has started.
+    pub(crate) fn is_untouched(&self, definition: &Definition) -> bool {
+        let mut tasks = self.tasks.iter().zip(&definition.tasks);
+        tasks.all(|(task, spec)| !spec.may_write() || task.attempts_begun.0 == 0)
     }
 
     fn parts(&self, definition: &Definition) -> impl Iterator<Item = Part> {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::Since;
 use crate::types::child::COLLECTED_BYTES_MAX;
 use crate::types::id::{Json, RunId, UnixMs};
+use crate::types::received::Received;
 use crate::types::rejection::Rejection;
 use crate::types::task::{LogStamp, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
 use crate::types::workflow::{Definition, ITEMS_MAX};
@@ -41,6 +42,9 @@ pub struct ReusedTask {
     /// How many of these items have outputs.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub items_with_outputs: Since<3, u32>,
+    /// The stored settings that the task received.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub received: Since<4, Option<Box<Received>>>,
 }
 
 /// The run that executed a reused task, with the details that expressions can read.
@@ -98,6 +102,7 @@ impl ReusedTask {
             origin,
             item_ends: Since::default(),
             items_with_outputs: Since(0),
+            received: Since(None),
         }
     }
 
@@ -120,9 +125,12 @@ impl ReusedTask {
     }
 
     fn into_task(self, now: LogStamp) -> Task {
-        let Self { task: _, end, branch, outputs, origin, item_ends, items_with_outputs } = self;
+        #[rustfmt::skip]
+        let Self {
+            task: _, end, branch, outputs, origin, item_ends, items_with_outputs, received,
+        } = self;
         if end == TaskEnd::Cancelled {
-            return Task { origin, ..Task::waiting() };
+            return Task { origin, received, ..Task::waiting() };
         }
         let (status, ended) = (TaskStatus::Ended(end), Some(now));
         Task {
@@ -133,6 +141,7 @@ impl ReusedTask {
             origin,
             item_ends,
             items_with_outputs,
+            received,
             ..Task::waiting()
         }
     }

@@ -10,6 +10,7 @@ use crate::format::Since;
 use crate::types::alert::Alert;
 use crate::types::child::Parent;
 use crate::types::concurrency::{ConcurrencyTicket, Preemption};
+use crate::types::gate::Gate;
 use crate::types::id::{BackfillId, DurationMs, Json, Name, RunId, UnixMs};
 use crate::types::intervention::{INTERVENTIONS_KEPT_MAX, Intervention, Pause};
 use crate::types::reason::ReasonCode;
@@ -81,6 +82,13 @@ pub struct Run {
     /// Whether a repair started the run. Its trigger is then a backfill.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_repair: Since<3, bool>,
+    /// Set while the run's tasks depend on upstream dates for which no task is waiting.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub gate: Since<4, Option<Box<Gate>>>,
+    /// Whether the run serves a call from another namespace, directly or not. It then counts for no
+    /// date.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_foreign_call: Since<4, bool>,
 }
 
 /// The status of a run.
@@ -285,6 +293,8 @@ impl Run {
             stop_code: ReasonCode::default(),
             serial: Since::default(),
             is_repair: Since(false),
+            gate: Since(None),
+            is_foreign_call: Since(false),
         }
     }
 
@@ -296,10 +306,10 @@ impl Run {
         self.version == UNSAVED_VERSION
     }
 
-    /// Whether waits and triggers see this run. They do not see unsaved runs, nor `for_each` child
-    /// runs, which are part of their parent.
+    /// Whether waits and triggers see this run. They do not see unsaved runs, calls from other
+    /// namespaces, nor `for_each` child runs, which are part of their parent.
     pub(crate) fn counts_for_dependents(&self) -> bool {
-        self.items().is_none() && !self.is_unsaved()
+        self.items().is_none() && !self.is_unsaved() && !*self.is_foreign_call
     }
 
     /// Whether the run or its child runs may reuse the results of earlier runs. A run of a repair
@@ -381,11 +391,12 @@ impl Run {
 }
 
 impl Run {
-    /// Whether ready tasks may start: the run or its hooks are running, and it is not held.
+    /// Whether ready tasks may start: the run or its hooks are running, and it is neither held nor
+    /// gated.
     #[must_use]
     pub fn can_start_tasks(&self) -> bool {
         let has_begun = matches!(self.status, RunStatus::Running | RunStatus::Ending { .. });
-        has_begun && !self.is_held()
+        has_begun && !self.is_held() && !self.is_gated()
     }
 
     /// Whether the run is stopping or running its final hooks.
@@ -420,6 +431,12 @@ impl Run {
     #[must_use]
     pub fn waits_for_quota(&self) -> bool {
         self.status == RunStatus::Queued && self.turn.as_ref().is_some_and(|turn| *turn.over_quota)
+    }
+
+    /// Returns the run for which a queued run waits, because both have the same date and values.
+    #[must_use]
+    pub fn waits_for_writer(&self) -> Option<RunId> {
+        self.turn.as_ref().filter(|_| self.status == RunStatus::Queued)?.behind.0
     }
 
     /// Returns when the run times out. The timeout is suspended while the run is held.

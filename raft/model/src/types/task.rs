@@ -16,6 +16,7 @@ use crate::types::id::{
 use crate::types::job::{Job, JobRecord, TAKE_OVERS_MAX};
 use crate::types::late_result::LateResult;
 use crate::types::reason::ReasonCode;
+use crate::types::received::Received;
 use crate::types::reuse::Origin;
 use crate::types::secret::SecretSlot;
 use crate::types::wait::WaitState;
@@ -85,6 +86,9 @@ pub struct Task {
     /// The log entry that ended the wait for the previous date.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub past_met: Since<3, Option<LogIndex>>,
+    /// The stored settings that the task's templates have read.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub received: Since<4, Option<Box<Received>>>,
 }
 
 impl Task {
@@ -115,6 +119,7 @@ impl Task {
             items_with_outputs: Since(0),
             note_code: ReasonCode::default(),
             past_met: Since(None),
+            received: Since(None),
         }
     }
 

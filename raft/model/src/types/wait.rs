@@ -1,5 +1,7 @@
 //! The progress of a task that waits for a time, for other runs, or for sensors.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
@@ -66,6 +68,10 @@ pub enum Lookup {
 }
 
 impl DependencyWindow {
+    pub(crate) fn new(dates: Range<UnixMs>) -> Self {
+        Self { from: dates.start, to: dates.end, latest: None, lookup: Since::default() }
+    }
+
     /// Whether the window has the expected result; `None` while it is open.
     #[must_use]
     pub fn holds(&self) -> Option<bool> {
@@ -119,11 +125,13 @@ impl Progress {
 
     /// Like [`observe_run`](Self::observe_run), from format 3: a run that does not decide its
     /// window alone makes a lookup due. Changes before the entry `since` are already known.
+    /// With `may_overlap`, no run decides alone, because an older one may end after it.
     pub(crate) fn observe_date(
         &mut self,
         expected: &Dependency,
         (id, run, definition): (RunId, &Run, &Definition),
         (since, now): (LogIndex, LogIndex),
+        may_overlap: bool,
     ) -> bool {
         if run.workflow != expected.workflow || !run.counts_for_dependents() {
             return false;
@@ -142,7 +150,7 @@ impl Progress {
         }
         let before = window.clone();
         let is_older = window.latest.is_some_and(|latest| latest.started > started);
-        if *expected.every_time || (is_older && *window.lookup != Lookup::None) {
+        if may_overlap || *expected.every_time || (is_older && *window.lookup != Lookup::None) {
             window.lookup.0 = Lookup::Due(now);
         } else if !is_older {
             let decides = run.decides_date(definition) && !definition.has_separate_schedules();

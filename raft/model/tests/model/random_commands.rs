@@ -387,7 +387,7 @@ impl RandomCommands {
         let (run, workflow) = (self.run(), self.workflow());
         let (by, reason) = ("ann".to_owned(), String::new());
         match self.rng.below(7) {
-            5 => Command::DeleteRun(DeleteRun { run, workflow }),
+            5 => Command::DeleteRun(DeleteRun { run, workflow, keeps_results: Default::default() }),
             6 => {
                 let labels = [(workflow.clone(), self.rng.percent(50).then(String::new))].into();
                 let priority = self.rng.percent(50).then(|| *self.rng.pick(&[i32::MIN, 0, 7]));

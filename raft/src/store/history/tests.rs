@@ -130,6 +130,7 @@ fn skipped_for_each_runs_do_not_count_towards_the_limit() {
         let mut child = ArchivedRun { id: id(number), ..history.get(id(1)).unwrap().unwrap() };
         Arc::make_mut(&mut child.run).parent = Some(Box::new(Parent {
             is_foreign: Default::default(),
+            has_siblings: Default::default(),
             vars_hash: quorate_model::format::Since(None),
             task: TaskId { run: id(1), index: 0 },
             name: "a".parse().unwrap(),

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::backfill_wait::{report_failed_dates, wait};
 use super::control::ReasonArgs;
+use super::date_args::DateArgs;
 use crate::commands::workflows::schedule::{print_page, widened};
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_id, print_list, print_one};
@@ -118,6 +119,8 @@ struct StartArgs {
     /// Set a variable for every run, available as vars.NAME (repeatable)
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = key_value)]
     vars: Vec<(String, String)>,
+    #[command(flatten)]
+    date: DateArgs,
     /// Wait for all runs to finish, and fail if one fails
     #[arg(long)]
     wait: bool,
@@ -183,6 +186,7 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         Some(every) => BackfillTimes::every(every),
         None => BackfillTimes::dates(args.dates),
     };
+    (times.replace, times.ignore_upstream) = (args.date.replace, args.date.ignore_upstream);
     for (name, value) in args.vars {
         let invalid = |error| Failure::new(Exit::Usage, format!("invalid --var {name:?}: {error}"));
         times.vars.insert(name.parse::<Name>().map_err(invalid)?, Value::String(value));
@@ -196,6 +200,7 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
     let accepted = client.backfill_with(&request, &times).await?;
+    super::submit::warn(&accepted.warnings);
     let mut out = stdout();
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
     out.flush()?;

@@ -7,6 +7,7 @@ pub(crate) mod backfill;
 mod backfill_wait;
 pub(crate) mod bulk;
 pub(crate) mod control;
+mod date_args;
 pub(crate) mod dates;
 pub(crate) mod decision;
 pub mod describe;

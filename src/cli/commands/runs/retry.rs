@@ -1,10 +1,11 @@
 //! `retry`: reruns all or part of a finished run, or retries a task in an active run.
 
 use quorate_client::{Error, Part, Retry};
-use quorate_wire::request::RetryVersion;
+use quorate_wire::request::{RetryOptions, RetryVersion};
 use serde_json::{Map, Value};
 
 use super::control::ReasonArgs;
+use super::date_args::DateArgs;
 use super::decision;
 use super::submit::{FollowArgs, show_preview, start_and_follow};
 use crate::render::output::OutputArgs;
@@ -19,7 +20,7 @@ pub struct RetryArgs {
     /// Run ID, a unique part of it, or @last
     run: String,
     /// Failed task to retry in an active run; for a finished run, use --only
-    #[arg(conflicts_with_all = ["PartArgs", "marked", "params", "version", "wait", "idempotency_key"])]
+    #[arg(conflicts_with_all = ["PartArgs", "DateArgs", "marked", "params", "version", "wait", "idempotency_key"])]
     task: Option<String>,
     #[command(flatten)]
     part: PartArgs,
@@ -29,8 +30,8 @@ pub struct RetryArgs {
     /// Count this failed task as succeeded, and run its downstream tasks (repeatable)
     #[arg(long = "mark-success", value_name = "TASK", conflicts_with_all = ["all", "from", "only"])]
     marked: Vec<String>,
-    /// Override a parameter (repeatable); @FILE reads the value from a file. Tasks that are not
-    /// rerun keep their earlier results
+    /// Override a parameter (repeatable); @FILE reads the value from a file. Tasks that read it
+    /// run again
     #[arg(
         short = 'p',
         long = "param",
@@ -38,6 +39,8 @@ pub struct RetryArgs {
         value_parser = key_value
     )]
     params: Vec<(String, String)>,
+    #[command(flatten)]
+    date: DateArgs,
     #[command(flatten)]
     follow_args: FollowArgs,
     #[command(flatten)]
@@ -95,7 +98,7 @@ impl PartArgs {
 ///
 /// If the run does not exist, or there is nothing to retry.
 pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
-    let RetryArgs { run, task, part, version, marked, params, follow_args: how, why, output } =
+    let RetryArgs { run, task, part, version, marked, params, date, follow_args: how, why, output } =
         args;
     if let Some(task) = task {
         if how.dry_run {
@@ -123,14 +126,16 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
     let (words, key) = (why.words(), how.idempotency_key.clone());
     let retry = Retry { part: part.part(), params, words, key };
     let marks = marked.into_iter().map(|task| (task, Map::new())).collect();
-    let version = version.map(Into::into);
+    let mut options = RetryOptions::default();
+    options.version = version.map(Into::into);
+    (options.replace, options.ignore_upstream) = (date.replace, date.ignore_upstream);
     if how.dry_run {
         return show_preview(
             &output,
-            &client.preview_retry_version(id, &retry, &marks, version).await?,
+            &client.preview_retry_with(id, &retry, &marks, &options).await?,
         );
     }
-    let start = client.retry_version(id, &retry, &marks, version);
+    let start = client.retry_with(id, &retry, &marks, &options);
     start_and_follow(global, &client, start, async |_| (), &how, &output).await
 }
 

@@ -11,6 +11,7 @@ use quorate_spec::{self as spec, Parsed};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
 
+use super::date_args::DateArgs;
 use super::logs;
 use crate::commands::workflows::{notices, target, workflow};
 use crate::render::display::{self, Display};
@@ -69,6 +70,8 @@ pub struct SubmitArgs {
     #[arg(long, value_name = "TASK")]
     until: Option<String>,
     #[command(flatten)]
+    date: DateArgs,
+    #[command(flatten)]
     follow_args: FollowArgs,
     #[command(flatten)]
     output: OutputArgs,
@@ -114,7 +117,9 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
         None => None,
     };
     let options = InlineOptions::default().with_bundle(bundle);
-    let options = options.with_save(!(args.no_save && file.is_some()));
+    let mut options = options.with_save(!(args.no_save && file.is_some()));
+    options.start.replace = args.date.replace;
+    options.start.ignore_upstream = args.date.ignore_upstream;
     // A changed file becomes a new version, and its schedules take effect.
     let is_new = |version| before.as_ref().is_none_or(|before| before.version != version);
     let calendars = Settings::default();
@@ -202,7 +207,7 @@ pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Re
 }
 
 /// Skips warnings that have a file position, because parsing the file already printed them.
-fn warn(warnings: &[ValidationIssue]) {
+pub(super) fn warn(warnings: &[ValidationIssue]) {
     for ValidationIssue { message, help, .. } in
         warnings.iter().filter(|issue| issue.line.is_none())
     {

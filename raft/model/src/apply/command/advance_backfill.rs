@@ -60,11 +60,14 @@ impl AdvanceBackfill {
         let run = found.run(backfill, position);
         let started =
             given.map_err(Reason::text).and_then(|ResolvedParams { params, concurrency_key }| {
-                let source = WorkflowSource::Stored {
-                    name: found.schedule.workflow.clone(),
-                    version: found.version,
+                let (name, version) = (found.schedule.workflow.clone(), found.version);
+                let spec = state.backfill_definition(found);
+                let source = match &spec {
+                    Some(spec) if !state.workflows[&name].versions.contains_key(&version) => {
+                        WorkflowSource::Executed { name, version, definition: (**spec).clone() }
+                    }
+                    Some(_) | None => WorkflowSource::Stored { name, version },
                 };
-                let spec = state.version_definition(&found.schedule.workflow, found.version);
                 let labels = spec.map(|spec| spec.labels.clone());
                 let start = StartRun {
                     params,
@@ -74,6 +77,7 @@ impl AdvanceBackfill {
                     trigger: Trigger::Backfill { backfill, schedule, since: instant.since },
                     logical_time: instant.at,
                     concurrency_key,
+                    options: found.options,
                     // Backfills yield to all current work.
                     priority: Some(-PRIORITY_MAX),
                     ..StartRun::new(run, source)

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{PARAMS_BYTES_MAX, truncate_reason};
-use crate::apply::concurrency;
+use crate::apply::intervention::prioritize;
 use crate::apply::output::Output;
 use crate::state::State;
 use crate::types::effect::Event;
@@ -11,7 +11,6 @@ use crate::types::id::{Name, RunId};
 use crate::types::intervention::Amendment;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::task::TaskStatus;
 
 /// Adds a note to a run, or changes its labels or priority. Its work and results are unchanged.
 ///
@@ -56,20 +55,5 @@ impl AmendRun {
         state.run_mut(run).amend(&amendment, stamp);
         output.events.push(Event::Run(run));
         Ok(Reply::Done)
-    }
-}
-
-/// Sets the priority of a run and its awaited child runs, and requeues their ready tasks.
-fn prioritize(state: &mut State, output: &mut Output, run: RunId, priority: i32) {
-    let is_going = state.runs.get(&run).is_some_and(|found| found.can_start_tasks());
-    let mut queued = if is_going { state.ready_tasks(run) } else { Vec::new() };
-    queued.retain(|&id| state.task(id).is_ok_and(|task| task.status == TaskStatus::Ready));
-    queued.iter().for_each(|&task| state.dequeue(task));
-    state.run_mut(run).priority = priority;
-    queued.into_iter().for_each(|task| state.enqueue(task));
-    state.running_tasks(run).into_iter().for_each(|task| state.update_preemptible(task));
-    concurrency::reindex(state, output, run);
-    for child in state.children_of(run) {
-        prioritize(state, output, child, priority);
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::capacity::{check_scope, check_worker};
+use crate::apply::gate;
 use crate::apply::output::Output;
 use crate::format::Since;
 use crate::state::State;
@@ -55,7 +56,7 @@ impl AssignTask {
             // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotReady { task, status: found.status.to_string() });
         }
-        if run.is_held() {
+        if run.is_held() || run.is_gated() {
             return Err(Rejection::RunPaused { run: task.run });
         }
         if found.attempts.last().is_some_and(|last| last.token >= token) {
@@ -100,6 +101,7 @@ impl AssignTask {
         state.reserve_capacity(worker, task, claim);
         output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
         output.events.push(Event::Task(task));
+        gate::on_task_started(state, output, task);
         Ok(Reply::Assigned { attempt, token })
     }
 }

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
+use crate::format::Since;
 use crate::state::State;
+use crate::types::date_record::Expiry;
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::rejection::Rejection;
@@ -18,17 +20,23 @@ pub struct DeleteRun {
     pub run: RunId,
     /// The run's workflow, which the state does not know for a run in the history.
     pub workflow: Name,
+    /// Whether the run's date keeps its results, as when retention prunes the run.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub keeps_results: Since<4, bool>,
 }
 
 impl DeleteRun {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { run, workflow: _ } = self;
+        let Self { run, workflow: _, keeps_results } = self;
         if state.runs.contains_key(&run) && archive_timer(state, run).is_none() {
             return Err(Rejection::RunGoesOn { run });
         }
 
         archive_now(state, output, run);
         output.pruned.push(run);
+        if *keeps_results {
+            output.expired.push(Expiry { runs: vec![run], ..Expiry::default() });
+        }
         Ok(Reply::Done)
     }
 }

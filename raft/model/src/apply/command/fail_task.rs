@@ -30,7 +30,7 @@ impl FailTask {
             // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotReady { task, status: found.status.to_string() });
         }
-        if state.is_held(task.run) {
+        if state.is_held(task.run) || state.is_gated(task.run) {
             return Err(Rejection::RunPaused { run: task.run });
         }
 

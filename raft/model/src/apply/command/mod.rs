@@ -13,6 +13,7 @@ mod begin_worker_shutdown;
 mod cancel_run;
 mod cancel_worker_shutdown;
 mod change_namespace;
+mod check_gate;
 mod complete_external_op;
 mod create_session;
 mod create_token;
@@ -46,6 +47,7 @@ mod raise_alert;
 mod record_audit;
 mod record_clock_drift;
 mod record_delivery;
+mod record_settings;
 mod refresh_wait;
 mod refuse_event;
 mod register_with_credential;
@@ -105,6 +107,7 @@ pub use begin_worker_shutdown::BeginWorkerShutdown;
 pub use cancel_run::CancelRun;
 pub use cancel_worker_shutdown::CancelWorkerShutdown;
 pub use change_namespace::{ChangeNamespace, NamespaceChange, NamespaceUpdate};
+pub use check_gate::CheckGate;
 pub use complete_external_op::CompleteExternalOp;
 pub use create_session::{CreateSession, VerifiedLogin};
 pub use create_token::CreateToken;
@@ -138,6 +141,7 @@ pub use raise_alert::RaiseAlert;
 pub use record_audit::RecordAudit;
 pub use record_clock_drift::RecordClockDrift;
 pub use record_delivery::RecordDelivery;
+pub use record_settings::RecordSettings;
 pub use refresh_wait::RefreshWait;
 pub use refuse_event::RefuseEvent;
 pub use register_with_credential::RegisterWithCredential;
@@ -371,6 +375,12 @@ pub enum Command {
     /// See [`ResetClock`].
     #[serde(serialize_with = "crate::format::since::<4, _, _>")]
     ResetClock(ResetClock),
+    /// See [`CheckGate`].
+    #[serde(serialize_with = "crate::format::since::<4, _, _>")]
+    CheckGate(CheckGate),
+    /// See [`RecordSettings`].
+    #[serde(serialize_with = "crate::format::since::<4, _, _>")]
+    RecordSettings(RecordSettings),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -483,6 +493,8 @@ impl Command {
             Self::NoteDeed(_) => Ok(Reply::Done),
             Self::BeginWait(c) => c.apply(state, output),
             Self::RefreshWait(c) => c.apply(state, output),
+            Self::CheckGate(c) => c.apply(state, output),
+            Self::RecordSettings(c) => c.apply(state),
             Self::ExpireRuns(c) => c.apply(output),
             Self::FireTrigger(c) => c.apply(state, output),
             Self::AmendRun(c) => c.apply(state, output),

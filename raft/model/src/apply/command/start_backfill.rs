@@ -13,6 +13,7 @@ use crate::types::backfill::{
     BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
     PARALLEL_MAX,
 };
+use crate::types::concurrency::DateOptions;
 use crate::types::effect::Event;
 use crate::types::id::{BackfillId, Json, Name};
 use crate::types::intervention::Attribution;
@@ -21,6 +22,7 @@ use crate::types::rejection::Rejection;
 use crate::types::repair::RepairDate;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
+use crate::types::workflow::DefinitionId;
 
 /// Runs a workflow for past scheduled times in the given order, then backfills its dependents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +54,9 @@ pub struct BackfillSegment {
     /// For a repair, the plan for each of `instants`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub repair: Since<3, Option<Arc<[RepairDate]>>>,
+    /// The options of the runs.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub options: Since<4, DateOptions>,
 }
 
 impl BackfillSegment {
@@ -63,7 +68,8 @@ impl BackfillSegment {
         instants: Vec<BackfillTime>,
         params: Json,
     ) -> Self {
-        Self { schedule, version, instants, params, vars: Since::default(), repair: Since(None) }
+        let (vars, repair, options) = Default::default();
+        Self { schedule, version, instants, params, vars, repair, options }
     }
 
     fn has_whole_plan(&self) -> bool {
@@ -121,7 +127,10 @@ impl StartBackfill {
         let word =
             Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
         let mut begun = Vec::new();
-        for BackfillSegment { schedule, version, instants, params, vars, repair } in segments {
+        for BackfillSegment { schedule, version, instants, params, vars, repair, options } in
+            segments
+        {
+            let definition = Since(hold_version(state, &schedule.workflow, version));
             let backfill = BackfillId(state.allocate_id());
             let new = Backfill {
                 schedule,
@@ -141,6 +150,8 @@ impl StartBackfill {
                 vars,
                 repair,
                 next: Since(None),
+                options,
+                definition,
             };
             if let Some(before) = new.after.filter(|_| state.cluster_version() >= FormatVersion::V3)
             {
@@ -153,4 +164,15 @@ impl StartBackfill {
         output.events.push(Event::Workflows);
         Ok(Reply::BackfillStarted { backfill: begun[0] })
     }
+}
+
+/// Retains the definition of a stored version for a backfill.
+fn hold_version(state: &mut State, workflow: &Name, version: u32) -> Option<DefinitionId> {
+    if state.cluster_version() < FormatVersion::V4 {
+        return None;
+    }
+    let id = state.workflows.get(workflow)?.versions.get(&version)?.definition;
+    let definition = state.version_definition(workflow, version)?;
+    state.hold_definition(id, || Arc::unwrap_or_clone(definition));
+    Some(id)
 }

@@ -11,6 +11,7 @@ use crate::apply::{attempt, child, reason};
 use crate::format::{FormatVersion, Since};
 use crate::state::concurrency::{check_admission, inherits_preemptible, is_in_group};
 use crate::state::deadlock::find_deadlock;
+use crate::state::writers::{self, values_digest};
 use crate::state::{State, task_rules};
 use crate::types::child::{Items, NESTING_MAX, Parent};
 use crate::types::concurrency::ConcurrencyTicket;
@@ -22,7 +23,7 @@ use crate::types::reuse::{ReusedTask, ReusedTasks};
 use crate::types::run::{Run, Trigger};
 use crate::types::task::{TaskEnd, TaskStatus};
 use crate::types::workflow::{
-    Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition,
+    Action, Call, Concurrency, Definition, ITEMS_BYTES_MAX, ITEMS_MAX, OnConflict, TaskDefinition,
 };
 
 /// Starts a child run as the next attempt of a sub-workflow or `for_each` task. Proposed by the
@@ -89,7 +90,7 @@ impl StartChild {
         #[rustfmt::skip]
         let parent = Parent {
             task, name: spec.id.clone(), attempt, depth, is_awaited: true, timeout: None,
-            deadline: None, items: None, is_foreign: Since(false),
+            deadline: None, items: None, is_foreign: Since(false), has_siblings: Since(false),
             vars_hash: Since(parent_run.vars_hash().filter(|_| has_dates)),
         };
         let (new, parent, made) = match (work, &spec.action) {
@@ -115,12 +116,18 @@ impl StartChild {
                 let is_within = is_in_group(state, task.run, &new.workflow, &concurrency_key);
                 let counts = !(parent.is_awaited && is_within);
                 let is_preemptible = inherits_preemptible(state, task.run);
-                let turn = counts.then_some(ConcurrencyTicket {
+                let is_v4 = state.cluster_version() >= FormatVersion::V4;
+                let is_foreign_call = is_v4 && (*parent.is_foreign || *parent_run.is_foreign_call);
+                let turn = counts.then(|| ConcurrencyTicket {
                     key: concurrency_key,
                     gives_way: is_preemptible,
+                    must_queue: Since(is_foreign_call),
+                    date_claim: Since(
+                        date_claim(state, (&new, &made, &parent), &env).filter(|_| is_v4),
+                    ),
                     ..ConcurrencyTicket::default()
                 });
-                (Run { turn, ..new }, parent, made)
+                (Run { turn, is_foreign_call: Since(is_foreign_call), ..new }, parent, made)
             }
             (ChildWork::Workflow { .. }, _) => return Err(Rejection::NoSuchBranch { task }),
         };
@@ -149,6 +156,29 @@ impl StartChild {
     }
 }
 
+/// Returns the digest of a sub-workflow run's values, if it takes turns with the runs of its date.
+fn date_claim(
+    state: &State,
+    (new, definition, parent): (&Run, &Definition, &Parent),
+    env: &BTreeMap<String, String>,
+) -> Option<u64> {
+    let (_, root) = state.self_and_ancestors(parent.task.run).last()?;
+    // The date of a root without a claim is only the time of its request.
+    root.turn.as_ref()?.date_claim.0?;
+    let values = {
+        let inherits = parent.is_awaited && !*parent.is_foreign;
+        values_digest((definition, &new.params), parent.vars_hash.filter(|_| inherits), env)
+    };
+    let line = writers::line(&new.workflow, root.logical_time, values);
+    // Each independent run that a loop starts is the root of its own tree.
+    let is_sibling = |id: &RunId| {
+        let other = state.runs.get(id).and_then(|run| run.parent.as_ref());
+        other.is_some_and(|other| other.task.run == parent.task.run)
+    };
+    let has_sibling = state.writers.range(line.clone()).any(|(_, id)| is_sibling(id));
+    (!has_sibling && state.may_wait_in(parent.task.run, line)).then_some(values)
+}
+
 /// Completes the link to a task that calls a workflow, if the task may call it.
 fn calling_parent(
     state: &State,
@@ -159,7 +189,12 @@ fn calling_parent(
     state.check_task_grants(parent.task)?;
     let is_foreign = Since(call.workflow.namespace_str() != parent_run.workflow.namespace_str());
     let (timeout, deadline) = (spec.timeout, spec.deadline);
-    Ok(Parent { is_awaited: call.is_awaited, timeout, deadline, is_foreign, ..parent })
+    let calls = |it: &&TaskDefinition| matches!(&it.action, Action::Workflow(it) if it.workflow == call.workflow);
+    let mut calls = state.definition(parent_run.definition).tasks.iter().filter(calls);
+    let has_siblings = state.cluster_version() >= FormatVersion::V4
+        && (parent_run.items().is_some() || calls.nth(1).is_some());
+    let (is_awaited, has_siblings) = (call.is_awaited, Since(has_siblings));
+    Ok(Parent { is_awaited, timeout, deadline, is_foreign, has_siblings, ..parent })
 }
 
 /// A caller from another namespace cannot raise a run above the owner's other work.
@@ -176,6 +211,9 @@ fn check_can_start(
     (workflow, turn): (&Name, &ConcurrencyTicket),
     concurrency: Option<&Concurrency>,
 ) -> Result<(), Reason> {
+    let queues = concurrency.filter(|it| *turn.must_queue && it.on_conflict == OnConflict::Replace);
+    let queues = queues.map(|spec| Concurrency::new(spec.limit, OnConflict::Queue));
+    let concurrency = queues.as_ref().or(concurrency);
     check_admission(state, (workflow, &turn.key), turn.gives_way, concurrency)
         .map_err(|refused| reason::of_rejection(&refused))?;
     let group = (workflow.clone(), turn.key.clone());

@@ -15,7 +15,9 @@ use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::state::concurrency::check_admission;
 use crate::state::handover::is_date_awaited;
-use crate::types::concurrency::ConcurrencyTicket;
+use crate::state::writers::{self, values_digest};
+use crate::types::concurrency::{ConcurrencyTicket, DateOptions};
+use crate::types::date_record::hash_vars;
 use crate::types::id::{Json, Name, RunId, UnixMs};
 use crate::types::intervention::{Attribution, Intervention, InterventionKind};
 use crate::types::rejection::Rejection;
@@ -68,6 +70,12 @@ pub struct StartRun {
     /// For a rerun, the serial of the earlier run, which may have moved to the history.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub earlier_serial: Since<3, Serial>,
+    /// How the run treats the other runs of its date, and its upstream dates.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub options: Since<4, DateOptions>,
+    /// Set for a rerun of a [call from another namespace](Run::is_foreign_call).
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_foreign_call: Since<4, bool>,
 }
 
 /// The inputs of a run that depend on its logical date. Like all templates, they are evaluated
@@ -162,6 +170,8 @@ impl StartRun {
             note: Attribution::default(),
             must_queue: Since(false),
             earlier_serial: Since::default(),
+            options: Since::default(),
+            is_foreign_call: Since(false),
         }
     }
 
@@ -179,11 +189,44 @@ impl StartRun {
         let must_queue = state.cluster_version() >= FormatVersion::V3
             && matches!(spec.on_conflict, OnConflict::Skip | OnConflict::Replace)
             && (*self.must_queue
+                || *self.is_foreign_call
+                || (self.options.replaces && self.date_writer(state, definition).is_some())
                 || (*spec.queues_past_dates && is_date_awaited(state, group, self.logical_time)));
         let on_conflict = if must_queue { OnConflict::Queue } else { spec.on_conflict };
         let policy = Concurrency::new(spec.limit, on_conflict);
         let gives_way = is_preemptible(self.priority.unwrap_or(definition.priority));
         check_admission(state, group, gives_way, Some(&policy)).map(|()| must_queue)
+    }
+
+    /// Returns the last unfinished run with the same date and values, for which this one waits.
+    #[must_use]
+    pub fn date_writer(&self, state: &State, definition: &Definition) -> Option<RunId> {
+        let values = self.date_claim(state, definition)?;
+        let line = writers::line(self.source.name(), self.logical_time, values);
+        let is_guest =
+            *self.is_foreign_call || matches!(self.source, WorkflowSource::Unsaved { .. });
+        state.writers_for(is_guest, line).next()
+    }
+
+    /// Returns the digest of the run's values, unless its date is only the time of its request.
+    fn date_claim(&self, state: &State, definition: &Definition) -> Option<u64> {
+        let has_date = match &self.trigger {
+            Trigger::Manual => self.options.is_dated,
+            Trigger::Event { trigger, .. } => {
+                let mut specs = definition.triggers.iter();
+                specs.any(|spec| spec.name == *trigger && !spec.source.upstreams().is_empty())
+            }
+            Trigger::ManualAt { .. }
+            | Trigger::Retry { .. }
+            | Trigger::Schedule { .. }
+            | Trigger::Backfill { .. }
+            | Trigger::Task { .. } => true,
+            Trigger::Import { .. } => false,
+        };
+        (has_date && state.cluster_version() >= FormatVersion::V4).then(|| {
+            let (params, vars) = ((definition, &self.params), hash_vars(&self.vars));
+            self.options.values.unwrap_or_else(|| values_digest(params, vars, &BTreeMap::new()))
+        })
     }
 
     /// Starts the run, unless its triggering event has already started one.
@@ -220,11 +263,12 @@ impl StartRun {
         let stored = stored_definition(state, &self.source);
         // The order of the rejections is part of the format, so these two are returned later.
         let found = look_up(state, &self.source, stored.as_deref());
+        let date_claim = Since(found.as_ref().ok().and_then(|spec| self.date_claim(state, spec)));
         let found = found.map(|spec| (spec, self.admit(state, spec)));
         #[rustfmt::skip]
         let Self {
             run, source: _, params, vars, labels, priority, trigger, logical_time, concurrency_key,
-            head_start, note, must_queue: _, earlier_serial: serial,
+            head_start, note, must_queue: _, earlier_serial: serial, options, is_foreign_call,
         } = self;
         if state.runs.contains_key(&run) {
             return Err(Rejection::RunExists { run });
@@ -251,6 +295,7 @@ impl StartRun {
             number,
             gives_way,
             must_queue,
+            date_claim,
             ..ConcurrencyTicket::default()
         });
         let trigger = bounded(trigger);
@@ -258,7 +303,8 @@ impl StartRun {
         let new = Run::new(workflow, version, definition, tasks, created);
         #[rustfmt::skip]
         let mut new = Run {
-            params, vars, labels, priority, trigger, logical_time, turn, pause, first, serial, ..new
+            params, vars, labels, priority, trigger, logical_time, turn, pause, first, serial,
+            is_foreign_call, ..new
         };
         if let Trigger::Backfill { backfill, .. } = &new.trigger {
             new.is_repair.0 = state.backfills.get(backfill).is_some_and(|it| it.repair.is_some());
@@ -267,7 +313,7 @@ impl StartRun {
             let (by, reason) = (truncate_reason(note.by), truncate_reason(note.reason));
             new.note(Intervention { act: InterventionKind::Amend, by, reason, mark: created });
         }
-        propagate::create_run(state, output, run, new);
+        propagate::create_run(state, output, run, new, *options);
         Ok(Reply::RunStarted { run, version })
     }
 }

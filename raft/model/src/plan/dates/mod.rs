@@ -3,6 +3,8 @@
 //! No date is stored in the [`State`], so memory does not grow with past dates. Each query folds the
 //! [`RunRecord`]s of the dates that it needs, and gives the same answer on every node.
 
+mod gate;
+mod previous;
 mod staleness;
 mod timetable;
 mod waits;
@@ -18,14 +20,16 @@ use quorate_expression::{Window, Zone};
 
 use crate::state::State;
 use crate::state::log_time::Reset;
-use crate::types::date::{Date, DateState};
+use crate::types::date::Date;
 use crate::types::date_record::RunRecord;
-use crate::types::id::{Name, UnixMs};
+use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::run::{ArchivedRun, Run};
-use crate::types::workflow::TaskDefinition;
+pub use gate::{PlannedDates, Reader};
+pub use previous::SKIPPED_DATES_MAX;
 use timetable::Timetable;
 
-/// The window that holds the previous scheduled time: the start of the run's data interval.
+/// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
+/// to hold the last date that was due.
 pub const PREVIOUS: &str = "previous";
 
 /// A scan holds this many dates in memory at a time.
@@ -60,6 +64,17 @@ pub trait DateSource {
         range: Range<UnixMs>,
         dates_max: usize,
     ) -> Result<Vec<RunRecord>, String>;
+
+    /// Returns a run. By default, only a live run is found.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    fn run(&self, id: RunId) -> Result<Option<ArchivedRun>, String> {
+        let mut found = None;
+        self.with_state(&mut |state| found = state.live_run(id));
+        Ok(found)
+    }
 }
 
 /// A source whose history is in memory.
@@ -109,8 +124,6 @@ struct Live {
     runs: Vec<ArchivedRun>,
     timetable: Option<Timetable>,
     exists: bool,
-    /// Whether the latest version waits for a workflow or calls one.
-    has_inputs: bool,
     resets: Vec<Reset>,
 }
 
@@ -129,6 +142,12 @@ impl<'a> Dates<'a> {
     pub fn get(&self, workflow: &Name, at: UnixMs) -> Result<Date, String> {
         let found = self.with_runs(workflow, instant(at), 1)?.pop();
         Ok(found.unwrap_or_else(|| Date::fold(at, Vec::new())))
+    }
+
+    /// Whether a workflow has a schedule, or follows one through a trigger.
+    #[must_use]
+    pub fn has_scheduled_times(&self, workflow: &Name) -> bool {
+        self.live(workflow).timetable.is_some()
     }
 
     /// Returns up to `limit` dates that have a run or are scheduled times, newest first.
@@ -187,32 +206,60 @@ impl<'a> Dates<'a> {
         range: Range<UnixMs>,
         limit: usize,
     ) -> Result<Vec<Date>, String> {
+        self.fold(workflow, range, limit, false)
+    }
+
+    /// Like [`with_runs`](Self::with_runs). `with_calls` adds the calls from other namespaces.
+    fn fold(
+        &self,
+        workflow: &Name,
+        range: Range<UnixMs>,
+        limit: usize,
+        with_calls: bool,
+    ) -> Result<Vec<Date>, String> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
         // Read live runs first. A run archived in between then appears in both, not in neither.
         let live = self.live(workflow);
-        let mut records = self.archived(workflow, &range, limit, &live.resets)?;
+        let counts = |it: &RunRecord| {
+            let mut resets = live.resets.iter();
+            (with_calls || !*it.is_foreign_call)
+                && !resets.any(|reset| reset.voids(it.logical_time, it.created, it.is_triggered))
+        };
+        let mut records = self.archived(workflow, &range, limit, counts)?;
         let position = |at| live.runs.partition_point(|found| found.run.logical_time < at);
         let within = &live.runs[position(range.start)..position(range.end)];
         let dates = within.chunk_by(|one, other| one.run.logical_time == other.run.logical_time);
-        let newest = dates.rev().take(limit).flatten();
+        let is_seen = |it: &&ArchivedRun| with_calls || !*it.run.is_foreign_call;
+        let dates = dates.rev().filter(|runs| runs.iter().any(|it| is_seen(&it)));
+        let newest = dates.take(limit).flatten().filter(is_seen);
         records.extend(newest.filter_map(|it| RunRecord::of(it.id, &it.run, &it.definition)));
         self.records_read.set(self.records_read.get() + records.len().max(1));
         let mut by_date: BTreeMap<UnixMs, Vec<RunRecord>> = BTreeMap::new();
         for record in records {
             by_date.entry(record.logical_time).or_default().push(record);
         }
-        Ok(by_date.into_iter().rev().take(limit).map(|(at, runs)| Date::fold(at, runs)).collect())
+        let newest = by_date.into_iter().rev().take(limit);
+        let dates: Vec<_> = newest.map(|(at, runs)| Date::fold(at, runs)).collect();
+        let Some(timetable) = &live.timetable else { return Ok(dates) };
+        let has_parts = |date: &Date| !date.outline.schedules.is_empty();
+        let times = dates.iter().filter(|date| has_parts(date)).map(|date| date.at);
+        let mut due = timetable.schedules_at(times).into_iter();
+        let complete = |date: Date| match has_parts(&date).then(|| due.next()).flatten() {
+            Some(due) => date.expecting(due),
+            None => date,
+        };
+        Ok(dates.into_iter().map(complete).collect())
     }
 
-    /// Reads at least the newest `limit` dates from the history, without the runs that came early.
+    /// Reads at least the newest `limit` dates from the history, with only the runs that count.
     fn archived(
         &self,
         workflow: &Name,
         range: &Range<UnixMs>,
         limit: usize,
-        resets: &[Reset],
+        counts: impl Fn(&RunRecord) -> bool,
     ) -> Result<Vec<RunRecord>, String> {
         let dates_of = |records: &[RunRecord]| -> BTreeSet<UnixMs> {
             records.iter().map(|record| record.logical_time).collect()
@@ -220,17 +267,12 @@ impl<'a> Dates<'a> {
         let mut wanted = limit.max(1);
         loop {
             let mut records = self.source.archived(workflow, range.clone(), wanted)?;
-            if resets.is_empty() {
+            if records.iter().all(&counts) && wanted == limit.max(1) {
                 return Ok(records);
             }
             // The dates before this one may be incomplete. There are none if it does not exist.
             let oldest = dates_of(&records).into_iter().nth_back(wanted - 1);
-            records.retain(|it| {
-                Some(it.logical_time) >= oldest
-                    && !resets
-                        .iter()
-                        .any(|reset| reset.voids(it.logical_time, it.created, it.is_triggered))
-            });
+            records.retain(|it| Some(it.logical_time) >= oldest && counts(it));
             if oldest.is_none() || dates_of(&records).len() >= limit {
                 return Ok(records);
             }
@@ -238,25 +280,19 @@ impl<'a> Dates<'a> {
         }
     }
 
-    /// Whether a successful run completed its date, and so fires the triggers that want a success.
-    /// If several partial runs complete a date together, only the last one fires them.
+    /// Whether a successful run completed its date, or its own part of the date. If several partial
+    /// runs complete a date together, only the last one does.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
     pub fn releases(&self, ended: &ArchivedRun) -> Result<bool, String> {
-        if ended.run.decides_date(&ended.definition) {
-            return Ok(true);
+        if *ended.run.is_foreign_call || ended.run.decides_date(&ended.definition) {
+            return Ok(!*ended.run.is_foreign_call);
         }
         let date = self.get(&ended.run.workflow, ended.run.logical_time)?;
         let date = date.seen_by(ended.run.vars_hash());
-        let order = |run: &RunRecord| Some((run.ended?.1.index, run.run));
-        let own = date.runs.iter().find(|run| run.run == ended.id).and_then(order);
-        let is_completed = |date: &Date| {
-            let mut holders = date.tasks().filter_map(|(_, task)| date.holder(task));
-            date.state == DateState::Succeeded && holders.all(|run| order(run) <= own)
-        };
-        Ok(is_completed(&date) || is_completed(&date.like(ended.id)))
+        Ok(date.was_completed_by(ended.id) || date.like(ended.id).was_completed_by(ended.id))
     }
 
     /// Visits the dates of a range that have a run, newest first.
@@ -264,10 +300,11 @@ impl<'a> Dates<'a> {
         &self,
         workflow: &Name,
         mut range: Range<UnixMs>,
+        with_calls: bool,
         mut visit: impl FnMut(Date),
     ) -> Result<(), String> {
         loop {
-            let page = self.with_runs(workflow, range.clone(), PAGE_DATES)?;
+            let page = self.fold(workflow, range.clone(), PAGE_DATES, with_calls)?;
             let next = page.get(PAGE_DATES - 1).map(|last| last.at);
             page.into_iter().for_each(&mut visit);
             let Some(end) = next else { return Ok(()) };
@@ -286,16 +323,13 @@ impl<'a> Dates<'a> {
             };
             let (runs, stored) =
                 (state.runs_of(workflow.as_str()), state.workflows().get(workflow));
-            let runs = runs.filter(|(_, run)| run.counts_for_dependents() && !state.ran_early(run));
+            let runs = runs.filter(|(_, run)| run.items().is_none() && !run.is_unsaved());
+            let runs = runs.filter(|(_, run)| !state.ran_early(run));
             Live {
                 runs: runs.map(share).collect(),
                 resets: state.resets.to_vec(),
                 timetable: Timetable::of(state, workflow),
                 exists: stored.is_some(),
-                has_inputs: stored.is_some_and(|stored| {
-                    let mut tasks = state.definition(stored.latest().1.definition).tasks.iter();
-                    tasks.any(TaskDefinition::may_await_runs)
-                }),
             }
         });
         live.runs.sort_by_key(|found| found.run.logical_time);

@@ -3,6 +3,7 @@
 //! A day normally has the times of the versions that were current on it. A backfill uses the newest
 //! schedules instead, so a day whose runs fit a later version better has that version's times.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::ops::Range;
 
@@ -86,6 +87,20 @@ impl Timetable {
             range.end = day.start.min(at);
         }
         Ok(found)
+    }
+
+    /// Returns the names of the schedules that have each of the `times`.
+    pub(super) fn schedules_at(&self, times: impl Iterator<Item = UnixMs>) -> Vec<Vec<Name>> {
+        let periods = LazyCell::new(|| self.periods());
+        let names = |at: UnixMs| {
+            let period = periods.iter().find(|period| at < period.range.end);
+            let due = period.into_iter().flat_map(|it| &it.schedules).filter(|(spec, ticks)| {
+                spec.start.is_none_or(|start| start <= at)
+                    && ticks.previous(instant(at).end) == Some(at)
+            });
+            due.map(|(spec, _)| spec.name.clone()).collect()
+        };
+        times.map(names).collect()
     }
 
     fn periods(&self) -> Vec<Period<'_>> {

@@ -1,16 +1,14 @@
 //! Looks up the dates in the windows of wait tasks.
 
-use super::{Dates, PAGE_DATES, PREVIOUS, instant, window_ranges};
-use crate::apply::command::{BeginWait, Command, RefreshWait, StartRun};
+use super::{Dates, PAGE_DATES, PREVIOUS, instant};
+use crate::apply::command::{BeginWait, Command, RefreshWait};
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::date::{Date, DateState};
-use crate::types::date_record::hash_vars;
 use crate::types::id::{Name, TaskId, UnixMs};
-use crate::types::namespace_record::Access;
 use crate::types::task::TaskEnd;
 use crate::types::wait::{DependencyWindow, Lookup, ObservedRun, Progress};
-use crate::types::workflow::{Definition, Dependency, ExpectedResult, Term};
+use crate::types::workflow::{Dependency, ExpectedResult, Term};
 
 /// A planning pass looks up no further wait after it has read this many records.
 const PASS_RECORDS_MAX: usize = 2_000;
@@ -18,42 +16,63 @@ const PASS_RECORDS_MAX: usize = 2_000;
 /// The most waits refreshed per pass.
 const REFRESHES_MAX: usize = 100;
 
-/// A task that waits.
-struct Waiter {
-    task: TaskId,
-    workflow: Name,
-    at: UnixMs,
-    vars_hash: Option<u64>,
-    /// One entry per term of the condition.
-    dependencies: Vec<Option<Dependency>>,
+/// A task that waits, or has passed its wait.
+pub(super) struct Waiter<'a> {
+    pub(super) task: TaskId,
+    pub(super) workflow: Name,
+    pub(super) at: UnixMs,
+    pub(super) since: UnixMs,
+    pub(super) vars_hash: Option<u64>,
+    /// Set for a wait that has passed. It asks whether the data is complete at this moment.
+    pub(super) probe: Option<Probe<'a>>,
 }
 
-type Finding = (Option<ObservedRun>, Lookup);
+pub(super) struct Probe<'a> {
+    /// Whether a date of a workflow does not matter.
+    pub(super) skips: &'a dyn Fn(&Name, &Date) -> bool,
+}
 
-impl Waiter {
-    fn of(state: &State, task: TaskId) -> Option<Self> {
+/// The result of a window, and the date that decides it.
+#[derive(Clone, Copy)]
+pub(super) struct Finding {
+    seen: Option<ObservedRun>,
+    lookup: Lookup,
+    pub(super) at: UnixMs,
+    pub(super) state: DateState,
+}
+
+impl Finding {
+    fn without_run(lookup: Lookup, at: UnixMs) -> Self {
+        Self { seen: None, lookup, at, state: DateState::Missing }
+    }
+
+    fn holds(&self) -> Option<bool> {
+        self.seen?.holds
+    }
+}
+
+/// One entry per term of a condition.
+type Dependencies = Vec<Option<Dependency>>;
+
+fn windows<'a>(
+    dependencies: &'a Dependencies,
+    terms: &'a mut [Progress],
+) -> impl Iterator<Item = (&'a Dependency, &'a mut DependencyWindow)> {
+    let all = dependencies.iter().zip(terms);
+    all.filter_map(|(wanted, progress)| Some((wanted.as_ref()?, progress)))
+        .flat_map(|(wanted, it)| it.windows_mut().iter_mut().map(move |one| (wanted, one)))
+}
+
+impl Waiter<'_> {
+    fn of(state: &State, task: TaskId) -> Option<(Self, Dependencies)> {
         let run = state.runs().get(&task.run)?;
         let dependencies =
             state.task_definition(task).ok()?.wait()?.terms().map(|term| {
                 if let Term::Runs(wanted) = term { Some(wanted.clone()) } else { None }
             });
-        let (workflow, at) = (run.workflow.clone(), run.logical_time);
-        Some(Self {
-            task,
-            workflow,
-            at,
-            vars_hash: run.vars_hash(),
-            dependencies: dependencies.collect(),
-        })
-    }
-
-    fn windows<'a>(
-        &'a self,
-        terms: &'a mut [Progress],
-    ) -> impl Iterator<Item = (&'a Dependency, &'a mut DependencyWindow)> {
-        let all = self.dependencies.iter().zip(terms);
-        all.filter_map(|(wanted, progress)| Some((wanted.as_ref()?, progress)))
-            .flat_map(|(wanted, it)| it.windows_mut().iter_mut().map(move |one| (wanted, one)))
+        let (workflow, at, since) = (run.workflow.clone(), run.logical_time, run.data_since());
+        let waiter = Self { task, workflow, at, since, vars_hash: run.vars_hash(), probe: None };
+        Some((waiter, dependencies.collect()))
     }
 
     /// Combines the runs of a date that count for a dependency. A run never waits for itself.
@@ -61,6 +80,14 @@ impl Waiter {
         let mut date = date.select(|run| run.run != self.task.run);
         date.other_runs.clear();
         if *wanted.every_time { date.seen_by(self.vars_hash) } else { date }
+    }
+
+    /// Judges the view of a date. Returns `None` if the date does not matter.
+    fn judge(&self, wanted: &Dependency, date: &Date) -> Option<Finding> {
+        let Some(probe) = &self.probe else { return Some(judge(wanted, date)) };
+        let settled = judge(wanted, &date.without_idle_runs());
+        let found = if settled.holds() == Some(true) { settled } else { judge(wanted, date) };
+        (!(probe.skips)(&wanted.workflow, date)).then_some(found)
     }
 }
 
@@ -79,19 +106,20 @@ impl Dates<'_> {
     pub fn complete_wait(&self, begin: &mut BeginWait) -> Result<(), String> {
         let (waiter, version) =
             self.read(|state| (Waiter::of(state, begin.task), state.cluster_version()));
-        let Some(waiter) = waiter else { return Ok(()) };
-        for (wanted, window) in waiter.windows(&mut begin.terms) {
+        let Some((waiter, dependencies)) = waiter else { return Ok(()) };
+        for (wanted, window) in windows(&dependencies, &mut begin.terms) {
             // Apply makes the other windows due, so that they miss no schedule change.
             if !*wanted.every_time {
-                let (latest, lookup) = self.look_up(&waiter, wanted, window)?;
-                window.latest = latest;
-                window.lookup.0 = if version < FormatVersion::V3 { Lookup::None } else { lookup };
+                self.look_up(&waiter, wanted, window)?;
+                if version < FormatVersion::V3 {
+                    window.lookup.0 = Lookup::None;
+                }
             }
         }
         Ok(())
     }
 
-    /// Returns the commands that update the waits whose upstream dates have changed.
+    /// Returns the commands that update the waits and gates whose upstream dates have changed.
     ///
     /// # Errors
     ///
@@ -108,125 +136,84 @@ impl Dates<'_> {
             (state.applied(), due.collect::<Vec<_>>())
         });
         let mut commands = Vec::new();
-        for (waiter, mut terms) in due.into_iter().take_while(|_| fresh.has_budget()) {
-            for (wanted, window) in waiter.windows(&mut terms) {
+        for ((waiter, dependencies), mut terms) in
+            due.into_iter().take_while(|_| fresh.has_budget())
+        {
+            for (wanted, window) in windows(&dependencies, &mut terms) {
                 if window.due_since().is_some() {
-                    let (latest, lookup) = fresh.look_up(&waiter, wanted, window)?;
-                    (window.latest, window.lookup) = (latest, Since(lookup));
+                    fresh.look_up(&waiter, wanted, window)?;
                 }
             }
             commands.push(Command::RefreshWait(RefreshWait { task: waiter.task, as_of, terms }));
         }
+        commands.extend(self.check_gates()?);
         Ok(commands)
     }
 
-    /// Returns a dependency that would keep the wait at `position` of a new run from succeeding now.
-    /// Times and sensors count as met. So does a date of the run's own workflow that has no run,
-    /// because such a workflow has to begin somewhere.
-    ///
-    /// # Errors
-    ///
-    /// If the history cannot be read.
-    pub fn unmet<'d>(
+    /// Writes the state of its dates into a window.
+    pub(super) fn look_up(
         &self,
-        start: &StartRun,
-        definition: &'d Definition,
-        position: usize,
-    ) -> Result<Option<&'d Dependency>, String> {
-        let wait = definition.tasks.get(position).and_then(|task| task.action.wait());
-        let (Some(wait), at) = (wait, start.logical_time) else { return Ok(None) };
-        let waiter = Waiter {
-            task: TaskId::new(start.run, position),
-            workflow: start.source.name().clone(),
-            at,
-            vars_hash: hash_vars(&start.vars),
-            dependencies: Vec::new(),
-        };
-        let (since, zone) = (start.trigger.since(at), definition.timezone.as_deref());
-        let terms = wait.terms().map(|term| {
-            let Term::Runs(wanted) = term else { return Ok(None) };
-            if self.read(|it| {
-                it.check_grant(&definition.namespace, Access::Wait, &wanted.workflow).is_err()
-            }) {
-                return Ok(Some(wanted));
-            }
-            for range in window_ranges(&wanted.window, at, since, zone) {
-                let (from, to, lookup) = (range.start, range.end, Since::default());
-                let mut window = DependencyWindow { from, to, latest: None, lookup };
-                (window.latest, window.lookup.0) = self.look_up(&waiter, wanted, &window)?;
-                let is_first = wanted.workflow == waiter.workflow && window.latest.is_none();
-                if window.holds() != Some(true) && !is_first {
-                    return Ok(Some(wanted));
-                }
-            }
-            Ok(None)
-        });
-        let terms = terms.collect::<Result<Vec<_>, String>>()?;
-        let unmet = wait.fold(terms, |needs_all, parts| {
-            let is_met = !needs_all && parts.contains(&None);
-            parts.into_iter().flatten().next().filter(|_| !is_met)
-        });
-        Ok(unmet.flatten())
-    }
-
-    fn look_up(
-        &self,
-        waiter: &Waiter,
+        waiter: &Waiter<'_>,
         wanted: &Dependency,
-        window: &DependencyWindow,
+        window: &mut DependencyWindow,
     ) -> Result<Finding, String> {
         let live = self.live(&wanted.workflow);
         let is_instant = instant(window.from).end == window.to;
-        if wanted.window == PREVIOUS {
-            self.previous_date(waiter, wanted, window.from)
+        let found = if wanted.window == PREVIOUS {
+            self.previous_date(waiter, wanted, window)?
         } else if *wanted.every_time && !live.exists {
-            Ok((None, Lookup::Done))
+            Finding::without_run(Lookup::Done, window.from)
         } else if *wanted.every_time && live.timetable.is_some() && !is_instant {
-            self.every_time(waiter, wanted, window)
+            self.every_time(waiter, wanted, window)?
         } else {
-            self.latest_date(waiter, wanted, window)
-        }
+            self.latest_date(waiter, wanted, window)?
+        };
+        (window.latest, window.lookup) = (found.seen, Since(found.lookup));
+        Ok(found)
     }
 
     /// Judges the date with the most recently started run. An incomplete date counts only if there
     /// is no other, so that trying out one task does not block a day that has succeeded.
     fn latest_date(
         &self,
-        waiter: &Waiter,
+        waiter: &Waiter<'_>,
         wanted: &Dependency,
         window: &DependencyWindow,
     ) -> Result<Finding, String> {
-        let rank = |(seen, lookup): Finding| {
+        let rank = |Finding { seen, lookup, .. }| {
             seen.map(|seen| (!matches!(lookup, Lookup::Lacks(_)), seen.started))
         };
-        let mut best = (None, Lookup::None);
-        self.scan(&wanted.workflow, window.from..window.to, |date| {
-            let found = judge(wanted, &waiter.view(wanted, date));
-            if rank(found) > rank(best) {
-                best = found;
-            }
+        let mut best = Finding::without_run(Lookup::None, window.from);
+        self.scan(&wanted.workflow, window.from..window.to, false, |date| {
+            let found = waiter.judge(wanted, &waiter.view(wanted, date));
+            best = found.filter(|&found| rank(found) > rank(best)).unwrap_or(best);
         })?;
         Ok(best)
     }
 
-    /// Judges every scheduled time, and reports a failure or else the earliest open date.
+    /// Judges every scheduled time, and reports a failure or else the earliest open date. A probe
+    /// reports a running date last, because that one may still become complete.
     fn every_time(
         &self,
-        waiter: &Waiter,
+        waiter: &Waiter<'_>,
         wanted: &Dependency,
         window: &DependencyWindow,
     ) -> Result<Finding, String> {
         let is_own = wanted.workflow == waiter.workflow;
         let mut range = window.from..if is_own { window.to.min(waiter.at) } else { window.to };
-        let mut met = (None, Lookup::Empty);
+        let mut met = Finding::without_run(Lookup::Empty, window.from);
         loop {
             let page = self.list(&wanted.workflow, range.clone(), PAGE_DATES)?;
             let (mut open, next) = (None, page.get(PAGE_DATES - 1).map(|last| last.at));
             for date in page.into_iter().filter(|date| date.schedule.is_some()) {
-                let found = judge(wanted, &waiter.view(wanted, date));
-                match found.0.and_then(|seen| seen.holds) {
+                let Some(found) = waiter.judge(wanted, &waiter.view(wanted, date)) else {
+                    continue;
+                };
+                let comes_last = waiter.probe.is_some() && found.state == DateState::Running;
+                match found.holds() {
                     Some(false) => return Ok(found),
                     Some(true) => met = found,
+                    None if comes_last => open = open.or(Some(found)),
                     None => open = Some(found),
                 }
             }
@@ -237,27 +224,38 @@ impl Dates<'_> {
         }
     }
 
-    /// Judges the date before the waiter's. The first scheduled date has none.
+    /// Judges the last date on which the waiter's task was due, and widens the window to hold it.
+    /// The first scheduled date has none.
     fn previous_date(
         &self,
-        waiter: &Waiter,
+        waiter: &Waiter<'_>,
         wanted: &Dependency,
-        at: UnixMs,
+        window: &mut DependencyWindow,
     ) -> Result<Finding, String> {
-        let date = waiter.view(wanted, self.get(&wanted.workflow, at)?);
-        let is_first = date.runs.is_empty() && {
-            let earlier = self.with_runs(&wanted.workflow, UnixMs(0)..at, PAGE_DATES)?;
-            earlier
-                .into_iter()
-                .all(|date| date.since == date.at || waiter.view(wanted, date).runs.is_empty())
+        let (workflow, none) = (&wanted.workflow, Finding::without_run(Lookup::Empty, window.from));
+        let view = |date| waiter.view(wanted, date);
+        // Apply would not notice a change outside the window, which grows only from format 4.
+        let date = if self.read(State::cluster_version) >= FormatVersion::V4 {
+            self.previous((workflow, wanted.task.as_ref()), (waiter.at, waiter.since), view)?
+        } else {
+            Some(view(self.get(workflow, window.from)?)).filter(|date| date.at < waiter.at)
         };
-        Ok(if is_first || at >= waiter.at { (None, Lookup::Empty) } else { judge(wanted, &date) })
+        let Some(date) = date else { return Ok(none) };
+        if date.at != window.from {
+            (window.from, window.to) = (window.from.min(date.at), waiter.at);
+        }
+        let is_first = date.runs.is_empty() && {
+            let earlier = self.with_runs(workflow, UnixMs(0)..date.at, PAGE_DATES)?;
+            earlier.into_iter().all(|date| date.since == date.at || view(date).runs.is_empty())
+        };
+        Ok(waiter.judge(wanted, &date).filter(|_| !is_first).unwrap_or(none))
     }
 }
 
 /// Returns whether a date has the expected result, with the run that is responsible.
 fn judge(wanted: &Dependency, date: &Date) -> Finding {
-    let Some(newest) = date.newest() else { return (None, Lookup::Lacks(date.at)) };
+    let at = date.at;
+    let Some(newest) = date.newest() else { return Finding::without_run(Lookup::Lacks(at), at) };
     let is_lenient = wanted.window == PREVIOUS;
     let (state, run) = match wanted.task.as_ref().map(|id| date.task(id.as_str())) {
         None => {
@@ -268,7 +266,8 @@ fn judge(wanted: &Dependency, date: &Date) -> Finding {
         // The date's version does not have this task.
         Some(None) => {
             let (run, started) = (newest.run, newest.created.index);
-            return (Some(ObservedRun { run, started, holds: Some(is_lenient) }), Lookup::Done);
+            let seen = Some(ObservedRun { run, started, holds: Some(is_lenient) });
+            return Finding { seen, lookup: Lookup::Done, at, state: DateState::Incomplete };
         }
         Some(Some(task)) => match task.end {
             None | Some(TaskEnd::Succeeded | TaskEnd::Disabled) => (task.state, task.run),
@@ -287,5 +286,7 @@ fn judge(wanted: &Dependency, date: &Date) -> Finding {
         DateState::Incomplete | DateState::Missing => (None, Lookup::Lacks(date.at)),
     };
     let (run, started) = (run.unwrap_or(newest.run), newest.created.index);
-    (Some(ObservedRun { run, started, holds }), lookup)
+    // A task that never ran leaves a date with runs incomplete.
+    let state = if state == DateState::Missing { DateState::Incomplete } else { state };
+    Finding { seen: Some(ObservedRun { run, started, holds }), lookup, at, state }
 }

@@ -111,6 +111,10 @@ reasons! {
     awaited_task_did_not_end(task: Word, run: Word, workflow: Word) =>
         "{task} in run {run} of {workflow} did not end",
         frozen Note "{task} in run {run} of {workflow} did not end";
+    upstream_date_not_complete(workflow: Word, state: Word, date: Word) =>
+        "not started, because {workflow} is {state} for {date}; repair that date first";
+    child_outcome_unknown() =>
+        "not retried, because the sub-workflow has a lost task, whose outcome is unknown";
     child_outputs_too_large(bytes: Number, limit: Number) =>
         "the outputs are {bytes} bytes, over the limit of {limit}; store large values as artifacts",
         frozen Note "its outputs take {bytes} bytes; {limit} is the most: put less out, or keep it \

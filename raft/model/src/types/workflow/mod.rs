@@ -382,6 +382,11 @@ pub struct TaskDefinition {
 }
 
 impl TaskDefinition {
+    /// Whether an attempt may change the data of its date. Hooks and sensors do not count.
+    pub(crate) fn may_write(&self) -> bool {
+        self.hook.is_none() && self.poll.is_none()
+    }
+
     /// Whether the task's child run can reuse the results of an earlier, unfinished child run.
     pub(crate) fn can_reuse_results(&self) -> bool {
         let is_awaited = matches!(&self.action, Action::Workflow(call) if call.is_awaited);

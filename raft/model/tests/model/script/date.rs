@@ -4,12 +4,14 @@
 //! dates NAME [from=MS] [to=MS]             each date with its tasks, oldest first
 //! effect RUN                               whether it fires triggers, and what supersedes it
 //! refresh [as_of=N]                        proposes the leader's first refresh of a wait
+//! gate [as_of=N]                           proposes the leader's first check of a gate
+//! record · received TASK                   proposes its first record of settings; shows one
 //! expire RUN...                            prunes runs and keeps their records
 //! ```
 
 use std::collections::BTreeMap;
 
-use quorate_model::command::{ExpireRuns, RefreshWait};
+use quorate_model::command::{CheckGate, ExpireRuns, RecordSettings, RefreshWait};
 use quorate_model::plan::{Dates, MemoryDates};
 use quorate_model::{
     Command, Date, DateTask, Expiry, LogIndex, Name, RunRecord, Staleness, UnixMs,
@@ -41,8 +43,28 @@ impl Script {
         Ok(RefreshWait { as_of: take(args, "as_of")?.map_or(refresh.as_of, LogIndex), ..refresh })
     }
 
+    pub(super) fn gate(&self, args: &mut Args<'_>) -> Outcome<CheckGate> {
+        let Some(Command::CheckGate(check)) = self.with_dates(|it| it.refresh_waits())?.pop()
+        else {
+            return Err("nothing is due".into());
+        };
+        Ok(CheckGate { as_of: take(args, "as_of")?.map_or(check.as_of, LogIndex), ..check })
+    }
+
+    pub(super) fn record(&self) -> Outcome<RecordSettings> {
+        let workers = self.replicas.state.workers().keys().copied().collect();
+        match self.planned(&workers).into_iter().next() {
+            Some(Command::RecordSettings(record)) => Ok(record),
+            other => Err(format!("the plan begins with {other:?}").into()),
+        }
+    }
+
     /// Answers a verb that inspects dates.
     pub(super) fn show_dates(&self, verb: &str, args: &mut Args<'_>) -> Outcome<String> {
+        if verb == "received" {
+            let task = self.names.task(args.next_pos().ok_or("which task?")?)?;
+            return Ok(format!("{:?}\n", self.replicas.state.task(task)?.received.0));
+        }
         if verb == "effect" {
             let run = names::run(args.next_pos().ok_or("which run?")?)?;
             let ended = self.ended(run).ok_or("no such run")?;

@@ -64,7 +64,7 @@
 //! project TASK · formats                   what a worker prepares; the format that it needs
 //! users WORKFLOW · intervals               its dependents; the data interval of each run
 //! tick · prune RUN... · mint
-//! dates · effect · refresh · expire        see date.rs
+//! dates · effect · refresh · gate · record · received · expire       see date.rs
 //! retain · limits · prunable · in_use      see retention.rs
 //! advance SCHEDULE fire|pass|wait [AT] [after=MS] [version=N] [next=MS]
 //! pause_schedule SCHEDULE [BY] [REASON] · resume_schedule SCHEDULE
@@ -195,7 +195,7 @@ impl goldenscript::Runner for Script {
                 self.show_project(verb, &mut args)?
             }
             verb @ ("limits" | "prunable" | "in_use") => self.show_retention(verb, &mut args)?,
-            verb @ ("dates" | "effect") => self.show_dates(verb, &mut args)?,
+            verb @ ("dates" | "effect" | "received") => self.show_dates(verb, &mut args)?,
             "uploads" => tally(&self.apply(project::uploads(&mut args)?, context)),
             "job_use" => self.show_job_use(&mut args)?,
             "forecast" => self.forecast(line, &mut args, context)?,

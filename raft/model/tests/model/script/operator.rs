@@ -32,7 +32,11 @@ pub(super) fn eligibility(args: &mut Args<'_>, is_eligible: bool) -> Outcome<Set
 }
 
 pub(super) fn delete_run(args: &mut Args<'_>) -> Outcome<DeleteRun> {
-    Ok(DeleteRun { run: names::run(required(args, "run")?)?, workflow: next(args, "workflow")? })
+    Ok(DeleteRun {
+        run: names::run(required(args, "run")?)?,
+        workflow: next(args, "workflow")?,
+        keeps_results: Default::default(),
+    })
 }
 
 pub(super) fn prune(args: &mut Args<'_>) -> Outcome<PruneHistory> {

@@ -152,6 +152,8 @@ impl Script {
             "prune" => Command::PruneHistory(prune(args)?),
             "expire" => Command::ExpireRuns(super::date::expire(args)?),
             "refresh" => Command::RefreshWait(self.refresh(args)?),
+            "gate" => Command::CheckGate(self.gate(args)?),
+            "record" => Command::RecordSettings(self.record()?),
             "pool" => Command::SetPool(set_pool(args)?),
             "unpool" => {
                 let (name, expected) = (next(args, "pool")?, expected(args)?);

@@ -309,6 +309,8 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::ExpireRuns(_)
         | Command::ForgetNamespace(_)
         | Command::RefreshWait(_)
+        | Command::CheckGate(_)
+        | Command::RecordSettings(_)
         | Command::MintNodeId(_)
         | Command::ResetClock(_)
         | Command::UpgradeCluster(_)

@@ -267,6 +267,8 @@ impl World {
     fn lead(&mut self) {
         let state = &self.replicas.state;
         let mut commands = plan::decisions(state, &self.connected());
+        let source = plan::MemoryDates { state, archived: &std::collections::BTreeMap::new() };
+        commands.extend(plan::Dates::new(&source).refresh_waits().expect("it is in memory"));
         if state.next_deadline().is_some_and(|at| at <= self.clock().max(state.now())) {
             commands.push(Command::AdvanceClock(AdvanceClock {}));
         }

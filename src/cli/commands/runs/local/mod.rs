@@ -7,7 +7,7 @@
 mod callees;
 mod download;
 mod part;
-mod reads;
+mod recipe;
 mod record;
 mod reuse;
 mod store;
@@ -21,6 +21,7 @@ use quorate_client::{Client, InlineOptions, Start};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{PutWorkflow, ResolvedParams, StartRun, WorkflowSource};
 use quorate_model::format::Since;
+use quorate_model::plan::Reads;
 use quorate_model::plan::Variables;
 use quorate_model::workflow::{Action, Definition};
 use quorate_model::{BundleId, Command, Json, Name, RunId, Settings, Trigger};
@@ -40,7 +41,7 @@ use crate::session::options::Global;
 use crate::session::project::LocalWorkflow;
 use callees::Callees;
 use part::Part;
-use reads::{Reads, digest};
+use recipe::digest;
 use store::{RunInputs, Store};
 
 pub use download::save_artifact;

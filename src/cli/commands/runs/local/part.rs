@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model::plan::Reads;
 use quorate_model::workflow::{Action, Definition, TaskDefinition};
 use quorate_model::{DurationMs, Name, plan};
 
 use super::PartArgs;
-use super::reads::{Reads, ids};
+use super::recipe::ids;
 use crate::render::stdio::eprint_line;
 use crate::session::exit::{Exit, Failure};
 

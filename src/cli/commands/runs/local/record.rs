@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::Client;
+use quorate_model::plan::Reads;
 use quorate_model::workflow::{Definition, TaskDefinition, TriggerRule};
 use quorate_model::{BundleId, Name, Reason, RunId, TaskEnd};
 use quorate_spec as spec;
 use quorate_wire::view::{ReasonView, RunView, TaskState, TaskView};
 
 use super::download::Downloader;
-use super::reads::{Reads, digest, ids, recipe};
+use super::recipe::{digest, ids, recipe};
 use super::store::{Results, RunInputs, TaskResult};
 use super::{LocalRun, callees};
 use crate::render::stdio::eprint_warning;
@@ -184,7 +185,7 @@ impl LocalRun {
         for task in &definition.tasks {
             let Some(result) = results.get_mut(&task.id) else { continue };
             let reads = Reads::of_task(definition, task);
-            let names = reads.tasks().chain(ids(definition, &task.needs));
+            let names = reads.names("tasks").chain(ids(definition, &task.needs));
             let found = names.filter_map(|id| origins.get_key_value(id));
             result.basis = found.map(|(id, run)| (id.clone(), *run)).collect();
         }

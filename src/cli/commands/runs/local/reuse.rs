@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use quorate_model::plan::Reads;
 use quorate_model::workflow::TaskDefinition;
 use quorate_model::{Json, Name, Origin, ReusedTask, ReusedTasks, RunId, TaskEnd, TaskId, UnixMs};
 use quorate_runtime::output::saved::SavedArtifacts;
@@ -14,7 +15,7 @@ use serde_json::Value;
 
 use super::LocalRun;
 use super::part::{dag, listed};
-use super::reads::{Reads, recipe};
+use super::recipe::recipe;
 use super::store::{Results, RunInputs, TaskResult};
 use crate::render::stdio::{eprint_line, eprint_warning};
 use crate::session::exit::{Exit, Failure};
@@ -182,7 +183,9 @@ impl LocalRun {
             return Some("was edited after it ran".to_owned());
         }
         let reads = Reads::of_task(self.written(), task);
-        let mut names = then.values.keys().chain(now.values.keys()).filter(|name| reads.has(name));
+        let is_read =
+            |path: &&String| path.split_once('.').is_some_and(|(root, name)| reads.has(root, name));
+        let mut names = then.values.keys().chain(now.values.keys()).filter(is_read);
         if let Some(name) = names.find(|name| then.values.get(*name) != now.values.get(*name)) {
             let [then, now] = [then, now].map(|run| {
                 run.values.get(name).map_or_else(|| "unset".to_owned(), Value::to_string)

@@ -1,0 +1,73 @@
+//! Warns about the dates of a new backfill.
+
+use quorate_model::command::{BackfillSegment, StartRun, WorkflowSource};
+use quorate_model::plan::Reader;
+use quorate_model::{BackfillId, DateState, Gap, RunId, Trigger};
+use quorate_wire::error::ValidationIssue;
+
+use super::date_check::{default_for_event, off_schedule};
+use super::issue::warning;
+use crate::resource::date;
+use crate::resource::schedule::workflow_zone;
+use crate::server::error::ApiError;
+use crate::server::request::RequestContext;
+
+/// Only this many dates are examined. Each reads the history.
+const DATES_MAX: usize = 100;
+
+/// Returns one warning of each kind, about the first date to which it applies.
+pub(crate) async fn warnings(
+    context: &RequestContext,
+    segment: &BackfillSegment,
+) -> Result<Vec<ValidationIssue>, ApiError> {
+    let BackfillSegment { schedule, version, instants, params, vars, options, .. } =
+        segment.clone();
+    let workflow = schedule.workflow;
+    let definition = context.app.with_state(|state| state.version_definition(&workflow, version));
+    let Some(definition) = definition else { return Ok(Vec::new()) };
+    let default = default_for_event(&workflow, &definition, &params).filter(|_| vars.is_empty());
+    let found = date::read(&context.app, move |dates| {
+        let (mut separate, mut active, mut gap) = (None, None, None);
+        for time in instants.iter().take(DATES_MAX) {
+            if separate.is_none() {
+                separate = off_schedule(dates, &workflow, &definition, time.at)?;
+            }
+            if active.is_none() && vars.is_empty() {
+                let runs = dates.get(&workflow, time.at)?.runs;
+                let local = || workflow_zone(&definition).date_time(time.at.0);
+                active = runs.iter().find(|it| it.ended.is_none()).map(|it| (it.run, local()));
+            }
+            if gap.is_none() && !options.ignores_upstream {
+                let source = WorkflowSource::Stored { name: workflow.clone(), version };
+                let (backfill, schedule) = (BackfillId(0), schedule.name.clone());
+                let start = StartRun {
+                    vars: vars.0.clone(),
+                    trigger: Trigger::Backfill { backfill, schedule, since: time.since },
+                    logical_time: time.at,
+                    ..StartRun::new(RunId::default(), source)
+                };
+                let gaps = dates.gaps(&Reader::of_start(&start, &definition))?;
+                gap = gaps.into_iter().find(|gap| gap.state != DateState::Running);
+            }
+        }
+        Ok((separate, active, gap))
+    });
+    let (separate, active, gap) = found.await?;
+    let active = active.map(|(run, date)| {
+        let effect = if options.replaces { "cancels it" } else { "waits for it" };
+        let message = format!(
+            "run {run} is working on {date}; the backfill {effect} only if both have the same values"
+        );
+        warning(message, format!("to stop it in any case, run `quorate cancel {run}`"))
+    });
+    let gap = gap.filter(|gap| context.caller.may_read(&gap.workflow));
+    let gap = gap.map(|Gap { workflow, local, state, .. }| {
+        let message =
+            format!("{workflow} is {state} for {local}, so the run that reads it will fail");
+        warning(
+            message,
+            format!("run `quorate repair {workflow}` first, or pass --ignore-upstream"),
+        )
+    });
+    Ok([default, separate, active, gap].into_iter().flatten().collect())
+}

@@ -1,0 +1,256 @@
+//! Checks the date of a new run: its upstream dates, its other runs and its place in the schedule.
+//!
+//! The leader checks the upstream dates again whenever a task is about to start. This earlier check
+//! refuses a request that could only fail.
+
+use std::sync::Arc;
+
+use quorate_expression::Zone;
+use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::plan::{Dates, Reader, event_params, window_ranges};
+use quorate_model::workflow::{Definition, Graph};
+use quorate_model::{
+    DateOptions, DateState, FormatVersion, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
+};
+use quorate_wire::error::{Code, ValidationIssue};
+
+use super::issue::warning;
+use crate::resource::date;
+use crate::server::error::ApiError;
+use crate::server::request::RequestContext;
+
+/// The most dates searched for a scheduled time, in one day or before it.
+const NEARBY_MAX: usize = 1_500;
+
+/// Converts the options of a request.
+pub(crate) fn options(replace: bool, ignore_upstream: bool) -> DateOptions {
+    let mut options = DateOptions::default();
+    (options.replaces, options.ignores_upstream) = (replace, ignore_upstream);
+    options
+}
+
+/// Refuses a run whose tasks would read an incomplete upstream date. Returns the warnings.
+pub(crate) async fn check(
+    context: &RequestContext,
+    start: &StartRun,
+) -> Result<Vec<ValidationIssue>, ApiError> {
+    let is_dated = start.trigger != Trigger::Manual || start.options.is_dated;
+    let is_manual = matches!(start.trigger, Trigger::Manual | Trigger::ManualAt { .. });
+    let is_checked = !start.head_start.ended.is_empty()
+        || is_dated && (is_manual || matches!(start.trigger, Trigger::Retry { .. }));
+    let Some(definition) = is_checked.then(|| definition_of(context, start)).flatten() else {
+        return Ok(Vec::new());
+    };
+    let is_stored = !matches!(start.source, WorkflowSource::Unsaved { .. });
+    let can_wait = is_stored && context.app.backend.cluster_version() >= FormatVersion::V4;
+    let (own, spec) = (start.clone(), Arc::clone(&definition));
+    let found = date::read(&context.app, move |dates| {
+        let is_new_date = is_manual && is_dated && is_stored;
+        let note =
+            is_new_date.then(|| off_schedule(dates, own.source.name(), &spec, own.logical_time));
+        let earlier = is_stored.then(|| earlier_result(dates, &own)).transpose()?.flatten();
+        let notes = note.transpose()?.flatten().into_iter().chain(earlier).collect::<Vec<_>>();
+        Ok((dates.gaps(&Reader::of_start(&own, &spec))?, notes))
+    });
+    let (gaps, mut warnings) = found.await?;
+    if is_manual && is_dated && is_stored && start.vars.is_empty() {
+        warnings.extend(default_for_event(start.source.name(), &definition, &start.params));
+    }
+    for gap in gaps.iter().filter(|gap| has_reader(start, &definition, gap)) {
+        let problem = Problem { gap, start, definition: &definition };
+        let may_read = context.caller.may_read(&gap.workflow);
+        let message = problem.describe(may_read);
+        warnings.push(if start.options.ignores_upstream {
+            warning(message, "the run starts anyway, as requested".to_owned())
+        } else if gap.state == DateState::Running && can_wait && problem.is_binding() {
+            warning(message, "its tasks start when that date is complete".to_owned())
+        } else if problem.is_binding() && !(is_manual && problem.is_early()) {
+            return Err(ApiError::new(Code::Conflict, format!("{message}; {}", problem.help())));
+        } else {
+            warning(message, problem.help())
+        });
+    }
+    Ok(warnings)
+}
+
+/// Warns if a date that usually gets a value from its trigger runs with the default.
+pub(crate) fn default_for_event(
+    workflow: &Name,
+    definition: &Definition,
+    params: &Json,
+) -> Option<ValidationIssue> {
+    let params = params.value();
+    let name = event_params(definition).into_iter().find(|name| {
+        let default = definition.params.get(name.as_str()).and_then(|it| it.default.as_ref());
+        default.is_some_and(|default| params.get(name).is_none_or(|it| *it == default.value()))
+    })?;
+    let message =
+        format!("parameter {name} has its default, not the value that the trigger passes");
+    let help = format!("to use the trigger's value, run `quorate repair {workflow}` with --task");
+    Some(warning(message, help))
+}
+
+/// Warns if a rerun would overwrite the work of a later run, or a manual run would hide a failure
+/// that it does not repeat.
+fn earlier_result(dates: &Dates<'_>, start: &StartRun) -> Result<Option<ValidationIssue>, String> {
+    let workflow = start.source.name();
+    let date = dates.get(workflow, start.logical_time)?;
+    if let Trigger::Retry { of, .. } = start.trigger {
+        let reuses = start.head_start.ended.iter().any(|task| task.origin.is_some());
+        return Ok(date.superseding(of).filter(|_| reuses).map(|later| {
+            let is_active = date.runs.iter().any(|it| it.run == later && it.ended.is_none());
+            let verb = if is_active { "is doing this work" } else { "has done this work since" };
+            let message = format!("run {later} {verb}; the rerun reuses older results");
+            warning(message, format!("check `quorate dates {workflow}` afterwards"))
+        }));
+    }
+    let failed = date.failure_hidden_by(&start.params).filter(|_| start.vars.is_empty());
+    Ok(failed.map(|run| {
+        let message = format!(
+            "run {run} failed this date with other parameters; if this run succeeds, the date counts \
+             as succeeded"
+        );
+        warning(message, format!("if that work is still needed, run `quorate retry {run}`"))
+    }))
+}
+
+struct Problem<'a> {
+    gap: &'a Gap,
+    start: &'a StartRun,
+    definition: &'a Definition,
+}
+
+impl Problem<'_> {
+    fn wait(&self) -> Option<&Name> {
+        Some(&self.definition.tasks[self.gap.wait? as usize].id)
+    }
+
+    /// In edition 1, a rerun or a partial run may bypass a wait.
+    fn is_binding(&self) -> bool {
+        let wait = self.gap.wait.and_then(|at| self.definition.tasks[at as usize].wait());
+        wait.is_none_or(|wait| wait.dependencies().any(|it| *it.every_time))
+    }
+
+    /// Whether a triggered workflow runs before its upstream date has any run.
+    fn is_early(&self) -> bool {
+        self.gap.wait.is_none() && self.gap.state == DateState::Missing
+    }
+
+    fn describe(&self, may_read: bool) -> String {
+        let Gap { workflow, local, state, .. } = self.gap;
+        let state = if may_read { state.text() } else { "not complete" };
+        match self.wait() {
+            Some(task) => format!(
+                "the run bypasses task {task}, whose wait for {workflow} is not met: {local} is \
+                 {state}"
+            ),
+            None => format!("the run reads {workflow}, which is {state} for {local}"),
+        }
+    }
+
+    fn help(&self) -> String {
+        let upstream = &self.gap.workflow;
+        let is_retry = matches!(self.start.trigger, Trigger::Retry { .. });
+        let verb = if is_retry { "retry" } else { "submit" };
+        match self.wait() {
+            Some(task) => {
+                format!("check `quorate dates {upstream}`, or {verb} with --from {task} to wait")
+            }
+            None if self.is_early() && !is_retry => format!("check `quorate dates {upstream}`"),
+            None => format!("run `quorate repair {upstream}` first, or pass --ignore-upstream"),
+        }
+    }
+}
+
+/// Whether a task that the run executes may read the date of a gap.
+fn has_reader(start: &StartRun, definition: &Definition, gap: &Gap) -> bool {
+    let mut readers = gap.readers(definition, &Graph::new(&definition.tasks));
+    // A task that is listed as cancelled resumes.
+    for kept in start.head_start.ended.iter().filter(|kept| kept.end != TaskEnd::Cancelled) {
+        readers[kept.task as usize] = false;
+    }
+    readers.contains(&true)
+}
+
+/// Returns `None` for a file of the caller that reads a workflow which the caller cannot read. The
+/// result of the check would reveal the state of that workflow.
+fn definition_of(context: &RequestContext, start: &StartRun) -> Option<Arc<Definition>> {
+    match &start.source {
+        WorkflowSource::Stored { name, version } => {
+            context.app.with_state(|state| state.version_definition(name, *version))
+        }
+        WorkflowSource::Executed { definition, .. } => Some(Arc::new(definition.clone())),
+        WorkflowSource::Inline { definition, .. } | WorkflowSource::Unsaved { definition, .. } => {
+            let waits = definition.tasks.iter().filter_map(|task| task.action.wait());
+            let awaited = waits.flat_map(|wait| wait.dependencies()).map(|it| &it.workflow);
+            let followed = definition.triggers.iter().flat_map(|it| it.source.upstreams());
+            (awaited.chain(followed).all(|workflow| context.caller.may_read(workflow)))
+                .then(|| Arc::new(definition.clone()))
+        }
+    }
+}
+
+/// Warns if a workflow has scheduled times and `at` is none of them. Names the nearest one of the
+/// same day, or else the last one before it.
+pub(crate) fn off_schedule(
+    dates: &Dates<'_>,
+    workflow: &Name,
+    definition: &Definition,
+    at: UnixMs,
+) -> Result<Option<ValidationIssue>, String> {
+    if !dates.has_scheduled_times(workflow) {
+        return Ok(None);
+    }
+    let scheduled = |range, limit| {
+        let listed = dates.list(workflow, range, limit)?.into_iter();
+        let times = listed.filter(|date| date.schedule.is_some()).map(|date| date.at);
+        Ok::<_, String>(times.min_by_key(|time| time.0.abs_diff(at.0)))
+    };
+    if scheduled(at..UnixMs(at.0.saturating_add(1)), 1)?.is_some() {
+        return Ok(None);
+    }
+    let timezone = definition.timezone.as_deref();
+    let day = window_ranges("same_day", at, at, timezone).pop().unwrap_or(at..at);
+    let nearest = match scheduled(day, NEARBY_MAX)? {
+        None => scheduled(UnixMs(0)..at, NEARBY_MAX)?,
+        found => found,
+    };
+    let zone = timezone.and_then(Zone::named).unwrap_or_default();
+    let has_past = definition.tasks.iter().any(|task| task.past.is_some());
+    let effect = if has_past { ", outside the order of `depends_on_past`" } else { "" };
+    let message = format!(
+        "{} is not a scheduled time of {workflow}, so it becomes a separate date{effect}",
+        zone.date_time(at.0)
+    );
+    let help = nearest.map_or_else(
+        || format!("`quorate dates {workflow}` lists the scheduled times"),
+        |time| format!("to run the scheduled date, use {}", zone.date_time(time.0)),
+    );
+    Ok(Some(warning(message, help)))
+}
+
+/// Warns that a run waits for `writer`.
+pub(crate) fn waits_for(writer: RunId) -> ValidationIssue {
+    let message = format!("the run waits for run {writer}, which has the same date and values");
+    warning(message, format!("to skip the wait, run `quorate cancel {writer}`, or use --replace"))
+}
+
+/// Describes the unfinished runs that share the date of a new run.
+pub(crate) fn overlaps(state: &State, id: RunId, is_replacing: bool) -> Vec<ValidationIssue> {
+    let writer = state.runs().get(&id).and_then(|run| run.waits_for_writer());
+    let other = state.other_writers(id).next().map(|other| {
+        let message = format!(
+            "run {other} has the same date and other values, so both run; for each task, the \
+             result that comes last counts"
+        );
+        warning(message, format!("if both write the same data, run `quorate cancel {other}`"))
+    });
+    let guest = state.guest_writers(id).next().map(|guest| {
+        let message = format!(
+            "run {guest} has the same date and values, but is unsaved or serves another namespace, \
+             so both run"
+        );
+        warning(message, format!("if both write the same data, run `quorate cancel {guest}`"))
+    });
+    [writer.filter(|_| !is_replacing).map(waits_for), other, guest].into_iter().flatten().collect()
+}
