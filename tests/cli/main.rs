@@ -39,6 +39,7 @@ mod old_kernel;
 mod on_call;
 mod operating;
 mod output;
+mod overlap;
 mod priority;
 mod project;
 mod reasons;

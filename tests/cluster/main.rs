@@ -35,6 +35,7 @@ mod members;
 mod one_address;
 mod outage;
 mod output;
+mod overlap;
 mod partition;
 mod power_cut;
 mod recovery;

@@ -34,6 +34,7 @@ mod namespaces;
 mod nested;
 mod openapi;
 mod origins;
+mod overlap;
 mod pages;
 mod pause;
 mod pictures;
