@@ -410,3 +410,25 @@ fn parent_does_not_resume_a_child_whose_results_were_replaced() {
     assert_eq!(team.read("rows"), "20\n");
     assert_eq!(team.state("parent"), "succeeded");
 }
+
+#[test]
+fn rerun_of_a_child_does_not_read_the_failed_date_of_its_caller() {
+    let team = Team::new();
+    team.apply("up", &format!("{DAILY}\nrun: test ! -e ~/broken"));
+    team.apply("child", "run: test -e ~/broken && echo read >> ~/log");
+    team.apply(
+        "parent",
+        "tasks:\n- {id: ready, wait: {workflow: up, logical_time: same_day}}\n\
+         - {id: call, needs: ready, workflow: child}",
+    );
+    team.run(&format!("submit up {DATE} --wait")).exits(0);
+    team.run(&format!("submit parent {DATE} --wait")).exits(3);
+    team.user.file("broken", "");
+    team.run(&format!("submit up {DATE} --wait")).exits(3);
+    let child = team.newest("child");
+    let refused = team.run(&format!("retry {child} --wait")).exits(7);
+    assert!(refused.err.contains("its caller parent reads up"), "{refused:?}");
+    assert_eq!(team.read("log"), "");
+    team.run(&format!("retry {child} --ignore-upstream --wait")).exits(0);
+    assert_eq!(team.read("log"), "read\n");
+}

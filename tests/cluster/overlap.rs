@@ -82,7 +82,8 @@ fn count_open_dates(cluster: &Cluster) -> usize {
     let mut open = 0;
     for (name, (dates, rows)) in WORKFLOWS.iter().zip(dates.iter().zip(rows)) {
         for (day, [row, source]) in DAYS.iter().zip(rows) {
-            let date = dates.iter().find(|it| it["local"].as_str().unwrap().starts_with(day));
+            let date =
+                dates.iter().find(|it| it["local"].as_str().is_some_and(|at| at.starts_with(day)));
             if date.is_some_and(|date| date["state"] == "succeeded" && date["stale"] != true) {
                 assert!(
                     row.is_some() && row == source,

@@ -142,7 +142,9 @@ impl Testbed {
 
     /// Creates or updates a workflow with a new random schedule.
     fn put(&mut self, name: &str) {
-        let (schedule, (mode, limit)) = (self.random_schedule(), self.one_of(&CATCH_UPS));
+        let (schedule, catch_up) = (self.random_schedule(), self.one_of(&CATCH_UPS));
+        // Only a schedule without catch-up misses a time, and some seeds draw too few of them.
+        let (mode, limit) = if name.ends_with(['0', '5']) { CATCH_UPS[0] } else { catch_up };
         let text = json!({
             "schedule": schedule, "catchup": {"mode": mode, "limit": limit},
             "tasks": [{"id": "nothing", "noop": true}],

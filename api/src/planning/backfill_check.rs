@@ -1,15 +1,16 @@
 //! Warns about the dates of a new backfill.
 
+use std::collections::BTreeSet;
+
 use quorate_model::command::{BackfillSegment, StartRun, WorkflowSource};
 use quorate_model::plan::Reader;
 use quorate_model::{BackfillId, DateState, Gap, RunId, Trigger};
 use quorate_wire::error::ValidationIssue;
 
-use super::date_check::{default_for_event, off_schedule};
+use super::date_check::{default_for_event, guest_warning, off_schedule};
 use super::issue::warning;
 use crate::resource::date;
 use crate::resource::schedule::workflow_zone;
-use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 
 /// Only this many dates are examined. Each reads the history.
@@ -19,13 +20,21 @@ const DATES_MAX: usize = 100;
 pub(crate) async fn warnings(
     context: &RequestContext,
     segment: &BackfillSegment,
-) -> Result<Vec<ValidationIssue>, ApiError> {
+) -> Vec<ValidationIssue> {
     let BackfillSegment { schedule, version, instants, params, vars, options, .. } =
         segment.clone();
     let workflow = schedule.workflow;
     let definition = context.app.with_state(|state| state.version_definition(&workflow, version));
-    let Some(definition) = definition else { return Ok(Vec::new()) };
+    let Some(definition) = definition else { return Vec::new() };
     let default = default_for_event(&workflow, &definition, &params).filter(|_| vars.is_empty());
+    let call = context.app.with_state(|state| {
+        let times: BTreeSet<_> = instants.iter().map(|time| time.at).collect();
+        let mut calls = state.runs().iter().filter(|(_, run)| *run.is_foreign_call);
+        let found = calls.find(|(_, run)| {
+            run.workflow == workflow && !run.has_ended() && times.contains(&run.logical_time)
+        });
+        found.map(|(&run, _)| guest_warning(run))
+    });
     let found = date::read(&context.app, move |dates| {
         let (mut separate, mut active, mut gap) = (None, None, None);
         for time in instants.iter().take(DATES_MAX) {
@@ -52,7 +61,8 @@ pub(crate) async fn warnings(
         }
         Ok((separate, active, gap))
     });
-    let (separate, active, gap) = found.await?;
+    // A backfill can start while the history is under repair.
+    let (separate, active, gap) = found.await.unwrap_or_default();
     let active = active.map(|(run, date)| {
         let effect = if options.replaces { "cancels it" } else { "waits for it" };
         let message = format!(
@@ -69,5 +79,5 @@ pub(crate) async fn warnings(
             format!("run `quorate repair {workflow}` first, or pass --ignore-upstream"),
         )
     });
-    Ok([default, separate, active, gap].into_iter().flatten().collect())
+    [default, separate, active, call, gap].into_iter().flatten().collect()
 }

@@ -52,7 +52,14 @@ pub(crate) async fn check(
         let notes = note.transpose()?.flatten().into_iter().chain(earlier).collect::<Vec<_>>();
         Ok((dates.gaps(&Reader::of_start(&own, &spec))?, notes))
     });
-    let (gaps, mut warnings) = found.await?;
+    let (gaps, mut warnings) = match found.await {
+        // The history may be under repair. The leader's own check waits for it.
+        Err(_) if can_wait || start.head_start.ended.is_empty() => (Vec::new(), Vec::new()),
+        found => found?,
+    };
+    if let Trigger::Retry { of, .. } = start.trigger {
+        warnings.extend(check_callers(context, of, *start.options).await?);
+    }
     if is_manual && is_dated && is_stored && start.vars.is_empty() {
         warnings.extend(default_for_event(start.source.name(), &definition, &start.params));
     }
@@ -71,6 +78,37 @@ pub(crate) async fn check(
         });
     }
     Ok(warnings)
+}
+
+/// Refuses the rerun of a sub-workflow run whose caller would now read an incomplete date. The
+/// rerun has no parent, so no gate knows those dates.
+async fn check_callers(
+    context: &RequestContext,
+    of: RunId,
+    options: DateOptions,
+) -> Result<Option<ValidationIssue>, ApiError> {
+    let mut called = context.app.run(of)?;
+    while let Some(task) = called.as_ref().and_then(|it| Some(it.run.owning_parent()?.task)) {
+        called = context.app.run(task.run)?;
+        let Some(caller) = called.clone() else { break };
+        let name = caller.run.workflow.clone();
+        let found = date::read(&context.app, move |dates| {
+            let graph = Graph::new(&caller.definition.tasks);
+            let mut gaps = dates.gaps(&Reader::of_run(&caller, Vec::new()))?.into_iter();
+            Ok(gaps.find(|gap| gap.readers(&caller.definition, &graph)[task.position()]))
+        });
+        let Some(Gap { workflow, local, state, .. }) = found.await? else { continue };
+        if !context.caller.may_read(&name) || !context.caller.may_read(&workflow) {
+            continue;
+        }
+        let message = format!("its caller {name} reads {workflow}, which is {state} for {local}");
+        if options.ignores_upstream {
+            return Ok(Some(warning(message, "the run starts anyway, as requested".to_owned())));
+        }
+        let help = format!("retry run {} instead, or pass --ignore-upstream", task.run);
+        return Err(ApiError::new(Code::Conflict, format!("{message}; {help}")));
+    }
+    Ok(None)
 }
 
 /// Warns if a date that usually gets a value from its trigger runs with the default.
@@ -235,6 +273,14 @@ pub(crate) fn waits_for(writer: RunId) -> ValidationIssue {
     warning(message, format!("to skip the wait, run `quorate cancel {writer}`, or use --replace"))
 }
 
+/// Warns that a run does not wait for `guest`, which counts for no date.
+pub(crate) fn guest_warning(guest: RunId) -> ValidationIssue {
+    let message = format!(
+        "run {guest} has the same date, but is unsaved or serves another namespace, so both run"
+    );
+    warning(message, format!("if both write the same data, run `quorate cancel {guest}`"))
+}
+
 /// Describes the unfinished runs that share the date of a new run.
 pub(crate) fn overlaps(state: &State, id: RunId, is_replacing: bool) -> Vec<ValidationIssue> {
     let writer = state.runs().get(&id).and_then(|run| run.waits_for_writer());
@@ -245,12 +291,6 @@ pub(crate) fn overlaps(state: &State, id: RunId, is_replacing: bool) -> Vec<Vali
         );
         warning(message, format!("if both write the same data, run `quorate cancel {other}`"))
     });
-    let guest = state.guest_writers(id).next().map(|guest| {
-        let message = format!(
-            "run {guest} has the same date and values, but is unsaved or serves another namespace, \
-             so both run"
-        );
-        warning(message, format!("if both write the same data, run `quorate cancel {guest}`"))
-    });
+    let guest = state.guest_writers(id).next().map(guest_warning);
     [writer.filter(|_| !is_replacing).map(waits_for), other, guest].into_iter().flatten().collect()
 }

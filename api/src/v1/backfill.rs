@@ -88,7 +88,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         );
     }
     let warnings = match &planned {
-        Ok(start) => backfill_check::warnings(&write.context, &start.first).await?,
+        Ok(start) => backfill_check::warnings(&write.context, &start.first).await,
         Err(_) => Vec::new(),
     };
     let command = planned.map(|start| Command::StartBackfill(Box::new(start)));

@@ -35,7 +35,7 @@ impl RepairPage<'_> {
         if date.detail.is_some() || date.tasks.is_empty() {
             return language::sentence(Topic::Error, &date.work());
         }
-        let tasks = date.tasks.iter().map(|task| task.describe(|text| term(text).to_string()));
+        let tasks = date.tasks.iter().map(|task| task.describe(|text| term(text).to_owned()));
         tasks.collect::<Vec<_>>().join(", ")
     }
 }

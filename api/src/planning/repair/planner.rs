@@ -218,7 +218,10 @@ impl<'a> Planner<'a> {
     ) -> Result<Option<(RunValues, StartRun)>, ApiError> {
         let release = if let Some(parent) = earlier.and_then(|it| it.run.parent.as_ref()) {
             let run = parent.task.run;
-            Release::Blocked(format!("a task of run {run} started it; repair that run's workflow"))
+            Release::Blocked(format!(
+                "run {run} of another workflow started it; repair that workflow, or retry this \
+                 date's run"
+            ))
         } else if date.schedule.is_some() && !workflow.definition.schedules.is_empty() {
             Release::Untriggered
         } else {

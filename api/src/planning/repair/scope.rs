@@ -200,6 +200,8 @@ impl Scope {
             links.iter().filter(|link| link.upstream == *root).map(move |link| {
                 if link.is_trigger() {
                     format!("the repaired dates trigger runs of {name}")
+                } else if name == root {
+                    format!("each date of {name} reads an earlier one; the downstream option repairs later dates too")
                 } else {
                     format!("{name} reads {root}; the downstream option repairs those dates too")
                 }

@@ -123,7 +123,7 @@ impl<'a> Selection<'a> {
             let lost = cell.is_some_and(|cell| cell.end == Some(TaskEnd::Lost))
                 || earlier.is_some_and(|it| it.run.tasks[at].is_lost(spec));
             // A task that only follows another one may still repeat lost work.
-            let cause = cause.or(lost.then_some(RepairCause::Failed));
+            let cause = cause.or_else(|| lost.then_some(RepairCause::Failed));
             let changed =
                 self.changed.get(&at).filter(|_| cause == Some(RepairCause::ValuesChanged));
             RepairTask { id: spec.id.clone(), cause, changed: changed.cloned(), lost }

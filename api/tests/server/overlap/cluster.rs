@@ -204,13 +204,13 @@ impl Cluster {
     fn check_reuse(&mut self, leader: &Leader<'_>, found: &ArchivedRun) -> Verdict<()> {
         let owner = found.run.items().and(found.run.parent.as_ref()).map(|it| it.task.run);
         let owner = owner.map_or_else(|| found.clone(), |id| leader.run(id).unwrap());
-        let planned_at = match &owner.run.trigger {
-            Trigger::Backfill { backfill, .. } => {
-                leader.read(|state| state.backfills()[backfill].created.index)
-            }
+        let planned_at = if let Trigger::Backfill { backfill, .. } = &owner.run.trigger {
+            leader.read(|state| state.backfills()[backfill].created.index)
+        } else if matches!(&owner.run.trigger, Trigger::Retry { reason, .. } if reason == "whole") {
+            owner.run.created.index
+        } else {
             // A user who selects tasks is only warned about the others.
-            Trigger::Retry { reason, .. } if reason == "whole" => owner.run.created.index,
-            _ => return Ok(()),
+            return Ok(());
         };
         if planned_at.0 < self.changed_at || !self.checked_runs.insert(found.id) {
             return Ok(());

@@ -111,7 +111,8 @@ impl World {
         let site = site();
         site.bare.start_clock_at(UnixMs(START_MS));
         site.bare.commit(Command::UpgradeCluster(UpgradeCluster { to, release_hold: false }));
-        let (cluster, failure_percent) = (Cluster::new(&site.bare), [5, 12, 25][seed as usize % 3]);
+        let (cluster, failure_percent) =
+            (Cluster::new(&site.bare), [5, 12, 25][(seed % 3) as usize]);
         let (has_flags, hours, runs) = (to >= FormatVersion::V4, Vec::new(), BTreeSet::new());
         let mut world =
             Self { site, cluster, random: seed, failure_percent, has_flags, hours, runs };
@@ -203,9 +204,7 @@ impl World {
                 if state != DateState::Succeeded || date.is_stale() {
                     open.push((name, day_of(at), state));
                 } else if !wrong.is_empty() {
-                    let runs = date.runs.iter().map(|it| {
-                        (it.run, it.created.index, it.ended.map(|it| (it.0, it.1.index)))
-                    });
+                    let runs = date.runs.iter().map(|it| (it.run, it.created.index));
                     let (runs, index) = (Vec::from_iter(runs), self.site.bare.applied());
                     return Err(format!(
                         "@{index} a green date has wrong rows {wrong:?}: {runs:?}"

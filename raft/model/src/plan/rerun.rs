@@ -189,7 +189,7 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let found = state.task(start.task).ok()?;
     let attempt = found.children.last().filter(|_| found.once_only().is_some());
     let is_once_only = attempt.is_some();
-    let run = attempt.map(|child| child.run).or(found.origin.map(|origin| origin.run))?;
+    let run = attempt.map(|child| child.run).or_else(|| found.origin.map(|origin| origin.run))?;
     let ChildWork::Workflow { version, env, .. } = &start.work else {
         return Some(PartialRun { run, executes: None, is_once_only });
     };

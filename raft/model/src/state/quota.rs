@@ -121,10 +121,9 @@ impl State {
             (is_ending || is_idle(self, id))
                 && find_blocker(self, vec![id], &mut BTreeSet::new(), waits).is_some()
         };
+        let has_waiters = !self.waiters.is_empty() || !self.gates.closed.is_empty();
         let mut stalled = self.shares_with_queued_runs().filter(|share| {
-            !(self.waiters.is_empty() && self.gates.closed.is_empty())
-                && !share.active_runs.is_empty()
-                && share.active_runs.iter().all(is_stalled)
+            has_waiters && !share.active_runs.is_empty() && share.active_runs.iter().all(is_stalled)
         });
         stalled.find_map(|share| {
             let is_queued = |id: RunId| {

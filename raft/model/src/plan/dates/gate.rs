@@ -95,8 +95,12 @@ impl<'a> Reader<'a> {
         Self { waits: waits.collect(), planned: Some(planned), ..new }
     }
 
-    /// A live run.
-    fn of_run(ArchivedRun { id, run, definition }: &'a ArchivedRun, callers: Vec<Name>) -> Self {
+    /// An existing run, for which the workflows in `callers` are waiting.
+    #[must_use]
+    pub fn of_run(
+        ArchivedRun { id, run, definition }: &'a ArchivedRun,
+        callers: Vec<Name>,
+    ) -> Self {
         let all = (0..).zip(run.tasks.iter().zip(&definition.tasks));
         let waits = all.filter_map(|(position, (task, spec))| {
             let wait = spec.wait().filter(|_| !spec.disabled)?;
@@ -380,7 +384,7 @@ impl Dates<'_> {
             | Trigger::Task { .. } => None,
         };
         let view = |date: Date| match event.filter(|_| spec.source.upstreams().len() == 1) {
-            Some(run) if date.has_run(run) => date.as_event(spec, run),
+            Some(run) if date.has_run(run) => date.for_event(spec, run),
             Some(_) | None => date.seen_by(reader.vars_hash),
         };
         let (mut applies, mut gaps) = (false, Vec::new());
@@ -450,7 +454,7 @@ impl Dates<'_> {
         if !date.has_run(*id) {
             return Ok(run.decides_date(definition));
         }
-        let date = date.as_event(spec, *id);
+        let date = date.for_event(spec, *id);
         if !run.decides_date(definition) {
             return Ok(date.without_idle_runs().was_completed_by(*id));
         }
@@ -470,7 +474,7 @@ impl Dates<'_> {
 impl Date {
     /// Returns the date as a trigger sees it when `run` ends. A trigger that reads the parameters
     /// of its event handles each set of values separately.
-    fn as_event(self, spec: &TriggerDefinition, run: RunId) -> Self {
+    fn for_event(self, spec: &TriggerDefinition, run: RunId) -> Self {
         let condition = spec.when.as_deref().map(Reads::of_condition).unwrap_or_default();
         if Reads::of_value(&spec.params.value()).merged(condition).has("event", "params") {
             return self.like(run);
