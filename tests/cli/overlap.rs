@@ -423,9 +423,9 @@ fn rerun_of_a_child_does_not_read_the_failed_date_of_its_caller() {
     );
     team.run(&format!("submit up {DATE} --wait")).exits(0);
     team.run(&format!("submit parent {DATE} --wait")).exits(3);
+    let child = team.run(&format!("ls -q --of {}", team.newest("parent"))).exits(0).word();
     team.user.file("broken", "");
     team.run(&format!("submit up {DATE} --wait")).exits(3);
-    let child = team.newest("child");
     let refused = team.run(&format!("retry {child} --wait")).exits(7);
     assert!(refused.err.contains("its caller parent reads up"), "{refused:?}");
     assert_eq!(team.read("log"), "");
