@@ -1,6 +1,7 @@
 //! Membership changes: adding and removing nodes.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use quorate_raft::{ProposeError, Start};
 
@@ -46,7 +47,14 @@ async fn a_removal_that_leaves_no_quorum_is_refused() {
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
+    let dead_id = cluster.node(dead).id();
     cluster.kill(dead);
+    // A response that is still in flight would count as a sign of life.
+    wait_for("silence", || {
+        let member = cluster.node(leader).status().members.into_iter().find(|it| it.id == dead_id);
+        member?.last_contact.is_none_or(|ago| ago > Duration::from_secs(1)).then_some(())
+    })
+    .await;
     let id = cluster.node(alive).id();
     let refused = cluster.node(leader).remove(id, SOON).await.unwrap_err().to_string();
     assert!(
