@@ -108,8 +108,8 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     }
 }
 
-/// Returns the settings that the finished work of a run received. Those of another namespace are
-/// private.
+/// Returns the settings that the finished work of a run received. The settings of another
+/// namespace are private.
 fn received_by(run: &Run) -> Option<Box<Received>> {
     run.owning_parent()?;
     let done =

@@ -19,7 +19,7 @@ pub struct CheckGate {
     pub as_of: LogIndex,
     /// The upstream dates that the planner looked at.
     pub watched: Vec<WatchedDates>,
-    /// Those that are not complete.
+    /// The upstream dates that are not complete.
     pub gaps: Vec<Gap>,
 }
 

@@ -10,7 +10,7 @@ pub const SKIPPED_DATES_MAX: usize = 1_000;
 
 /// The dates before one date, newest first.
 enum Earlier {
-    /// Those that [`Dates::list`] shows as due: a page, oldest first, and the time before it.
+    /// The due dates from [`Dates::list`]: one page, oldest first, and the end of the next page.
     Listed { page: Vec<Date>, end: UnixMs, size: usize },
     /// Each date is the start of the next one's data interval.
     Intervals(Option<UnixMs>),

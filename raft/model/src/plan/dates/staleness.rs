@@ -280,7 +280,7 @@ fn kept_outdated(date: &Date) -> bool {
 }
 
 /// Whether a user has repeated work that the call had finished by `until`. Other calls and
-/// scheduled runs do not count, or two readers would make each other stale for ever.
+/// scheduled runs do not count, or two readers would keep making each other stale.
 fn was_rerun_after(date: &Date, until: LogIndex) -> bool {
     let end = |run: &RunRecord| run.ended.map(|(_, mark)| mark.index);
     let ended = date.runs.iter().filter(|run| end(run).is_some_and(|end| end <= until));
