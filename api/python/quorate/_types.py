@@ -15,6 +15,7 @@ The compiler turns each annotation into a literal, called a kind, so that tasks 
 
 from __future__ import annotations
 
+import os
 import sys
 
 from ._runtime import Refused
@@ -22,6 +23,8 @@ from ._runtime import Refused
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
+
+ZONE = "RUN_TIMEZONE"
 
 # The module of each type. A subclass comes before its base.
 SCALARS = {
@@ -94,7 +97,7 @@ def _scalar(value: Any, kind: str, is_text: bool) -> Any:
     if (found, kind) == ("int", "float") and float(value) == value:
         return float(value)
     if is_text and found == "str":
-        return parse(value, kind)
+        return in_zone(parse(value, kind)) if kind == "datetime" else parse(value, kind)
     if is_text and found in ("int", "float"):
         if kind == "Decimal" or found == "int" and kind in ("str", "bool"):
             return parse(str(value), kind)
@@ -113,6 +116,22 @@ def parse(text: str, kind: str) -> Any:
         fraction = dot + tail[:digits].ljust(6, "0")[:6] if dot else ""
         return scalar_class(kind).fromisoformat(head + fraction + tail[digits:])
     return scalar_class(kind)(text)
+
+
+def in_zone(moment: Any) -> Any:
+    """Replace the offset of a time with the workflow's zone, so that days follow its clocks."""
+    name = os.environ.get(ZONE, "UTC")
+    if name == "UTC" or moment.tzinfo is None:
+        return moment
+    import zoneinfo
+
+    try:
+        local = moment.astimezone(zoneinfo.ZoneInfo(name))
+    except zoneinfo.ZoneInfoNotFoundError:
+        problem = f"Python does not know the time zone {name}, so times have a fixed offset"
+        print(f"warning: {problem}; install tzdata", file=sys.stderr)
+        return moment
+    return local if local.utcoffset() == moment.utcoffset() else moment
 
 
 def _choice(value: Any, kind: Any, label: str, is_text: bool) -> Any:

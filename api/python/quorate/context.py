@@ -32,9 +32,9 @@ def _read(name: str, advice: str = "in a test, use quorate.testing.task_context"
 def _time(name: str) -> Any:
     if _api.graph:
         return _api.graph.run_value(_TIMES[name], "datetime")
-    from ._types import parse
+    from ._types import in_zone, parse
 
-    return parse(_read(name), "datetime")
+    return in_zone(parse(_read(name), "datetime"))
 
 
 def _prefix(connection: str) -> str:
@@ -47,7 +47,7 @@ def date() -> datetime.date:
 
 
 def logical_time() -> datetime.datetime:
-    """Return the logical date with its time and UTC offset."""
+    """Return the logical date with its time, in the workflow's time zone."""
     moment: datetime.datetime = _time("RUN_LOGICAL_TIME")
     return moment
 

@@ -6,6 +6,7 @@ import contextlib
 import datetime
 import os
 import sys
+import zoneinfo
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,7 @@ from urllib.parse import unquote, urlsplit
 
 from . import _runtime, context
 from ._compiler import imports
-from ._types import parse
+from ._types import ZONE, parse
 
 _PORTS = {"postgres": 5432, "postgresql": 5432, "mysql": 3306, "http": 80, "https": 443, "ssh": 22}
 
@@ -32,12 +33,15 @@ def task_context(
     date: datetime.date | str | None = None,
     *,
     interval_start: datetime.date | str | None = None,
+    timezone: str = "UTC",
     secrets: Mapping[str, str] | None = None,
     connections: Mapping[str, str] | None = None,
     attempt: int = 1,
 ) -> Iterator[None]:
-    """Set the values of `quorate.context`. `connections` holds URLs, and times default to UTC."""
+    """Set the values of `quorate.context`. `connections` holds URLs."""
+    zone = datetime.timezone.utc if timezone == "UTC" else zoneinfo.ZoneInfo(timezone)
     env = {
+        ZONE: timezone,
         "QUORATE_RUN_ID": "test",
         "QUORATE_IDEMPOTENCY_KEY": "test/task",
         "QUORATE_ATTEMPT": str(attempt),
@@ -50,7 +54,7 @@ def task_context(
     for name, given in zip(context._TIMES, [date, interval_start or date, date]):
         if given is not None:
             moment = parse(str(given), "datetime")
-            env[name] = moment.replace(tzinfo=moment.tzinfo or datetime.timezone.utc).isoformat()
+            env[name] = moment.replace(tzinfo=moment.tzinfo or zone).isoformat()
     for name, text in (connections or {}).items():
         url = urlsplit(text.removeprefix("jdbc:"))
         parts = {

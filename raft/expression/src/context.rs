@@ -9,10 +9,12 @@ use minijinja::value::{Enumerator, Object, Serde, Value as Item};
 use serde_json::{Value, json};
 
 use crate::time::Zone;
+use crate::typing::reading::stated;
 
 /// Context keys for our own functions. They are not identifiers, so templates cannot refer to them.
 pub(crate) const OUTCOME: &str = "@outcome";
 pub(crate) const ZONE: &str = "@zone";
+pub(crate) const MARKS_VALUES: &str = "@marks_values";
 
 /// Longer keys are not cached if they have no value: a template can make up any number of them.
 const MISSING_KEY_BYTES_MAX: usize = 256;
@@ -44,6 +46,13 @@ impl SharedValue {
     #[must_use]
     pub fn new(value: &Value) -> Self {
         Self(Item::from(Serde(value)))
+    }
+
+    /// Converts a string that is known to be text, as the `string` filter does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn text(text: &str) -> Self {
+        Self(stated(text))
     }
 
     /// Builds a map without copying its values.
@@ -107,7 +116,7 @@ impl Context {
         self.set("data_interval_end", &time.clone().into());
         let day = time.split('T').next().unwrap_or_default();
         self.set("ds", &day.into());
-        self.set("ds_nodash", &day.replace('-', "").into());
+        self.insert("ds_nodash", stated(&day.replace('-', "")));
         self.insert(ZONE, Item::from_object(zone.clone()));
     }
 
@@ -137,6 +146,13 @@ impl Context {
     /// Sets the upstream result. Without it, `success()` and `failure()` are errors.
     pub fn set_outcome(&mut self, outcome: Outcome) {
         self.insert(OUTCOME, Item::from(outcome == Outcome::Success));
+    }
+
+    /// Makes the formatter put [`VALUE_MARKS`](crate::url::VALUE_MARKS) around each value.
+    pub(crate) fn with_marked_values(&self) -> Self {
+        let mut marked = self.clone();
+        marked.insert(MARKS_VALUES, Item::from(true));
+        marked
     }
 
     fn insert(&mut self, name: impl Into<Cow<'static, str>>, value: Item) {

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_compare_as_strings() {
+    fn dates_compare_with_literals() {
         let context = context("UTC", BEFORE_DST);
         let holds = |text| evaluate(text, &context).unwrap() == true;
         assert!(holds("${{ ds >= '2026-03-01' and ds < '2026-04-01' }}"));

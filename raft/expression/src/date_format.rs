@@ -3,9 +3,8 @@
 //! The style is detected: a format without `%` would be constant in strftime style, so it is Java
 //! style.
 
+use jiff::Zoned;
 use jiff::fmt::strtime;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
 
 /// The longest format, in bytes.
 const FORMAT_BYTES_MAX: usize = 256;
@@ -40,22 +39,6 @@ pub(crate) fn format(instant: &Zoned, format: &str) -> Result<String, String> {
         rest = &rest[run..];
     }
     Ok(text)
-}
-
-/// Validates a format, and suggests a correction for a likely mistake. For example, `YYYY-MM-DD`
-/// means the week-based year and the day of the year.
-///
-/// # Errors
-///
-/// If the format is invalid.
-pub fn check_format(text: &str) -> Result<Option<String>, String> {
-    let instant = Zoned::new(Timestamp::UNIX_EPOCH, TimeZone::UTC);
-    format(&instant, text)?;
-    // Quoted sections are literal text.
-    let letters: String = text.split('\'').step_by(2).collect();
-    let is_date = !text.contains('%') && letters.contains("MM") && !letters.contains('d');
-    let is_likely_mistake = is_date && letters.contains("DD") && !letters.contains("DDD");
-    Ok(is_likely_mistake.then(|| text.replace('D', "d").replace('Y', "y")))
 }
 
 fn unknown(letters: &str, format: &str) -> String {
@@ -164,16 +147,6 @@ mod tests {
             format("%Y%m%d %G-W%V %j %H%M%S").as_deref(),
             Ok("20270102 2026-W53 002 000405")
         );
-    }
-
-    #[test]
-    fn suggests_correction_for_likely_mistake() {
-        let check = super::check_format;
-        assert_eq!(check("YYYY-MM-DD"), Ok(Some("yyyy-MM-dd".to_owned())));
-        for fine in ["yyyy-MM-dd", "YYYY-'W'ww", "yyyy-DDD", "%Y-%m-%d", "yyyyMM'DD'"] {
-            assert_eq!(check(fine), Ok(None), "{fine}");
-        }
-        assert!(check("QQQ").unwrap_err().contains("unknown field `QQQ`"));
     }
 
     #[test]

@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
 use crate::sandbox::source::{self, Form, Refusal};
-use crate::{Context, ExpressionError, Piece, coercion, filter, pieces, sandbox, words};
+use crate::typing::instructions::{quote_literals, typed};
+use crate::{Context, ExpressionError, Piece, filter, pieces, sandbox, typing, words};
 
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
 const REASON_BYTES_MAX: usize = 4 * 1024;
@@ -78,8 +79,8 @@ fn has_statement(text: &str) -> bool {
 /// If the template is malformed, refers to an undefined name, or exceeds a limit.
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if is_template(text) {
-        let source = rewritten(text, Form::Template(&ENGINE), coercion::coerce_template)?;
-        let rendered = sandbox::render(&ENGINE, &source, context.item());
+        let source = rewritten(text, Form::Template(&ENGINE), quote_literals)?;
+        let rendered = sandbox::render(&ENGINE, &source, Some(typed), context.item());
         rendered.map_err(|error| failed(&error, context, || names(text)))?
     } else {
         text.to_owned()
@@ -122,7 +123,7 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
     if value.kind() == ValueKind::Bool {
         return Ok(value.is_true());
     }
-    if let Some(holds) = value.as_str().and_then(coercion::parse_bool) {
+    if let Some(holds) = value.as_str().and_then(typing::reading::parse_bool) {
         return Ok(holds);
     }
     let mut shown = if value.is_none() {
@@ -222,9 +223,9 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
         return Err(ExpressionError::Failed { reason: too_long(expression) });
     }
     let names = || references_of_condition(expression).unwrap_or_default();
-    let source = rewritten(expression, Form::Expression, coercion::coerce_expression)?;
+    let source = rewritten(expression, Form::Expression, quote_literals)?;
     let failed = |error: &Error| failed(error, context, names);
-    let value = sandbox::evaluate(&ENGINE, &source, context.item());
+    let value = sandbox::evaluate(&ENGINE, &source, Some(typed), context.item());
     let value = value.map_err(|error| failed(&error))?;
     if value.is_undefined() {
         return Err(failed(&Error::from(ErrorKind::UndefinedError)));
@@ -236,9 +237,9 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
 fn rewritten<'s>(
     text: &'s str,
     form: Form<'_>,
-    rewrite: fn(&str) -> Cow<'_, str>,
+    rewrite: fn(&'s str, Form<'_>) -> Cow<'s, str>,
 ) -> Result<Cow<'s, str>, ExpressionError> {
-    sandbox::without_panic(|| Ok(source::prepare_rewritten(text, form, rewrite)))
+    sandbox::without_panic(|| Ok(source::prepare_rewritten(text, form, |text| rewrite(text, form))))
         .map_err(|error| ExpressionError::Failed { reason: error.to_string() })?
         .map_err(too_deep)
 }
@@ -331,7 +332,7 @@ fn engine() -> Environment<'static> {
     engine.set_fuel(Some(sandbox::ENGINE_FUEL));
     engine.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
     filter::add(&mut engine);
-    coercion::add(&mut engine);
+    typing::add(&mut engine);
     engine
 }
 
@@ -568,7 +569,7 @@ mod tests {
 
     #[test]
     fn panic_in_a_rewrite_becomes_an_error() {
-        let found = rewritten("1 > 0", Form::Expression, |_| panic!("a faulty rewrite"));
+        let found = rewritten("1 > 0", Form::Expression, |_, _| panic!("a faulty rewrite"));
         assert!(matches!(found, Err(ExpressionError::Failed { .. })), "{found:?}");
     }
 }

@@ -5,9 +5,10 @@ use std::io;
 use minijinja::value::{Value as Item, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, Output, State};
 
-use crate::context::OUTCOME;
+use crate::context::{MARKS_VALUES, OUTCOME};
 use crate::date_filters;
 use crate::limits::RENDERED_BYTES_MAX;
+use crate::url::VALUE_MARKS;
 
 /// The names of all available filters, sorted.
 pub const FILTERS: &[&str] = &[
@@ -148,6 +149,10 @@ pub(crate) fn write(
         true => &Item::from(json(value)?),
         false => value,
     };
+    if state.lookup(MARKS_VALUES).is_some() {
+        let ([open, close], text) = (VALUE_MARKS, shown.to_string().replace(VALUE_MARKS, ""));
+        return Ok(write!(out, "{open}{text}{close}")?);
+    }
     minijinja::escape_formatter(out, state, shown)
 }
 

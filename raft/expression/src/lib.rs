@@ -22,7 +22,6 @@
 //! Never call it while applying the log, because results may differ between releases of the engine
 //! or the time zone database. Evaluate before proposing, and store the result in the command.
 
-mod coercion;
 mod context;
 mod cron;
 mod cron_words;
@@ -32,18 +31,20 @@ mod days;
 mod engine;
 mod explain;
 mod filter;
+mod format_review;
 mod json;
 mod limits;
 mod sandbox;
 mod secret;
 mod shell;
 mod time;
+mod typing;
+mod url;
 mod window;
 pub mod words;
 
 pub use context::{Context, Lookup, Outcome, RunFacts, SharedValue};
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
-pub use date_format::check_format;
 pub use days::{DaySet, DaysError, WorkingDays};
 pub use engine::{
     SyntaxError, evaluate, evaluate_condition, is_one_expression, is_template, references,
@@ -51,6 +52,9 @@ pub use engine::{
 };
 pub use explain::with_values;
 pub use filter::FILTERS;
+pub use format_review::check_format;
+#[doc(hidden)]
+pub use format_review::{FormatMistake, claims_utc, review_format};
 pub use json::{loses_digits, parse_json, quote_numbers};
 pub use limits::{
     EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, ITEM_VISITS_MAX, RENDERED_BYTES_MAX,
@@ -59,6 +63,8 @@ pub use limits::{
 pub use sandbox::{check_jinja, render_jinja};
 pub use secret::{Piece, literal, pieces, pieces_with, secrets};
 pub use time::{ZONE_DEFAULT, Zone, read_date, read_date_time};
+#[doc(hidden)]
+pub use url::{leaves_its_root, render_url};
 pub use window::{WINDOWS, Window};
 
 /// Why an expression failed to evaluate.

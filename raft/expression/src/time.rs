@@ -1,14 +1,17 @@
 //! Dates and date-times in expressions.
 //!
 //! Both are strings: a date is `2026-02-28`, and a date-time is `2026-02-28T02:30:00+01:00` in the
-//! run's time zone. They compare, serialize and print without conversion, and a `date` parameter is
-//! the same as a filter's result. Days and longer units use calendar arithmetic, while hours and
-//! shorter units use elapsed time: the day on which daylight saving time starts has 23 hours.
+//! run's time zone. They serialize and print without conversion, and a `date` parameter is the same
+//! as a filter's result. Comparisons read them as instants.
+//!
+//! Days and longer units use calendar arithmetic, while hours and shorter units use elapsed time:
+//! the day on which daylight saving time starts has 23 hours.
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use jiff::civil::{Date, DateTime, Time, Weekday};
-use jiff::fmt::temporal::DateTimeParser;
+use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{Span, Timestamp, Zoned};
 
@@ -32,6 +35,12 @@ impl Zone {
             return Some(Self::default());
         }
         ZONES.get(name).ok().map(Self)
+    }
+
+    /// The zone with the fixed offset that a date-time names.
+    pub(crate) fn of_offset_in(text: &str) -> Option<Self> {
+        let offset = Pieces::parse(&*with_joined_offset(text.trim())).ok()?.to_numeric_offset()?;
+        Some(Self(TimeZone::fixed(offset)))
     }
 
     /// Formats Unix milliseconds as a date-time in this zone.
@@ -70,7 +79,6 @@ impl Zone {
 
     /// Resolves a time of day such as `06:00` on the day that contains `unix_ms`. Returns `None` if
     /// `text` is invalid. A time skipped by a clock change shifts forward by the length of the gap.
-    /// 1970. `None` if the text is none. One that clocks skip that day is moved on by as much.
     #[must_use]
     pub fn time_of_day(&self, text: &str, unix_ms: u64) -> Option<u64> {
         let text = text.trim();
@@ -108,6 +116,15 @@ pub fn read_date_time(text: &str, zone: &Zone) -> Option<String> {
     }
 }
 
+/// Git and several databases put a space before the offset, or write `UTC`.
+fn with_joined_offset(text: &str) -> Cow<'_, str> {
+    match text.rsplit_once(' ') {
+        Some((time, "UTC")) => format!("{time}Z").into(),
+        Some((time, offset)) if offset.starts_with(['+', '-']) => format!("{time}{offset}").into(),
+        Some(_) | None => text.into(),
+    }
+}
+
 /// A parsed date or date-time.
 #[derive(Clone, Debug)]
 pub(crate) enum Moment {
@@ -133,7 +150,7 @@ impl Moment {
         if !text.contains(['T', 't', ' ', ':']) {
             return PARSER.parse_date(text).ok().map(Self::Day);
         }
-        let instant = match PARSER.parse_timestamp(text) {
+        let instant = match PARSER.parse_timestamp(&*with_joined_offset(text)) {
             Ok(instant) => instant.to_zoned(zone.0.clone()),
             Err(_) => {
                 let civil: DateTime = PARSER.parse_datetime(text).ok()?;

@@ -45,6 +45,23 @@ impl Node {
         if self.kind == Kind::Number { self.code.clone() } else { format!("{} | float", self.code) }
     }
 
+    /// JavaScript compares two strings as text, even if both look like numbers.
+    fn as_text_beside(&self, other: &Self) -> String {
+        let is_word = |node: &Self| {
+            let inner = node.code.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+            inner.is_some_and(|it| {
+                !it.contains(|c: char| c.is_ascii_digit() || c == '"')
+                    && !["true", "false"].contains(&it.to_ascii_lowercase().as_str())
+            })
+        };
+        let is_literal = self.code.starts_with('"') && self.code.ends_with('"');
+        if is_literal || is_word(other) {
+            self.code.clone()
+        } else {
+            format!("{} | string", self.code)
+        }
+    }
+
     fn truth(&self) -> String {
         if self.kind == Kind::NumberText { self.number() } else { self.code.clone() }
     }
@@ -145,6 +162,7 @@ impl<'p> Parser<'p, '_, '_> {
             {
                 node.number()
             }
+            Kind::Text if other.kind == Kind::Text => node.as_text_beside(other),
             Kind::Bool if node.code.contains(' ') => format!("({})", bare(&node.code)),
             Kind::Bool | Kind::Number | Kind::NumberText | Kind::Text => node.code.clone(),
         };

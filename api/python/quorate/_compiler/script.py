@@ -14,7 +14,7 @@ from typing import Any
 
 from .._api import Task
 from .._runtime import INPUTS, RESULT, VALUE, is_plain
-from .._types import conform, describe
+from .._types import ZONE, conform, describe
 from .._values import encode
 from ..context import _TIMES
 from . import Mistake, kinds, refs
@@ -86,6 +86,7 @@ class Script:
         # Whether the task can start although an upstream task has not succeeded.
         self.has_rule = has_rule
         self.env = {name: template(text) for name, text in _TIMES.items()}
+        self.env[ZONE] = template('run.logical_time | date("VV")')
         self.items: Any = None
         self.arguments = [self.argument(argument) for argument in self.node.arguments]
 
@@ -122,7 +123,7 @@ class Script:
             raise Mistake("a secret cannot be an argument", advice)
         # The name ends like the argument's, because the safeguards protect names such as `*_URL`.
         ending = re.sub("[^A-Z0-9]", "_", self.name.upper())
-        name = f"ARG{len(self.env) - len(_TIMES) + 1}_{ending}"
+        name = f"ARG{len(self.env) - len(_TIMES)}_{ending}"
         text = f"{expression} | json"
         if not re.fullmatch(r"item|index|ds|params\.\w+", expression):
             # `json` would turn an undefined value into null. Printing the value fails the task.

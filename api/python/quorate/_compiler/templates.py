@@ -32,6 +32,13 @@ def escape(data: Any) -> Any:
     return template(quote(data)) if is_special else data
 
 
+def may_look_typed(text: Any) -> bool:
+    """Whether the cluster might read a string as a number, a boolean or a time."""
+    if isinstance(text, Ref):
+        return True
+    return text.strip().lower() in ("true", "false") or any(map(str.isdigit, text))
+
+
 def unsupported(ref: Ref) -> NoReturn:
     raise Mistake(
         f"a key cannot compute this from {ref._label}",
@@ -181,7 +188,6 @@ class Templates:
             return f"({self.expression(pair[0])} | add_days({days}))"
         left, right = map(self.expression, pair)
         if symbol in refs.LOGIC.values():
-            # An output may be the string "false", which `and` alone would take as true.
             return f"({left} == true {'and' if symbol == '&' else 'or'} {right} == true)"
         if symbol in refs.COMPARISONS.values():
             if found == ["any", "any"] and symbol not in ("==", "!="):
@@ -191,6 +197,8 @@ class Templates:
                 if kind in INCOMPARABLE and "NoneType" not in found:
                     advice = "compare them in a @task that returns bool"
                     raise Mistake(f"a key cannot compare {describe(kind)} values", advice)
+            if list(map(refs.kind_of, pair)) == ["str", "str"] and all(map(may_look_typed, pair)):
+                return f"({left} | string {symbol} {right} | string)"
         elif ref._kind not in ("int", "float") or symbol in ("//", "%"):
             unsupported(ref)
         return f"({left} {symbol} {right})"

@@ -5,7 +5,7 @@
 //! recursion:
 //!
 //! - [`source`] bounds the depth of the syntax tree from the tokens, before parsing.
-//! - [`instrument`] adds a check to each instruction that can build a list or a map.
+//! - [`expand`] adds a check to each instruction that can build a list or a map.
 //! - [`values`] implements the checks. Every value that exists has passed one, so the engine can
 //!   safely print, compare, hash and drop it.
 //!
@@ -21,7 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use minijinja::machinery::{self, CodeGenerator, Instruction, Instructions};
 use minijinja::value::Value as Item;
-use minijinja::{AutoEscape, Environment, Error, ErrorKind};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, State};
 
 use crate::limits::{self, FUEL, TASK_FUEL_MAX};
 use builtins::{ASSIGN, CHANGED, COMPARED, INPUTS, RESULT};
@@ -57,6 +57,9 @@ const COSTLY_FILTERS: [&str; 16] = [
 const COMPARING_TESTS: [&str; 10] =
     ["eq", "equalto", "ge", "greaterthan", "gt", "in", "le", "lessthan", "lt", "ne"];
 
+/// A rewrite of the compiled template that runs before the checks are added.
+pub(crate) type Pass = Option<for<'s> fn(&Instructions<'s>) -> Instructions<'s>>;
+
 /// Creates an engine with the functions that instrumented templates call.
 pub(crate) fn engine() -> Environment<'static> {
     let mut engine = Environment::new();
@@ -65,22 +68,32 @@ pub(crate) fn engine() -> Environment<'static> {
 }
 
 /// Renders a template that [`source::prepare`] has returned.
-pub(crate) fn render(engine: &Environment<'_>, source: &str, root: Item) -> Result<String, Error> {
+pub(crate) fn render(
+    engine: &Environment<'_>,
+    source: &str,
+    pass: Pass,
+    root: Item,
+) -> Result<String, Error> {
     without_panic(|| {
         let mut generator = CodeGenerator::new("<string>", source);
         generator.compile_stmt(&machinery::parse(source, "<string>", engine.syntax().clone())?);
         let mut output = String::new();
-        run(engine, &generator.finish().0, root, &mut output)?;
+        run(engine, &generator.finish().0, pass, root, &mut output)?;
         Ok(output)
     })
 }
 
 /// Evaluates an expression that [`source::prepare`] has returned.
-pub(crate) fn evaluate(engine: &Environment<'_>, source: &str, root: Item) -> Result<Item, Error> {
+pub(crate) fn evaluate(
+    engine: &Environment<'_>,
+    source: &str,
+    pass: Pass,
+    root: Item,
+) -> Result<Item, Error> {
     without_panic(|| {
         let mut generator = CodeGenerator::new("<expression>", source);
         generator.compile_expr(&machinery::parse_expr(source)?);
-        Ok(run(engine, &generator.finish().0, root, &mut String::new())?.unwrap_or_default())
+        Ok(run(engine, &generator.finish().0, pass, root, &mut String::new())?.unwrap_or_default())
     })
 }
 
@@ -97,6 +110,7 @@ pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Resul
 fn run(
     engine: &Environment<'_>,
     compiled: &Instructions<'_>,
+    pass: Pass,
     root: Item,
     output: &mut String,
 ) -> Result<Option<Item>, Error> {
@@ -107,7 +121,9 @@ fn run(
         )));
     }
     limits::charge(1 + compiled.source().len() as u64 / SOURCE_BYTES_PER_STEP);
-    let (checked, blocks) = (instrument(compiled), BTreeMap::new());
+    let passed = pass.map(|pass| pass(compiled));
+    let checked = rewrite(passed.as_ref().unwrap_or(compiled), |_, one, out| expand(one, out));
+    let blocks = BTreeMap::new();
     let mut output = machinery::make_string_output(output);
     match machinery::eval(engine, &checked, root, &blocks, &mut output, AutoEscape::None) {
         Ok((value, mut state)) => {
@@ -130,14 +146,23 @@ fn all<'c, 's>(compiled: &'c Instructions<'s>) -> impl Iterator<Item = &'c Instr
     (0..).map_while(|at| compiled.get(at))
 }
 
-/// Copies a compiled template, adding the checks and moving the jump targets to match.
-fn instrument<'s>(compiled: &Instructions<'s>) -> Instructions<'s> {
+/// Counts work that the engine does not charge for.
+pub(crate) fn visit(state: &mut State<'_, '_>, items: usize) -> Result<(), Error> {
+    values::Checker::of(state).visit(items)
+}
+
+/// Copies a compiled template. `expand` replaces each instruction, and the jump targets move to
+/// match.
+pub(crate) fn rewrite<'s>(
+    compiled: &Instructions<'s>,
+    expand: impl Fn(u32, &Instruction<'s>, &mut Vec<Instruction<'s>>),
+) -> Instructions<'s> {
     let mut checked = Instructions::new(compiled.name(), compiled.source());
     let (mut moved, mut count, mut expanded) = (Vec::new(), 0, Vec::new());
     for (at, instruction) in (0..).zip(all(compiled)) {
         moved.push(count);
         let line = compiled.get_line(at).and_then(|line| u16::try_from(line).ok()).unwrap_or(1);
-        expand(instruction, &mut expanded);
+        expand(at, instruction, &mut expanded);
         for one in expanded.drain(..) {
             count = checked.add_with_line(one, line) + 1;
         }
@@ -167,7 +192,9 @@ fn expand<'s>(instruction: &Instruction<'s>, out: &mut Vec<Instruction<'s>>) {
     let unpack = I::UnpackLists(1);
     let same = instruction.clone();
     match *instruction {
-        I::ApplyFilter(name, count, id) if COSTLY_FILTERS.contains(&name) => {
+        I::ApplyFilter(name, count, id)
+            if COSTLY_FILTERS.contains(&name.trim_start_matches('@')) =>
+        {
             let filter = I::ApplyFilter(name, None, id);
             out.extend([I::CallFunction(INPUTS, count), unpack, filter, result]);
         }
@@ -177,6 +204,8 @@ fn expand<'s>(instruction: &Instruction<'s>, out: &mut Vec<Instruction<'s>>) {
         I::Eq | I::Ne | I::Lt | I::Lte | I::Gt | I::Gte | I::In | I::CompareAndPreserve(_) => {
             out.extend([I::CallFunction(COMPARED, Some(2)), unpack, I::DiscardTop, same]);
         }
+        // A `Pass` adds these calls, which return their operands or a boolean.
+        I::CallFunction(name, _) if name.starts_with('@') => out.push(same),
         I::SetAttr(_) => out.extend([I::CallFunction(ASSIGN, Some(2)), I::UnpackList(2), same]),
         I::CallMethod("changed", count) => out.extend([I::CallFunction(CHANGED, count), result]),
         I::Add
@@ -217,5 +246,5 @@ pub fn check_jinja(template: &str) -> Result<(), Error> {
 pub fn render_jinja(template: &str, root: impl Into<Item>) -> Result<String, Error> {
     let engine = engine();
     let source = source::prepare(template, Form::Template(&engine)).map_err(Refusal::into_error)?;
-    render(&engine, &source, root.into())
+    render(&engine, &source, None, root.into())
 }

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use minijinja::machinery::{Token, tokenize};
+use minijinja::machinery::{Span, Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, Error, ErrorKind};
 
@@ -66,19 +66,26 @@ pub(crate) fn prepare_rewritten<'s>(
     Ok(prepare_within(&rewritten, form, depth_max)?.into_owned().into())
 }
 
+/// The tokens before the first bad one. The parser stops there too, and reports it.
+pub(crate) fn tokens<'s>(
+    source: &'s str,
+    form: Form<'_>,
+) -> impl Iterator<Item = (Token<'s>, Span)> + use<'s> {
+    let tokens = match form {
+        Form::Template(engine) => tokenize(source, false, engine.syntax().clone()),
+        Form::Expression => tokenize(source, true, SyntaxConfig::default()),
+    };
+    tokens.map_while(Result::ok)
+}
+
 fn prepare_within<'s>(
     source: &'s str,
     form: Form<'_>,
     depth_max: usize,
 ) -> Result<Cow<'s, str>, Refusal> {
-    let tokens = match form {
-        Form::Template(engine) => tokenize(source, false, engine.syntax().clone()),
-        Form::Expression => tokenize(source, true, SyntaxConfig::default()),
-    };
     let (mut depth, mut before) = (Depth::default(), Token::VariableStart);
     let (mut products, mut has_list) = (Vec::new(), false);
-    // The parser stops at the first bad token too, and reports it.
-    for (token, span) in tokens.map_while(Result::ok) {
+    for (token, span) in tokens(source, form) {
         if depth.after(&token, &before) > depth_max {
             return Err(Refusal { line: span.start_line.into() });
         }

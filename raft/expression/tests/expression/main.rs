@@ -5,3 +5,5 @@ mod dolphinscheduler;
 mod expression;
 mod limits;
 mod shell;
+mod times;
+mod typing;

@@ -1,0 +1,30 @@
+//! The rule for text that looks like a number, a boolean, a time or a list.
+//!
+//! Script outputs such as `rows=0` are strings, and the engine would order every string above every
+//! number, and take `false` as true. So an operation first decides what its text stands for:
+//!
+//! 1. If the operation or its other operand shows the type, the text is converted.
+//! 2. Otherwise, if the text and its typed [`reading`] give the same answer, that is the answer.
+//! 3. Otherwise the operation fails, and names the filter to add.
+//!
+//! The engine has no hook for its operators, so [`instructions`] rewrites the compiled template to
+//! call the functions of this module. Their names start with `@`, so a template cannot shadow them.
+
+mod compare;
+mod filters;
+pub(crate) mod instructions;
+mod operators;
+mod ordering;
+pub(crate) mod reading;
+
+use minijinja::{Environment, Error, ErrorKind};
+
+pub(crate) fn add(engine: &mut Environment<'static>) {
+    compare::add(engine);
+    filters::add(engine);
+    operators::add(engine);
+}
+
+fn invalid(reason: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, reason)
+}
