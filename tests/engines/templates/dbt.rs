@@ -24,11 +24,15 @@ const MACRO: &str = "{% macro fail_before(attempt) %}select \
 const READ: &str = "import duckdb, sys
 print(*(row[0] for row in duckdb.connect(sys.argv[1]).sql('from ledger').fetchall()), sep=', ')";
 
+fn program() -> Option<PathBuf> {
+    let dbt = std::env::var_os("QUORATE_TEST_DBT").map(PathBuf::from).filter(|it| it.exists());
+    dbt.or_else(|| missing("dbt (QUORATE_TEST_DBT)"))
+}
+
 /// Builds a chain of three models. `failing` fails until the attempt `last`. Returns the ledger and
 /// the log of that attempt.
 fn build(failing: &str, last: u32) -> Option<(String, String)> {
-    let dbt = std::env::var_os("QUORATE_TEST_DBT").map(PathBuf::from).filter(|it| it.exists());
-    let dbt = dbt.or_else(|| missing("dbt (QUORATE_TEST_DBT)"))?;
+    let dbt = program()?;
     let rig = Rig::start();
     rig.program("dbt", &format!("DO_NOT_TRACK=1 exec {} \"$@\"", dbt.display()));
     let _worker = rig.worker("one", &[], &[]);
@@ -85,4 +89,37 @@ fn retries_build_each_model_once() {
 fn failed_hook_makes_the_retry_build_everything() {
     let Some((ledger, log)) = build("hook", 2) else { return skipped() };
     assert_eq!(ledger, "a mon, b mon, c mon, a mon, b mon, c mon\n", "{log}");
+}
+
+#[test]
+#[ignore = "long"]
+fn selector_without_nodes_fails_the_task_however_quiet_dbt_is() {
+    let Some(dbt) = program() else { return skipped() };
+    let rig = Rig::start();
+    rig.program("dbt", &format!("DO_NOT_TRACK=1 exec {} \"$@\"", dbt.display()));
+    let _worker = rig.worker("one", &[], &[]);
+    let project = rig.shared().join("project");
+    let cases = [
+        ("partly", json!({"select": ["a", "typo"]}), Some("the selector typo matches no node")),
+        ("quiet", json!({"args": ["--quiet", "-s", "tag:typo"]}), Some("tag:typo matches no node")),
+        ("excluded", json!({"select": ["a"], "exclude": ["a"]}), Some("a matches no node")),
+        ("right", json!({"select": ["a+ path:models"], "args": ["--quiet"]}), None),
+    ];
+    let tasks = cases.iter().map(|(id, with, _)| json!({"id": id, "uses": "dbt", "with": with}));
+    let files = ["dbt_project.yml", "profiles.yml", "models"];
+    let workflow = json!({"files": files, "tasks": tasks.collect::<Vec<_>>()});
+    for (file, text) in [
+        ("w.yaml", workflow.to_string().as_str()),
+        ("dbt_project.yml", "{name: p, profile: p, flags: {send_anonymous_usage_stats: false}}"),
+        ("profiles.yml", "p: {target: t, outputs: {t: {type: duckdb}}}"),
+        ("models/a.sql", "select 1 as n"),
+    ] {
+        write(&project.join(file), text).expect("the project is writable");
+    }
+    let run = rig.quorate(&format!("submit {}/w.yaml -q", project.display())).exits(0).word();
+    assert_eq!(rig.finished(&run)["failed_tasks"], json!(["partly", "quiet", "excluded"]));
+    for (id, _, error) in cases {
+        let log = rig.logs(&run, id);
+        assert!(log.contains(error.unwrap_or("::step succeeded")), "{log}");
+    }
 }

@@ -125,7 +125,7 @@ fn tool_that_exits_with_zero_without_its_work_fails_the_task() {
     for name in ["sqoop", "hadoop"] {
         tools.add(name, r#"echo "$SAYS" >&2"#);
     }
-    let empty = "The selection criterion 'a' does not match any enabled nodes\nNothing to do.";
+    let empty = "";
     let (dropped, killed) = ("读写失败总数     :     12", "Job job_17_01 failed with state KILLED");
     let cases = [
         ("dbt", "select: [a]", empty, Some("matches no node")),

@@ -80,6 +80,9 @@ run: |
   # Without an error limit, DataX exits with 0 even if it has dropped every record. The pattern is
   # the label of the failed records in its summary.
   failed=$(awk '/^读写失败总数 *:/ { count = $NF } END { print count + 0 }' "$job.log")
+  grep -q '^读写失败总数' "$job.log" || grep -q errorLimit "$job" ||
+    echo "warning: DataX printed no summary, so dropped records would go unnoticed;" \
+      "set job.setting.errorLimit" >&2
   if [[ $failed != 0 ]] && ! grep -q errorLimit "$job"; then
     echo "DataX dropped $failed records; to allow that, set job.setting.errorLimit" >&2
     exit 1

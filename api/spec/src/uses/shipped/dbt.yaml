@@ -9,12 +9,12 @@ inputs:
   project_dir: {type: string, required: false, description: The folder of dbt_project.yml.}
   profiles_dir: {type: string, required: false, description: The folder of profiles.yml.}
   target: {type: string, required: false, description: The target in the profile.}
-  select: {type: list, required: false, description: Selectors of the nodes to include.}
+  select: {type: list, default: ["*"], description: Selectors of the nodes to include.}
   exclude: {type: list, required: false, description: Selectors of the nodes to leave out.}
   vars: {type: map, required: false, description: Project variables.}
   full_refresh: {type: bool, default: false, description: Rebuild incremental models.}
   threads: {type: int, required: false, description: The number of threads., min: 1}
-  allow_empty: {type: bool, default: false, description: Succeed if `select` matches no node.}
+  allow_empty: {type: bool, default: false, description: Succeed if a selector matches no node.}
   interpret: {type: bool, default: false, description: Let dbt render Jinja in `vars`.}
   install_packages: {type: bool, default: true, description: Run `dbt deps` if no package is installed.}
   retry_failed: {type: bool, default: false, description: A retry runs only the failed and skipped nodes.}
@@ -27,15 +27,26 @@ run: |
       exit 2
     fi
   done
-  target=${DBT_TARGET_PATH-} previous=
+  [[ $INPUT_SELECT != '[]' ]] || echo "warning: select is empty, so it does not limit the nodes" >&2
+  [[ $INPUT_SELECT != '["*"]' ]] || INPUT_SELECT='[]' input_select=()
+  target=${DBT_TARGET_PATH-} option='' selectors=("${input_select[@]}") listing=()
   for word in "${input_args[@]}"; do
     if [[ $INPUT_RETRY_FAILED == true &&
       $word =~ ^--(warn-error|defer-state|vars|project-dir|profiles-dir|target-path)(=|$) ]]; then
       echo "dbt retry would drop ${word%%=*}; set it as an input or a DBT_ variable instead" >&2
       exit 2
     fi
-    [[ $previous != --target-path && $word != --target-path=* ]] || target=${word#--target-path=}
-    previous=$word
+    if [[ $word == -* ]]; then
+      option=${word%%=*}
+      [[ $word == *=* ]] || continue
+      word=${word#*=}
+    fi
+    case $option in
+      --select | -s | --models | --model | -m) selectors+=("$word") ;;
+      --selector) selectors+=("--selector=$word") ;;
+      --project-dir | --profiles-dir | --profile | --target | -t | --vars) listing+=("$option" "$word") ;;
+      --target-path) target=$word ;;
+    esac
   done
   read -ra words <<< "$INPUT_COMMAND"
   common=() vars=()
@@ -79,20 +90,20 @@ run: |
   fi
   code=0
   : > "$scratch/steps"
-  dbt "${words[@]}" | tee "$scratch/log" || code=$?
+  dbt "${words[@]}" || code=$?
 
   target=${target:-$(setting target-path)}
   [[ $target == /* ]] || target=$project/${target:-target}
   results=$target/run_results.json
   [[ $INPUT_COMMAND != source* ]] || results=$target/sources.json
   if [[ -f $results ]] && command -v python3 > /dev/null; then
-    python3 -I - "$results" "$scratch/left" "$code" > "$scratch/steps" << 'END' || :
+    python3 -I - "$results" "$scratch" "$code" > "$scratch/steps" << 'END' || :
   import json, os, sys
-  path, left, code = sys.argv[1:]
+  path, scratch, code = sys.argv[1:]
   found = json.load(open(path, encoding="utf-8"))
   if found["metadata"].get("env", {}).get("quorate") != os.environ["DBT_ENV_CUSTOM_ENV_quorate"]:
       sys.exit()
-  words = dict.fromkeys(["success", "pass", "no-op"], "succeeded")
+  words = dict.fromkeys(["success", "pass", "no-op", "reused"], "succeeded")
   words.update(warn="warning", skipped="skipped")
   nodes = [(words.get(node["status"], "failed"), node) for node in found["results"]]
   for word, node in sorted(nodes, key=lambda pair: pair[0] == "failed"):
@@ -105,7 +116,14 @@ run: |
   args = found.get("args", {})
   # After a crash, nodes are missing from the results. dbt retry also ignores a failed hook.
   is_whole = code == "1" and not any(node["unique_id"].startswith("operation.") for node in rest)
-  with open(left, "w") as file:
+  # dbt 2 does not restore the arguments for a retry.
+  is_first_major = str(found["metadata"].get("dbt_version", "1.")).startswith("1.")
+  is_whole = is_whole and (is_first_major or os.environ["INPUT_ARGS"] == "[]")
+  with open(f"{scratch}/names", "w", encoding="utf-8") as file:
+      file.writelines(f"{name}\n" for _, node in nodes for name in node["unique_id"].split(".")[2:3])
+  if any(node["status"] in ("error", "fail", "runtime error") for _, node in nodes):
+      open(f"{scratch}/failed", "w").close()
+  with open(f"{scratch}/left", "w") as file:
       if rest and is_whole and args.get("which") in ("build", "run", "test", "seed", "snapshot"):
           args.update(vars={}, invocation_command="")
           print(json.dumps(dict(found, results=rest)), file=file)
@@ -115,15 +133,34 @@ run: |
     { cksum < "$scratch/left"; cat "$scratch/left"; } | sed 's/^/::resume /'
   fi
   cat "$scratch/steps"
+  [[ $code != 0 || ! -e $scratch/failed ]] || code=1
   if ((code != 0)); then
     sed -nE '/^::step failed /{s/^([^ ]+ ){3}([^ ]+)/error: \2:/p;q}' "$scratch/steps" >&2
     exit "$code"
   fi
-  # A selector that compares with an earlier run matches nothing if nothing has changed.
-  [[ $INPUT_ALLOW_EMPTY == false && $INPUT_SELECT != '[]' &&
-    ! $INPUT_SELECT =~ (state|result|source_status): ]] || exit 0
-  log=$scratch/log
-  if grep -q 'selection criterion .* does not match any' "$log" && grep -q 'Nothing to do' "$log"; then
-    echo "dbt did nothing, because $INPUT_SELECT matches no node; correct it, or set allow_empty" >&2
-    exit 1
-  fi
+  [[ $INPUT_ALLOW_EMPTY == false ]] || exit 0
+  # dbt only warns about a selector without nodes. A name in the results proves its selector, and
+  # dbt lists the nodes of each other selector.
+  case $INPUT_COMMAND in
+    run) listing+=(--resource-type model) ;;
+    seed | snapshot) listing+=(--resource-type "$INPUT_COMMAND") ;;
+  esac
+  read -rd '' -a selectors <<< "${selectors[*]}" || :
+  for selector in "${selectors[@]}"; do
+    # A selector that compares with an earlier run matches nothing if nothing has changed.
+    [[ ! $selector =~ (state|result|source_status): ]] || continue
+    name=$(sed -E 's/^([0-9]*[+]|@)//; s/[+][0-9]*$//' <<< "$selector")
+    ! grep -qsxF -- "$name" "$scratch/names" || continue
+    which=(--select "$selector")
+    if [[ $selector == --selector=* ]]; then
+      ! grep -qsE '(state|result|source_status)' "$project/selectors.yml" || continue
+      which=("$selector")
+    fi
+    nodes=$(dbt ls --quiet --log-format text --no-write-json --output name \
+      "${common[@]}" "${vars[@]}" "${listing[@]}" "${which[@]}") || { echo "$nodes" >&2; exit 1; }
+    # The results are empty if `exclude` has removed every node.
+    if [[ -z $nodes || ($INPUT_COMMAND =~ ^(build|run|seed|snapshot)$ && -e $scratch/names && ! -s $scratch/names) ]]; then
+      echo "the selector ${selector#--selector=} matches no node; correct it, or set allow_empty" >&2
+      exit 1
+    fi
+  done

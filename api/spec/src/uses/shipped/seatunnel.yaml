@@ -64,6 +64,9 @@ run: |
   "$INPUT_SCRIPT" "${words[@]}" "${input_args[@]}" | tee "$log"
   # The client exits with 0 if the job was cancelled, stopped at a savepoint, or forgotten.
   state=$(awk '/Job .*[(][0-9]+[)] end with state [A-Z_]+$/ { last = $NF } END { print last }' "$log")
+  [[ -n $state || $INPUT_SCRIPT != seatunnel.sh ]] ||
+    echo "warning: SeaTunnel printed no final state, so a cancelled job would go unnoticed;" \
+      "let its client log at the level INFO" >&2
   if [[ -n $state && $state != FINISHED ]]; then
     echo "the SeaTunnel job ended as $state" >&2
     exit 1
