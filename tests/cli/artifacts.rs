@@ -52,8 +52,29 @@ fn artifacts_are_selected_by_task_path_and_folder() {
 
     let first = user.run("quorate describe @last -q").exits(0).word();
     user.run("quorate retry @last --from c --wait").exits(0);
-    let note = format!("run {first} has the artifacts of the reused tasks: a, b");
-    user.run("quorate artifacts ls").exits(0).prints_stderr(&note);
+    user.run("quorate artifacts ls -o json").exits(0).prints(&first);
+    get("@last same.txt --task a --force").exits(0);
+    assert_eq!(read("same.txt"), b"a\n");
+}
+
+#[test]
+fn artifacts_of_loop_items_are_saved_by_item_even_if_reused() {
+    let _gate = Gate::light();
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let (flag, to) = (user.home.path().join("flag"), user.home.path().join("to"));
+    let source = format!(
+        "name: each\ntasks:\n  - id: load\n    for_each: [a, b]\n    artifacts: [out]\n    \
+         run: echo ${{{{ index }}}} > out; [ ${{{{ index }}}} = 0 -o -e {} ]",
+        flag.display()
+    );
+    user.run(&format!("quorate submit {} --wait", user.file("each.yaml", &source))).exits(3);
+    fs::write(flag, "").unwrap();
+    user.run("quorate retry @last --wait").exits(0);
+    user.run(&format!("quorate artifacts get @last out --to {}", to.display())).exits(0);
+    let read = |path: &str| fs::read_to_string(to.join(path)).unwrap();
+    assert_eq!([read("load.0/out"), read("load.1/out")], ["0\n", "1\n"]);
+    assert_eq!(user.run("quorate artifacts get @last --task load.1 --stdout").exits(0).out, "1\n");
 }
 
 #[test]

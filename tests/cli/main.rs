@@ -32,6 +32,7 @@ mod late_results;
 mod ldap;
 mod limits;
 mod local;
+mod meaning;
 mod monitoring;
 mod names;
 mod namespaces;

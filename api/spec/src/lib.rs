@@ -39,6 +39,7 @@ mod condition;
 #[doc(hidden)]
 pub mod connection;
 mod cron_hash;
+mod date_formats;
 mod default;
 mod diagnostic;
 mod document;
@@ -51,6 +52,8 @@ mod exposure;
 mod foreign_syntax;
 mod format;
 mod hooks;
+#[doc(hidden)]
+pub mod idle_wait;
 mod injection;
 mod input;
 mod kind;

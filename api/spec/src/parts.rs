@@ -7,6 +7,7 @@ use quorate_expression::words::{self, Word};
 use quorate_expression::{SyntaxError, references, references_of_condition};
 
 use crate::condition;
+use crate::date_formats::DateFormat;
 
 /// The parts of a template.
 #[derive(Debug, Default)]
@@ -16,7 +17,7 @@ pub(crate) struct Parts<'t> {
     /// The filters that it uses.
     pub(crate) filters: Vec<&'t str>,
     /// The formats it passes to the `date` filter.
-    pub(crate) formats: Vec<&'t str>,
+    pub(crate) formats: Vec<DateFormat<'t>>,
     pub(crate) faults: Vec<ParseError<'t>>,
 }
 
@@ -86,9 +87,10 @@ impl<'t> Parts<'t> {
             return;
         }
         let words = words::words(inner);
-        let formats = words.windows(4).filter_map(|words| match words {
-            [Word::Sign('|'), Word::Name("date"), Word::Sign('('), Word::Text(format)] => {
-                Some(*format)
+        let formats = words.windows(5).filter_map(|words| match words {
+            [Word::Sign('|'), Word::Name("date"), Word::Sign('('), Word::Text(text), next]
+            | [Word::Sign('('), Word::Text("date"), Word::Sign(','), Word::Text(text), next] => {
+                Some(DateFormat { text, has_zone: matches!(next, Word::Sign(',')) })
             }
             _ => None,
         });

@@ -18,7 +18,7 @@ pub(crate) static RETRY: Schema = Schema {
         "required": ["limit"],
         "$defs": {
             "failure": {
-                "type": "string", "pattern": "^(exit|exit:[1-9][0-9]?|signal|timeout|worker_lost)$",
+                "type": "string", "pattern": "^(exit|exit:([1-9][0-9]?|1[0-9]{2}|2[0-4][0-9]|25[0-5])|signal|timeout|worker_lost)$",
             },
         },
     }),

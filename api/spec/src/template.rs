@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use quorate_expression::{FILTERS, SyntaxError, check_format, is_template};
+use quorate_expression::{FILTERS, SyntaxError, is_template};
 use quorate_model::Name;
 use quorate_model::workflow::{Action, Hook, Param, ParamKind, TaskDefinition, WorkKind};
 use serde_json::Value as Json;
@@ -17,7 +17,9 @@ use crate::needs::Positions;
 use crate::parts::{ParseError, Parts};
 use crate::reference::{Reference, Root, references_in, references_of_condition};
 use crate::section::{Item, Reader};
-use crate::{condition, foreign_syntax, injection, name, nested, secret, state, uses};
+use crate::{
+    condition, date_formats, foreign_syntax, injection, name, nested, secret, state, uses,
+};
 
 /// The top-level names that a template can use in this release.
 pub(crate) static ROOTS: LazyLock<[&str; Root::ALL.len()]> =
@@ -91,6 +93,7 @@ pub(crate) struct Scope<'s> {
     pub(crate) params: &'s BTreeMap<Name, Param>,
     /// The environment of all tasks.
     pub(crate) env: &'s BTreeMap<String, String>,
+    pub(crate) timezone: Option<&'s str>,
     pub(crate) positions: &'s Positions<'s>,
     pub(crate) tasks: &'s [TaskDefinition],
     /// `None` if the tasks form a cycle. Computed on first use, because most templates refer only
@@ -130,7 +133,7 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
         }
         check_bare_param(reader, scope, template);
         check_filters(reader, template, &parts.filters);
-        check_formats(reader, template, &parts.formats);
+        date_formats::check(reader, template, &parts.formats, scope.timezone);
         check_states(reader, template);
         for fault in &parts.faults {
             report_fault(reader, template, fault);
@@ -150,22 +153,6 @@ fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &ParseE
     let mut found = Diagnostic::new(Severity::Error, Code::TemplateSyntax, message);
     found.help = (!fault.help.is_empty()).then(|| fault.help.join("; "));
     reader.report.add(found.at(span, template.pointer.clone()));
-}
-
-/// Rejects invalid date formats, and warns about those that are probably mistakes.
-fn check_formats(reader: &mut Reader<'_>, template: &Template<'_>, formats: &[&str]) {
-    for format in formats {
-        let found = match check_format(format) {
-            Ok(None) => continue,
-            Ok(Some(suggestion)) => {
-                let message = "`YYYY` is the week-based year, and `DD` is the day of the year";
-                let help = format!("use {suggestion:?}");
-                Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
-            }
-            Err(reason) => Diagnostic::new(Severity::Error, Code::TemplateSyntax, reason),
-        };
-        template.report(reader, found, format);
-    }
 }
 
 /// Warns about reading the outputs of a disabled task, unless the template has a fallback.

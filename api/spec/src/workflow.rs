@@ -84,7 +84,8 @@ pub(crate) fn read<'n>(
     if !reader.templates.is_empty() {
         let ancestors = OnceCell::new();
         let (params, positions) = (&params, &positions);
-        let scope = Scope { params, env: &env, positions, tasks: &tasks, ancestors };
+        let timezone = timezone.as_deref();
+        let scope = Scope { params, env: &env, timezone, positions, tasks: &tasks, ancestors };
         template::check(reader, &scope);
         branch::record_state_reads(&mut tasks, &reader.state_reads);
     }
@@ -110,6 +111,7 @@ pub(crate) fn read<'n>(
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
     concurrency::resolve(reader, &fields, &mut definition);
     schedule::pacing::check(reader, &fields, &definition);
+    crate::idle_wait::check_times(reader, &drafts, &definition);
     Some((name?, definition))
 }
 

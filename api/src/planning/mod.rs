@@ -9,6 +9,7 @@ pub(crate) mod bypass;
 pub(crate) mod date_check;
 pub(crate) mod deletion;
 pub(crate) mod document;
+pub(crate) mod event_body;
 pub(crate) mod issue;
 pub(crate) mod latest;
 pub(crate) mod link;

@@ -1,12 +1,10 @@
 //! Inbound webhook triggers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json as Body;
-use axum::http::{HeaderMap, HeaderName, header};
+use axum::http::{HeaderMap, HeaderName};
 use axum::response::IntoResponse;
-use quorate_expression::parse_json;
 use quorate_model::command::RefuseEvent;
 use quorate_model::plan::{ResolvedTrigger, check_secret};
 use quorate_model::workflow::EventSource;
@@ -16,11 +14,11 @@ use quorate_wire::encoding::{base64, hex};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::view::IgnoredEvent;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::planning::event_body;
 use crate::planning::issue::refused;
 use crate::planning::start::begin;
 use crate::server::error::{ApiError, bad_header};
@@ -41,12 +39,6 @@ const HUB_SIGNATURE: HeaderName = HeaderName::from_static("x-hub-signature-256")
 
 /// The kind of a GitHub event, such as `push`.
 const GITHUB_EVENT: HeaderName = HeaderName::from_static("x-github-event");
-
-/// The start of a form in which GitHub sends its JSON.
-const PAYLOAD: &[u8] = b"payload=";
-
-/// The most fields of a form. A body with more is passed on as a string.
-const FORM_FIELDS_MAX: usize = 1_000;
 
 /// A webhook's signed content and signatures.
 struct Signed {
@@ -88,14 +80,17 @@ pub(super) async fn fire(
         let detail = format!("the signature does not match secret {secret}");
         return Err(ApiError::new(Code::BadSignature, detail));
     }
-    let body = decode_body(&write.context.headers, &write.body);
-    if is_ping(&write.context.headers, &body) {
+    let body = event_body::decode(&write.context.headers, &write.body);
+    if body.as_ref().is_ok_and(|body| is_ping(&write.context.headers, body)) {
         return ignored("the request is a GitHub ping, and its signature is valid");
     }
     let mut about = json!({"id": id, "headers": shown_headers(&write.context.headers)});
-    about["body"] = body;
-    let is_accepted = found.accepts(&about).map_err(|error| {
-        vec![Diagnostic::new(Severity::Error, quorate_spec::Code::BadValue, error.to_string())]
+    let is_accepted = body.and_then(|body| {
+        about["body"] = body;
+        found.accepts(&about).map_err(|error| error.to_string())
+    });
+    let is_accepted = is_accepted.map_err(|reason| {
+        vec![Diagnostic::new(Severity::Error, quorate_spec::Code::BadValue, reason)]
     });
     if matches!(is_accepted, Ok(false)) {
         return ignored("the trigger's `when` condition is false");
@@ -141,45 +136,12 @@ fn is_ping(headers: &HeaderMap, body: &Value) -> bool {
         || ["zen", "hook_id", "hook"].iter().all(|field| body.get(field).is_some())
 }
 
-/// Returns the value of `event.body`: JSON, the JSON in a form's `payload` field, the fields of any
-/// other form, or else the body as a string.
-fn decode_body(headers: &HeaderMap, body: &[u8]) -> Value {
-    // JSON comes first, because `curl --data` declares every body as a form.
-    let payload = || {
-        let is_only_field = body.starts_with(PAYLOAD) && !body.contains(&b'&');
-        let (_, json) = form_urlencoded::parse(body).next().filter(|_| is_only_field)?;
-        parse_json(&json).ok()
-    };
-    let decoded = str::from_utf8(body).ok().and_then(|text| parse_json(text).ok()).or_else(payload);
-    decoded.or_else(|| form(headers, body)).unwrap_or_else(|| String::from_utf8_lossy(body).into())
-}
-
-/// Decodes a form into a map. A repeated field becomes a list.
-fn form(headers: &HeaderMap, body: &[u8]) -> Option<Value> {
-    let media = headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();
-    let mut pairs = body.split(|byte| *byte == b'&').enumerate();
-    let is_form = media.eq_ignore_ascii_case("application/x-www-form-urlencoded")
-        && pairs.all(|(at, pair)| at < FORM_FIELDS_MAX && pair.contains(&b'='));
-    if !is_form {
-        return None;
-    }
-    let mut fields: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-    for (name, value) in form_urlencoded::parse(body) {
-        fields.entry(name.into_owned()).or_default().push(value.into());
-    }
-    let fields = fields.into_iter().map(|(name, mut values)| {
-        (name, if values.len() == 1 { values.remove(0) } else { Value::Array(values) })
-    });
-    Some(fields.collect())
-}
-
 /// Returns the value of `event.headers`. The values of a repeated header are joined with commas.
 fn shown_headers(headers: &HeaderMap) -> Value {
     let names = headers.keys().filter(|name| Event::shows_header(name.as_str()));
     let shown = names.map(|name| {
         let values = headers.get_all(name).iter();
-        let values: Vec<_> =
-            values.map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+        let values: Vec<_> = values.map(event_body::header_text).collect();
         (name.as_str(), values.join(", "))
     });
     shown.collect()
@@ -218,9 +180,7 @@ fn signed(write: &WriteRequest) -> Result<Signed, ApiError> {
     })?;
     // A Standard Webhooks message is neither JSON nor such a form, so a captured one cannot be
     // replayed under this scheme.
-    let is_meant = write.body.starts_with(PAYLOAD)
-        || serde_json::from_slice::<IgnoredAny>(&write.body).is_ok();
-    if !is_meant {
+    if !event_body::is_json_or_payload(&write.context.headers, &write.body) {
         let detail =
             format!("with {HUB_SIGNATURE}, the body must be JSON or a form with a payload field");
         return Err(ApiError::new(Code::BadSignature, detail));

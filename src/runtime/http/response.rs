@@ -9,7 +9,7 @@ use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use flate2::bufread::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
-use quorate_expression::{Context, parse_json};
+use quorate_expression::{Context, SharedValue, parse_json};
 use quorate_model::plan::RESPONSE;
 use serde_json::json;
 use url::{Position, Url};
@@ -89,21 +89,21 @@ impl Response {
 
     /// Returns the expression context that defines `response`.
     pub fn known(&self) -> Context {
-        let mut response = json!({
-            "status": self.status.as_u16(),
-            "headers": self.headers,
-            "url": self.url.as_str(),
-        });
+        let mut response = BTreeMap::from([
+            ("status", SharedValue::new(&json!(self.status.as_u16()))),
+            ("headers", SharedValue::new(&json!(self.headers))),
+            ("url", SharedValue::new(&json!(self.url.as_str()))),
+        ]);
         // A field that cannot be read is left out, so that referring to it is an error.
         if self.unsupported.is_none() {
             let text = self.text();
             if let Ok(body) = parse_json(&text) {
-                response["json"] = body;
+                response.insert("json", SharedValue::new(&body));
             }
-            response["text"] = text.into();
+            response.insert("text", SharedValue::text(&text));
         }
         let mut context = Context::default();
-        context.set(RESPONSE, &response);
+        context.set_shared(RESPONSE, SharedValue::map(response));
         context
     }
 

@@ -163,6 +163,17 @@ tasks:
     let absolute =
         format!("tasks: [{{id: a, http: {{connection: basic, path: \"${{{{ '{url}' }}}}\"}}}}]");
     rig.run("absolute", &absolute, 3).prints("must start with /");
+    let lines = |id: &str| {
+        let http =
+            "{connection: bearer, path: '/o/${{ params.id }}/x', query: {n: [1, '${{ [2, 3] }}']}}";
+        format!("params: {{id: '{id}'}}\ntasks: [{{id: a, http: {http}}}]")
+    };
+    rig.run("cut", &lines("A#7"), 0);
+    assert_eq!(site.count("GET", "/v1/o/A%237/x?n=1&n=2&n=3"), 1);
+    rig.run("climbs", &lines("../../admin"), 3).prints("adds the segment");
+    let leaves = "tasks: [{id: a, http: {connection: bearer, path: /../admin}}]";
+    rig.run("leaves", leaves, 3).prints("leaves the base path");
+    assert!(site.requests().iter().all(|asked| !asked.path.contains("admin")));
     rig.quorate("connection test query").prints_stderr("passed the test on worker dev");
     rig.quorate(&format!("connection set closed {}", site.url("/closed")));
     rig.try_to("connection test closed").exits(1).prints_stderr("401");

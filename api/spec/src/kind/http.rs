@@ -4,9 +4,10 @@ use quorate_expression::is_template;
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Palette, Response, Runs, template, templates, tree};
-use crate::diagnostic::Code;
+use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::document::Value;
 use crate::exposure::{Destination, Exposure, Sent};
+use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
 use crate::{connection, name};
@@ -52,7 +53,12 @@ static HTTP: Schema = Schema {
             "$defs": {
                 "texts": {
                     "type": "object", "propertyNames": {"$ref": "#/$defs/name"},
-                    "additionalProperties": {"$ref": "#/$defs/scalar"},
+                    "additionalProperties": {
+                        "anyOf": [
+                            {"$ref": "#/$defs/scalar"},
+                            {"type": "array", "items": {"$ref": "#/$defs/scalar"}},
+                        ],
+                    },
                 },
             },
         }
@@ -72,7 +78,7 @@ static HTTP: Schema = Schema {
         "url" | "uri": {"type": "string", "pattern": "^(https?://|\\$\\{\\{)"},
         /// Path to append to the URL of `connection`.
         "path": {"type": "string", "pattern": "^(/|\\$\\{\\{)", "examples": ["/orders"]},
-        /// Query parameters to add to the URL.
+        /// Query parameters to add to the URL. A list repeats its key.
         "query" | "params" [FreeForm]: {"$ref": "#/$defs/texts"},
         /// Request headers.
         "headers" [FreeForm]: {
@@ -83,7 +89,7 @@ static HTTP: Schema = Schema {
         "body" | "data" [FreeForm]: {"type": "string"},
         /// Request body, sent as JSON. A value that is one expression keeps its type.
         "json" [FreeForm]: {},
-        /// Request body, sent as a form.
+        /// Request body, sent as a form. A list repeats its key.
         "form" [FreeForm]: {"$ref": "#/$defs/texts"},
         /// Conditions that the response must meet for the task to succeed.
         "expect": {"$ref": "#/$defs/expect"},
@@ -202,10 +208,17 @@ fn read<'n>(
             reader.bad_value(item, Code::Conflict, message);
         }
     }
-    put("query", get("query").map(|item| templates(reader, item, index).into()));
+    put("query", get("query").map(|item| pairs(reader, item, index)));
     put("headers", get("headers").map(|item| headers(reader, item, index)));
     let bodies = ["body", "json", "form"].map(|key| get(key).map(|item| (key, item)));
     put("body", body(reader, &bodies, index));
+    if let Some((key, item)) = bodies.iter().flatten().next().filter(|_| !fields.has("method")) {
+        let message = format!("`{key}` is sent in a GET request, whose body most servers ignore");
+        let found = Diagnostic::new(Severity::Note, Code::MissingKey, message);
+        let found = found.with_help("add `method: POST`, or `method: GET` if that is meant");
+        let place = item.key.map_or(item.node.place, |key| key.place);
+        reader.report.add(found.at(place.span, item.path.to_string()));
+    }
     put("timeout_ms", get("timeout").and_then(|item| reader.timeout(item)).map(|ms| json!(ms.0)));
     put(
         "redirects",
@@ -267,6 +280,24 @@ fn method<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {
     None
 }
 
+/// Reads a query or a form. A key with a list is sent once for each item.
+fn pairs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json {
+    let mut pairs = Map::new();
+    for (key, node) in reader.entries(item, "a mapping of names to strings").unwrap_or_default() {
+        let path = Path::Key(&item.path, &key.text);
+        let value = if let Value::List(nodes) = &node.value {
+            let items = nodes.iter().enumerate().filter_map(|(at, node)| {
+                template(reader, Item { node, key: None, path: Path::Index(&path, at) }, index)
+            });
+            Some(items.collect())
+        } else {
+            template(reader, Item { node, key: Some(key), path }, index).map(Json::from)
+        };
+        pairs.extend(value.map(|value| (key.text.clone().into_owned(), value)));
+    }
+    pairs.into()
+}
+
 fn headers<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json {
     let texts = templates(reader, item, index);
     let is_token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
@@ -292,7 +323,7 @@ fn body<'n>(
     }
     Some(match key {
         "json" => json!({ "json": tree(reader, item, index) }),
-        "form" => json!({ "form": templates(reader, item, index) }),
+        "form" => json!({ "form": pairs(reader, item, index) }),
         _ => json!({ "text": template(reader, item, index)? }),
     })
 }

@@ -2,6 +2,7 @@
 
 mod cron_advice;
 mod cron_dialect;
+mod drift;
 pub(crate) mod pacing;
 
 use std::collections::BTreeMap;
@@ -210,7 +211,7 @@ fn one<'n>(
         declared.timing = pattern(reader, item, None, around)?;
         declared.clock_change = clock_change(&declared.timing);
         check_params(reader, item.node, &item.path, &declared, around);
-        return check_fires(reader, item, declared);
+        return check_fires(reader, item, declared, around);
     }
     let fields = reader.fields(item.node, &item.path, &SCHEDULE)?;
     if let Some(item) = fields.get("name") {
@@ -247,7 +248,7 @@ fn one<'n>(
         declared.params = params(reader, item, around)?;
     }
     check_params(reader, item.node, &item.path, &declared, around);
-    check_fires(reader, item, declared)
+    check_fires(reader, item, declared, around)
 }
 
 /// Reads whichever of `cron`, `every` and `at` is set.
@@ -481,6 +482,7 @@ fn check_fires(
     reader: &mut Reader<'_>,
     item: Item<'_, '_>,
     declared: ScheduleDefinition,
+    around: WorkflowSettings<'_>,
 ) -> Option<ScheduleDefinition> {
     let is_over = |at| Ticks::of(&declared, None).is_ok_and(|ticks| ticks.next(at).is_none());
     if is_over(UnixMs(0)) {
@@ -495,7 +497,8 @@ fn check_fires(
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
         return None;
     }
-    let now = UnixMs(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0));
+    let now = now();
+    drift::check(reader, item, &declared, around, now);
     if is_over(now) && !declared.catch_up.is_from_start() {
         let message = "this schedule will not fire again: all its times are in the past";
         let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
@@ -503,4 +506,8 @@ fn check_fires(
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     Some(declared)
+}
+
+pub(crate) fn now() -> UnixMs {
+    UnixMs(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0))
 }

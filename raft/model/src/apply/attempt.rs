@@ -270,7 +270,8 @@ fn repeats(state: &State, task: TaskId, next_step: Disposition, outcome: &Outcom
     let (Ok(found), Ok(spec)) = (state.task(task), state.task_definition(task)) else {
         return false;
     };
-    found.failures < spec.retry.limit && spec.retry.covers(end, Some(outcome))
+    found.failures < spec.retry.limit
+        && spec.retry.covers(end, Some(outcome), state.cluster_version())
 }
 
 /// Replaces a disposition that would claim that the work did not take effect, or would repeat it.
@@ -287,13 +288,13 @@ fn in_doubt(next_step: Disposition, on_lost: OnLost) -> Disposition {
 /// Retries a task that failed or timed out, or ends it if no retry applies.
 pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     let Ok(retry) = state.task_definition(task).map(|found| found.retry.clone()) else { return };
-    let now = state.now();
+    let (now, version) = (state.now(), state.cluster_version());
     let found = state.task_mut(task);
     found.failures = found.failures.saturating_add(1);
     found.saved_state.0 = None;
     let failures = found.failures;
     let outcome = found.attempts.last().map(|last| &last.outcome);
-    if failures > retry.limit || !retry.covers(end, outcome) {
+    if failures > retry.limit || !retry.covers(end, outcome, version) {
         propagate::end_task(state, output, task, end);
         return;
     }

@@ -162,8 +162,9 @@ pub(crate) fn reevaluate(state: &mut State, output: &mut Output, task: TaskId) {
             return;
         }
         ConditionState::Holds => {
+            let note = state.why_nothing_was_awaited(task, wait, awaited);
             gate::watch_wait(state, task, wait);
-            (TaskEnd::Succeeded, None)
+            (TaskEnd::Succeeded, note)
         }
         ConditionState::Fails(why) => (TaskEnd::Failed, Some(why)),
         ConditionState::Open if is_overdue => {

@@ -15,7 +15,8 @@ use crate::state::State;
 use crate::types::namespace::Namespace;
 use crate::types::secret::{SecretPlace, SecretSlot};
 use crate::types::setting::SettingKind;
-use crate::types::workflow::{Definition, TaskDefinition};
+use crate::types::workflow::kind::Service;
+use crate::types::workflow::{Definition, KindFacts, TaskDefinition};
 
 /// Maximum nesting of a value that an expression puts into a task's parameters, including the
 /// levels around it. The worker cannot read parameters beyond 128 levels.
@@ -46,38 +47,52 @@ pub(super) struct ParamPath {
     name: String,
     /// As a JSON pointer: `/headers/accept`.
     pointer: String,
+    /// Whether these are the parameters of an HTTP request.
+    is_request: bool,
 }
 
 impl ParamPath {
     pub(super) fn of_kind(kind: &str) -> Self {
-        Self { name: kind.to_owned(), pointer: String::new() }
+        Self { name: kind.to_owned(), pointer: String::new(), is_request: is_request(kind) }
     }
 
     fn item(&self, at: usize) -> Self {
         let (name, pointer) = (&self.name, &self.pointer);
-        Self { name: format!("{name}[{at}]"), pointer: format!("{pointer}/{at}") }
+        Self { name: format!("{name}[{at}]"), pointer: format!("{pointer}/{at}"), ..*self }
     }
 
     fn field(&self, field: &str) -> Self {
         let (name, pointer) = (&self.name, &self.pointer);
         let step = field.replace('~', "~0").replace('/', "~1");
-        Self { name: format!("{name}.{field}"), pointer: format!("{pointer}/{step}") }
+        Self { name: format!("{name}.{field}"), pointer: format!("{pointer}/{step}"), ..*self }
+    }
+
+    /// The first steps of the pointer. A check of a sensor has the parameters of a task.
+    fn steps(&self) -> Vec<&str> {
+        let steps: Vec<&str> = self.pointer.split('/').skip(1).take(6).collect();
+        if let ["looks", _, "params", own @ ..] = &steps[..] { own.to_vec() } else { steps }
+    }
+
+    fn is_url(&self) -> bool {
+        self.is_request && matches!(self.steps()[..], ["url" | "path"] | ["job", "poll"])
     }
 
     /// Lists every place in which an expression keeps its type.
     fn takes(&self, keeps_types: bool) -> Takes {
-        let steps: Vec<&str> = self.pointer.split('/').skip(1).take(6).collect();
-        // A check of a sensor has the parameters of a task.
-        let steps = if let ["looks", _, "params", own @ ..] = &steps[..] { own } else { &steps };
-        match (steps, keeps_types) {
+        match (&self.steps()[..], keeps_types) {
             // A whole input of a template stays text, which its declared type parses.
             (["body", "json", ..], _) | (["params", _, ..] | ["with", _, _, ..], true) => {
                 Takes::Any
             }
             (["params", _], false) => Takes::TextOrList,
+            (["query", _, _] | ["body", "form", _, _], _) if self.is_request => Takes::TextOrList,
             _ => Takes::Text,
         }
     }
+}
+
+fn is_request(kind: &str) -> bool {
+    KindFacts::of(kind).connections.iter().any(|(_, service)| *service == Service::Http)
 }
 
 /// The results that a place takes from a single expression. Any other result becomes text.
@@ -124,13 +139,17 @@ impl RenderPass {
         state: &State,
         place: &str,
         slot: &SecretPlace,
-        text: &str,
+        (text, is_url): (&str, bool),
     ) -> Result<String, TemplateError> {
         let mut rendered = String::new();
         let named = Arc::clone(&self.named);
         let named = |expression: &str| named.get(expression).map(String::as_str);
         for piece in pieces_with(text, named) {
             match piece {
+                Piece::Text(text) if is_url => {
+                    let part = quorate_expression::render_url(&rendered, text, &self.context);
+                    rendered.push_str(&self.counted(place, text, part)?);
+                }
                 Piece::Text(text) => rendered.push_str(&self.text(place, text)?),
                 Piece::Secret(secret) => {
                     let at = u32::try_from(rendered.len()).unwrap_or(u32::MAX);
@@ -166,7 +185,8 @@ impl RenderPass {
         }
         let render = |(name, text): (&String, &String)| {
             let slot = SecretPlace::Env(name.clone());
-            Ok((name.clone(), self.text_with_secrets(state, &format!("env.{name}"), &slot, text)?))
+            let place = format!("env.{name}");
+            Ok((name.clone(), self.text_with_secrets(state, &place, &slot, (text, false))?))
         };
         texts.into_iter().map(render).collect()
     }
@@ -198,8 +218,18 @@ impl RenderPass {
     }
 
     pub(super) fn text(&mut self, place: &str, text: &str) -> Result<String, TemplateError> {
-        let failed = |reason| TemplateError { place: place.to_owned(), reason };
-        let rendered = quorate_expression::render(text, &self.context).map_err(failed)?;
+        let rendered = quorate_expression::render(text, &self.context);
+        self.counted(place, text, rendered)
+    }
+
+    fn counted(
+        &mut self,
+        place: &str,
+        text: &str,
+        rendered: Result<String, ExpressionError>,
+    ) -> Result<String, TemplateError> {
+        let rendered =
+            rendered.map_err(|reason| TemplateError { place: place.to_owned(), reason })?;
         // Count only the growth. The template is already in the log, and may be long.
         self.count(place, rendered.len().saturating_sub(text.len()))?;
         Ok(rendered)
@@ -274,7 +304,8 @@ impl RenderPass {
             }
             Value::String(text) => {
                 let slot = SecretPlace::Params(place.pointer.clone());
-                *text = self.text_with_secrets(state, &place.name, &slot, text)?;
+                *text =
+                    self.text_with_secrets(state, &place.name, &slot, (text, place.is_url()))?;
             }
             Value::Array(items) => {
                 for (at, item) in items.iter_mut().enumerate() {
@@ -282,8 +313,11 @@ impl RenderPass {
                 }
             }
             Value::Object(fields) => {
+                let is_check = matches!(place.steps()[..], ["looks", _]);
+                let kind = fields.get("kind").and_then(Value::as_str).filter(|_| is_check);
+                let is_request = kind.map_or(place.is_request, is_request);
                 for (name, field) in fields {
-                    self.strings(state, &place.field(name), field)?;
+                    self.strings(state, &ParamPath { is_request, ..place.field(name) }, field)?;
                 }
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}

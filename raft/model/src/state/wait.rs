@@ -1,9 +1,10 @@
 //! Evaluates wait conditions against the state.
 
+use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::id::{RunId, TaskId, UnixMs};
 use crate::types::reason::Reason;
-use crate::types::wait::{DependencyWindow, ObservedRun, Progress, WaitState};
+use crate::types::wait::{DependencyWindow, Lookup, ObservedRun, Progress, WaitState};
 use crate::types::workflow::{Dependency, ExpectedResult, Term, Wait};
 
 /// The state of a condition.
@@ -53,6 +54,30 @@ impl State {
         let deadline = spec.wait_deadline.0?;
         let task = self.task(id).ok().filter(|task| task.end().is_none())?;
         Some(task.ready?.at.after(deadline))
+    }
+
+    /// Explains a term that was true from the start, whatever happened elsewhere.
+    pub(crate) fn why_nothing_was_awaited(
+        &self,
+        task: TaskId,
+        wait: &Wait,
+        awaited: &WaitState,
+    ) -> Option<Reason> {
+        let run =
+            self.runs.get(&task.run).filter(|_| self.cluster_version() >= FormatVersion::V4)?;
+        let is_empty = |window: &DependencyWindow| *window.lookup == Lookup::Empty;
+        wait.terms().zip(&awaited.terms).find_map(|pair| match pair {
+            (Term::Until(_), Progress::Time(at)) if *at < run.logical_time => {
+                Some(Reason::wait_time_before_date())
+            }
+            // The first date of a workflow has no earlier one to wait for.
+            (Term::Runs(Dependency { workflow, window, .. }), Progress::Runs(windows))
+                if *workflow != run.workflow && windows.iter().all(is_empty) =>
+            {
+                Some(Reason::wait_required_no_run(workflow, window))
+            }
+            _ => None,
+        })
     }
 
     /// Evaluates a condition, assuming `sensor_state` for every sensor.

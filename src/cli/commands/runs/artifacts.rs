@@ -1,6 +1,6 @@
 //! `artifacts`: lists and downloads the files that the tasks of a run produced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, Permissions};
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,10 +12,11 @@ use quorate_client::Client;
 use quorate_model::RunId;
 use quorate_runtime::escape;
 use quorate_wire::page::Page;
-use quorate_wire::view::ArtifactView;
+use quorate_wire::view::{ArtifactView, TaskView};
+use serde::Serialize;
 
 use crate::render::output::{OutputArgs, print_list};
-use crate::render::stdio::{data_stdout, eprint_line, stdout};
+use crate::render::stdio::{data_stdout, eprint_line, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -77,8 +78,9 @@ pub(crate) async fn artifacts(global: &Global, verb: ArtifactsVerb) -> anyhow::R
         ArtifactsVerb::Ls(args) => {
             let run = connect::find_run(&client, &args.run).await?;
             let page = Page::whole(list(&client, run, args.task.as_deref()).await?);
+            let rows: Vec<_> = page.items.iter().map(|it| it.view.clone()).collect();
             let mut out = stdout();
-            print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
+            print_list(&mut out, &args.output, &rows, &page, now_ms())?;
             out.flush()?;
             Ok(Exit::Done)
         }
@@ -93,17 +95,25 @@ pub(crate) async fn artifacts(global: &Global, verb: ArtifactsVerb) -> anyhow::R
     }
 }
 
-/// Lists the artifacts of a run, or of one of its tasks.
-async fn list(
-    client: &Client,
+/// An artifact, with the run that stores it.
+#[derive(Debug, Serialize)]
+struct Artifact {
+    #[serde(flatten)]
+    view: ArtifactView,
     run: RunId,
-    task: Option<&str>,
-) -> anyhow::Result<Vec<ArtifactView>> {
+    #[serde(skip)]
+    is_of_item: bool,
+}
+
+/// Lists the artifacts of a run, or of one of its tasks or loop items. A reused task has them in
+/// the run that executed it, and a loop in its last child run.
+async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result<Vec<Artifact>> {
+    let item = task.and_then(|task| task.rsplit_once('.')).filter(|it| it.1.parse::<u32>().is_ok());
     let mut tasks = client.tasks(run).await?;
-    let mut artifacts = client.artifacts(run).await?;
+    let is_known = |id: &str| tasks.iter().any(|view| view.id.as_str() == id);
+    let item = item.filter(|_| !task.is_some_and(is_known));
     if let Some(task) = task {
-        tasks.retain(|view| view.id.as_str() == task);
-        artifacts.retain(|artifact| artifact.task.as_str() == task);
+        tasks.retain(|view| view.id.as_str() == item.map_or(task, |(of, _)| of));
         if tasks.is_empty() {
             let failure = Failure::new(Exit::NotFound, format!("run {run} has no task {task}"));
             return Err(failure
@@ -111,31 +121,54 @@ async fn list(
                 .into());
         }
     }
-    let mut reused = BTreeMap::<RunId, Vec<&str>>::new();
-    for view in &tasks {
-        if let Some(earlier) = view.done_by {
-            reused.entry(earlier).or_default().push(view.id.as_str());
+    let mut has_sub_workflows = false;
+    let (mut artifacts, mut open) = (Vec::new(), VecDeque::from([(run, tasks, false)]));
+    while let Some((run, tasks, is_of_item)) = open.pop_front() {
+        let ids: BTreeSet<_> = tasks.iter().map(|view| &view.id).collect();
+        let own = client.artifacts(run).await?.into_iter().filter(|it| ids.contains(&it.task));
+        artifacts.extend(own.map(|view| Artifact { view, run, is_of_item }));
+        let mut reused = BTreeMap::<RunId, BTreeSet<_>>::new();
+        for view in &tasks {
+            if let Some(earlier) = view.done_by.filter(|earlier| *earlier != run) {
+                reused.entry(earlier).or_default().insert(&view.id);
+            } else if let Some(child) = view.runs.last() {
+                let items = tasks_if_kept(client, child.run).await?;
+                let is_loop = items.is_empty() || items.iter().any(|task| task.item.is_some());
+                has_sub_workflows |= !is_loop;
+                open.extend(is_loop.then_some((child.run, items, true)));
+            }
         }
+        for (earlier, ids) in reused {
+            let mut tasks = tasks_if_kept(client, earlier).await?;
+            tasks.retain(|view| ids.contains(&view.id));
+            open.push_back((earlier, tasks, is_of_item));
+        }
+        open.retain(|(_, tasks, _)| !tasks.is_empty());
     }
-    for (earlier, ids) in reused {
+    if has_sub_workflows {
         eprint_line(format_args!(
-            "note: run {earlier} has the artifacts of the reused tasks: {}",
-            ids.join(", ")
+            "note: sub-workflows keep their artifacts in child runs; list those with `quorate ls \
+             --of {run}`"
         ));
     }
-    if tasks.iter().any(|view| !view.runs.is_empty()) {
-        eprint_line(format_args!(
-            "note: sub-workflows and for_each items keep their artifacts in child runs; list \
-             those with `quorate ls --of {run}`"
-        ));
-    }
-    if artifacts.iter().any(|artifact| artifact.size.is_none()) {
+    artifacts.retain(|it| item.is_none() || Some(it.view.task.as_str()) == task);
+    if artifacts.iter().any(|artifact| artifact.view.size.is_none()) {
         eprint_line(
             "note: artifacts without a size have expired (see `quorate retention`), or the worker \
              that has them is unreachable",
         );
     }
     Ok(artifacts)
+}
+
+async fn tasks_if_kept(client: &Client, run: RunId) -> anyhow::Result<Vec<TaskView>> {
+    match client.tasks(run).await {
+        Err(error) if error.status() == Some(404) => {
+            eprint_warning(format_args!("some artifacts were deleted with run {run}"));
+            Ok(Vec::new())
+        }
+        tasks => Ok(tasks?),
+    }
 }
 
 async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
@@ -149,7 +182,7 @@ async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
         };
         // Not `stdout()`, which strips escape sequences and would corrupt binary files.
         let mut out = data_stdout();
-        download(client, run, artifact, &mut out).await?;
+        download(client, artifact, &mut out).await?;
         out.flush()?;
         return Ok(Exit::Done);
     }
@@ -157,18 +190,21 @@ async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
     // Check every target first, so that a refusal leaves nothing half downloaded.
     let mut targets = BTreeMap::new();
     for artifact in selected {
-        let task = if is_by_task { artifact.task.as_str() } else { "" };
-        let target = target(&args.to, &Path::new(task).join(&artifact.path), args.force)?;
+        let ArtifactView { task, path, .. } = &artifact.view;
+        // The items of a loop produce the same paths.
+        let is_one_of_many = artifact.is_of_item && args.task.as_deref() != Some(task.as_str());
+        let folder = if is_by_task || is_one_of_many { task.as_str() } else { "" };
+        let target = target(&args.to, &Path::new(folder).join(path), args.force)?;
         if let Some(other) = targets.insert(target, artifact) {
-            let (first, second, path) = (&other.task, &artifact.task, &artifact.path);
-            let message = format!("tasks {first} and {second} both produced {path}");
+            let first = &other.view.task;
+            let message = format!("tasks {first} and {task} both produced {path}");
             let hint = "choose one with --task, or omit PATH to get one folder per task";
             return Err(Failure::new(Exit::Usage, message).hint(hint).into());
         }
     }
     let mut out = stdout();
     for (target, artifact) in targets {
-        let saved = save(client, run, artifact, &target, args.force).await;
+        let saved = save(client, artifact, &target, args.force).await;
         saved.with_context(|| format!("could not save {}", target.display()))?;
         writeln!(out, "{}", escape::line(&target.to_string_lossy()))?;
         out.flush()?;
@@ -178,12 +214,12 @@ async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
 
 /// Returns the artifacts at or below `paths`, or all of them if there are no paths.
 fn select<'a>(
-    all: &'a [ArtifactView],
+    all: &'a [Artifact],
     paths: &[String],
     run: RunId,
-) -> Result<Vec<&'a ArtifactView>, Failure> {
-    let is_below = |artifact: &ArtifactView, path: &str| {
-        Path::new(&artifact.path).starts_with(path.trim_start_matches("./"))
+) -> Result<Vec<&'a Artifact>, Failure> {
+    let is_below = |artifact: &Artifact, path: &str| {
+        Path::new(&artifact.view.path).starts_with(path.trim_start_matches("./"))
     };
     if let Some(path) = paths.iter().find(|path| !all.iter().any(|one| is_below(one, path))) {
         let failure = Failure::new(Exit::NotFound, format!("run {run} has no artifact {path}"));
@@ -193,7 +229,7 @@ fn select<'a>(
         let failure = Failure::new(Exit::NotFound, format!("found no artifacts in run {run}"));
         return Err(failure.hint("a finished task has the files that its `artifacts` key lists"));
     }
-    let is_selected = |artifact: &&ArtifactView| {
+    let is_selected = |artifact: &&Artifact| {
         paths.is_empty() || paths.iter().any(|path| is_below(artifact, path))
     };
     Ok(all.iter().filter(is_selected).collect())
@@ -225,8 +261,7 @@ fn target(folder: &Path, relative: &Path, force: bool) -> anyhow::Result<PathBuf
 /// Downloads to a temporary file and then renames it, so that `target` is never partial.
 async fn save(
     client: &Client,
-    run: RunId,
-    artifact: &ArtifactView,
+    artifact: &Artifact,
     target: &Path,
     force: bool,
 ) -> anyhow::Result<()> {
@@ -236,7 +271,7 @@ async fn save(
         .prefix(".quorate-")
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(parent)?;
-    download(client, run, artifact, &mut file).await?;
+    download(client, artifact, &mut file).await?;
     let renamed = if force { file.persist(target) } else { file.persist_noclobber(target) };
     renamed.map_err(|failed| failed.error)?;
     Ok(())
@@ -244,11 +279,10 @@ async fn save(
 
 async fn download(
     client: &Client,
-    run: RunId,
-    artifact: &ArtifactView,
+    Artifact { view: artifact, run, .. }: &Artifact,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let chunks = client.artifact(run, &artifact.path, Some(artifact.task.as_str())).await?;
+    let chunks = client.artifact(*run, &artifact.path, Some(artifact.task.as_str())).await?;
     let mut chunks = std::pin::pin!(chunks);
     let bar = transfer::bar(&artifact.path, artifact.size.unwrap_or(0));
     let mut received = 0;

@@ -130,9 +130,25 @@ pub(crate) async fn logs(global: &Global, args: LogsArgs) -> anyhow::Result<Exit
 ///
 /// Fails if the run does not exist, the cluster stays unreachable, or stdout cannot be written.
 pub async fn follow_run(client: &Client, id: RunId) -> anyhow::Result<RunView> {
+    print_run(client, id, Printer::to_stdout).await
+}
+
+/// Like [`follow_run`], for a command whose standard output is for programs.
+pub(super) async fn follow_run_on_stderr(client: &Client, id: RunId) -> anyhow::Result<RunView> {
+    let is_terminal = io::stderr().is_terminal();
+    let printer =
+        |args: &_| Printer { is_terminal, ..Printer::new(args, BufWriter::new(io::stderr())) };
+    print_run(client, id, printer).await
+}
+
+async fn print_run<W: Write>(
+    client: &Client,
+    id: RunId,
+    printer: impl FnOnce(&LogsArgs) -> Printer<W>,
+) -> anyhow::Result<RunView> {
     let args = LogsArgs { follow: true, ..LogsArgs::default() };
     let mut logs = Logs::new(connect::with_follow_timeout(client), &args);
-    let mut printer = Printer::to_stdout(&args);
+    let mut printer = printer(&args);
     let run = follow(&mut logs, client.run(id).await?, &mut printer).await?;
     printer.finish()?;
     Ok(run)

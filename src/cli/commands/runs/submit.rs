@@ -240,8 +240,15 @@ pub(crate) async fn start_and_follow(
     on_started(&started).await;
     if args.watch {
         let time = global.timeout.unwrap_or(Duration::MAX);
-        let ended = tokio::time::timeout(time, logs::follow_run(client, started.id)).await;
+        let logs = async {
+            match output.is_machine_readable() {
+                true => logs::follow_run_on_stderr(client, started.id).await,
+                false => logs::follow_run(client, started.id).await,
+            }
+        };
+        let ended = tokio::time::timeout(time, Box::pin(logs)).await;
         let run = ended.map_err(|_| still_running(started.id))??;
+        print_for_programs(output, &run)?;
         eprint_line(display::summary(&run));
         hint_at_logs(client, &run).await;
         return exit_as(client, &run, args.exit_code).await;
@@ -255,12 +262,17 @@ pub(crate) async fn start_and_follow(
     let Some(run) = follow(client, started.id, global.timeout, interrupts).await? else {
         return Ok(Exit::Interrupted);
     };
+    print_for_programs(output, &run)?;
+    exit_as(client, &run, args.exit_code).await
+}
+
+fn print_for_programs(output: &OutputArgs, run: &RunView) -> anyhow::Result<()> {
     if output.is_machine_readable() {
         let mut out = stdout();
-        print_one(&mut out, output, &run, now_ms())?;
+        print_one(&mut out, output, run, now_ms())?;
         out.flush()?;
     }
-    exit_as(client, &run, args.exit_code).await
+    Ok(())
 }
 
 /// Builds the start request. Also returns the workflow if it came from a file.

@@ -8,6 +8,7 @@ use quorate_client::{Client, Error};
 use quorate_model::workflow::{Action, Dependency, EventSource};
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
 use quorate_spec::Parsed;
+use quorate_spec::idle_wait::is_always_empty;
 use quorate_wire::view::{DeployedWorkflow, Secret, forecast};
 
 use super::schedule::{print_backlog, recovery_hint};
@@ -53,6 +54,7 @@ pub(crate) async fn report(
     let all: Vec<&Parsed> = files.iter().map(|(parsed, _)| *parsed).collect();
     warn_missing_secrets(client, &all).await?;
     warn_missing_tasks(client, &all).await?;
+    note_empty_windows(client, &all).await?;
     let has_starts =
         |it: &&Parsed| it.definition.schedules.len() + it.definition.triggers.len() > 0;
     if all.iter().any(has_starts) && !target::has_schedules_on(client).await? {
@@ -189,6 +191,37 @@ async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Er
                 eprint_warning(format_args!(
                     "task {} waits for task {awaited} of {workflow}, which does not exist",
                     task.id
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Notes the waits whose window never holds a scheduled time of the other workflow.
+async fn note_empty_windows(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
+    let local: BTreeMap<_, _> = files.iter().map(|it| (&it.name, &it.definition)).collect();
+    let mut stored: BTreeMap<&Name, Option<Parsed>> = BTreeMap::new();
+    for Parsed { name, definition, .. } in
+        files.iter().filter(|it| !it.definition.schedules.is_empty())
+    {
+        let waits = definition.tasks.iter().filter_map(|task| Some((&task.id, task.wait()?)));
+        let all = waits.flat_map(|(id, wait)| wait.dependencies().map(move |one| (id, one)));
+        let all: Vec<_> = all.filter(|(_, it)| it.workflow.is_in(client.namespace())).collect();
+        for (task, Dependency { workflow, window, .. }) in all {
+            if !local.contains_key(workflow)
+                && let Entry::Vacant(entry) = stored.entry(workflow)
+            {
+                let view = workflow::find(client, workflow).await?;
+                let parse = |source: &str| quorate_spec::parse(source, Some(workflow.local_str()));
+                entry.insert(view.and_then(|view| parse(&view.source).ok()));
+            }
+            let stored = stored.get(workflow).and_then(Option::as_ref).map(|it| &it.definition);
+            let upstream = local.get(workflow).copied().or(stored).filter(|_| workflow != name);
+            if upstream.is_some_and(|upstream| is_always_empty(definition, window, upstream)) {
+                eprint_line(format_args!(
+                    "note: task {task} of {name} waits for {workflow} in the window {window}, \
+                     which never holds a scheduled time of {workflow}; choose another `logical_time`"
                 ));
             }
         }

@@ -260,7 +260,7 @@ impl Order<'_> {
     }
 
     /// Puts the connection's URL around a path. No path can change the host.
-    fn rebase(&mut self, pointer: &str, open: &Open) -> Result<(), String> {
+    fn rebase(&mut self, pointer: &str, open: &Open, is_request: bool) -> Result<(), String> {
         let url = open.credentials.reveal(&open.endpoint.url);
         let (base, query) = url.split_once('?').unwrap_or((&url, ""));
         let place = SecretPlace::Params(pointer.to_owned());
@@ -270,6 +270,11 @@ impl Order<'_> {
         if starts_with_secret || !(path.is_empty() || path.starts_with('/')) {
             let key = pointer.rsplit('/').next().unwrap_or_default();
             return Err(format!("`{key}` is appended to its URL, so it must start with /"));
+        }
+        let has_base_path = base.trim_end_matches('/').matches('/').count() > 2;
+        if is_request && has_base_path && quorate_expression::leaves_its_root(&path) {
+            let advice = "remove `..`, or use a connection with a shorter URL";
+            return Err(format!("the path leaves the base path of its URL; {advice}"));
         }
         let base = if path.is_empty() { base } else { base.trim_end_matches('/') };
         if open.is_from_secret || !open.endpoint.url.starts_with(base) {
@@ -298,7 +303,7 @@ impl Order<'_> {
     fn add_http(&mut self, parent: &str, open: &Open) -> Result<(), String> {
         let Endpoint { user, options, .. } = &open.endpoint;
         let path = format!("{parent}/path");
-        self.rebase(&path, open)?;
+        self.rebase(&path, open, true)?;
         let url = self.param(parent).as_object_mut().and_then(|fields| fields.remove("path"));
         self.set_default(parent, "url", json!(url));
         let path = SecretPlace::Params(path);
@@ -311,7 +316,7 @@ impl Order<'_> {
         if self.params.pointer(&poll).and_then(Value::as_str).is_some_and(|it| it.starts_with('/'))
             && !self.secrets.slots.iter().any(|slot| (&slot.place, slot.at) == (&first.0, first.1))
         {
-            self.rebase(&poll, open)?;
+            self.rebase(&poll, open, true)?;
         }
         let (header, password) = (options.get("header"), open.credentials.password.as_deref());
         let value = match user {
@@ -363,7 +368,7 @@ impl Order<'_> {
         for (key, value) in &open.endpoint.options {
             self.set_default(&settings, key, json!(value));
         }
-        self.rebase(&format!("{parent}/path"), open)
+        self.rebase(&format!("{parent}/path"), open, false)
     }
 
     fn add_variables(&mut self, prefix: &str, open: &Open) {

@@ -60,7 +60,7 @@ struct Params {
     method: String,
     url: String,
     #[serde(default)]
-    query: BTreeMap<String, String>,
+    query: BTreeMap<String, Value>,
     #[serde(default)]
     headers: BTreeMap<String, String>,
     #[serde(default)]
@@ -86,7 +86,7 @@ fn get() -> String {
 enum Body {
     Text(String),
     Json(Value),
-    Form(BTreeMap<String, String>),
+    Form(BTreeMap<String, Value>),
 }
 
 /// Checks and outputs for a response. The expressions are evaluated against `response`.
@@ -289,8 +289,9 @@ fn question(params: &Params) -> Result<HttpRequest, Failure> {
     let method = Method::from_bytes(params.method.as_bytes())
         .map_err(|_| Failure::permanent(format!("invalid HTTP method {:?}", params.method)))?;
     let mut url = address(&params.url)?;
-    if !params.query.is_empty() {
-        url.query_pairs_mut().extend_pairs(&params.query);
+    let query = pairs(&params.query);
+    if !query.is_empty() {
+        url.query_pairs_mut().extend_pairs(query);
     }
     let mut headers = HeaderMap::new();
     let body = match &params.body {
@@ -304,7 +305,7 @@ fn question(params: &Params) -> Result<HttpRequest, Failure> {
             let form = HeaderValue::from_static("application/x-www-form-urlencoded");
             headers.insert(CONTENT_TYPE, form);
             let mut text = url::form_urlencoded::Serializer::new(String::new());
-            text.extend_pairs(fields).finish().into()
+            text.extend_pairs(pairs(fields)).finish().into()
         }
     };
     headers.extend(header_map(&params.headers)?);
@@ -316,6 +317,23 @@ fn question(params: &Params) -> Result<HttpRequest, Failure> {
         )));
     }
     Ok(HttpRequest { method, url, headers, body })
+}
+
+/// Lists the pairs of a query or a form. A list repeats its key, and an expression in that list may
+/// have added a list of its own.
+fn pairs(fields: &BTreeMap<String, Value>) -> Vec<(&str, String)> {
+    fn items(value: &Value) -> &[Value] {
+        value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice)
+    }
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+    };
+    let all = fields.iter().flat_map(|(name, value)| {
+        items(value).iter().flat_map(items).map(move |item| (name.as_str(), text(item)))
+    });
+    all.collect()
 }
 
 fn header_map(texts: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {

@@ -91,6 +91,10 @@ reasons! {
         frozen Note "nobody answered in time";
     wait_timed_out() => "the wait timed out",
         frozen Note "it has waited as long as it may";
+    wait_required_no_run(workflow: Word, window: Word) =>
+        "did not wait for {workflow}: it has no scheduled time in the window {window}";
+    wait_time_before_date() =>
+        "did not wait for its time, which is earlier than the logical date";
     awaited_workflow_deleted(workflow: Word) => "the workflow {workflow} was deleted",
         frozen Note "the workflow {workflow} was deleted";
     grant_missing(namespace: Word, workflow: Word) =>

@@ -3,8 +3,15 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::format::FormatVersion;
 use crate::types::id::{DurationMs, TaskId};
 use crate::types::task::{Outcome, TaskEnd};
+
+/// A shell adds this to the number of the signal that killed a program.
+const SIGNAL_BASE: i32 = 128;
+
+/// The exit codes that stand for the standard signals.
+const SIGNAL_CODES: std::ops::RangeInclusive<i32> = SIGNAL_BASE + 1..=SIGNAL_BASE + 31;
 
 /// The retry policy for attempts that fail or time out.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -84,15 +91,29 @@ impl Retry {
     }
 
     /// Whether the policy retries this failure.
-    pub(crate) fn covers(&self, end: TaskEnd, outcome: Option<&Outcome>) -> bool {
+    ///
+    /// A shell exits with 128 plus the signal that killed a program, unless it has replaced itself
+    /// with that program. From format 4, a cause matches both forms.
+    pub(crate) fn covers(
+        &self,
+        end: TaskEnd,
+        outcome: Option<&Outcome>,
+        version: FormatVersion,
+    ) -> bool {
         let is_timeout = end == TaskEnd::TimedOut;
+        let has_both_forms = version >= FormatVersion::V4;
         let applies = |cause: &RetryCause| match (cause, outcome) {
             (RetryCause::Timeout, _) => is_timeout,
-            (RetryCause::ExitCode(wanted), Some(Outcome::Exited { code })) => {
-                !is_timeout && wanted == code
+            _ if is_timeout => false,
+            (RetryCause::ExitCode(wanted), Some(Outcome::Exited { code })) => wanted == code,
+            (RetryCause::ExitCode(wanted), Some(Outcome::Signalled { signal })) => {
+                has_both_forms && wanted.checked_sub(SIGNAL_BASE) == Some(*signal)
+            }
+            (RetryCause::Signal, Some(Outcome::Exited { code })) => {
+                has_both_forms && SIGNAL_CODES.contains(code)
             }
             (RetryCause::Exit, Some(Outcome::Exited { .. }))
-            | (RetryCause::Signal, Some(Outcome::Signalled { .. })) => !is_timeout,
+            | (RetryCause::Signal, Some(Outcome::Signalled { .. })) => true,
             (
                 RetryCause::ExitCode(_)
                 | RetryCause::Exit
@@ -162,7 +183,11 @@ mod tests {
     fn only_listed_failures_are_retried() {
         let exited = |code| Outcome::Exited { code };
         let covers = |on: &[RetryCause], end, outcome: &Outcome| {
-            Retry { on: on.to_vec(), ..Retry::default() }.covers(end, Some(outcome))
+            Retry { on: on.to_vec(), ..Retry::default() }.covers(
+                end,
+                Some(outcome),
+                FormatVersion::V4,
+            )
         };
         let failed = TaskEnd::Failed;
         assert!(covers(&[], failed, &exited(1)));
@@ -172,6 +197,10 @@ mod tests {
         assert!(covers(&[RetryCause::Signal], failed, &Outcome::Signalled { signal: 9 }));
         assert!(!covers(&[RetryCause::Exit], failed, &Outcome::Signalled { signal: 9 }));
         // A process that is killed at its timeout may still exit with its own code.
+        assert!(covers(&[RetryCause::ExitCode(137)], failed, &Outcome::Signalled { signal: 9 }));
+        assert!(!covers(&[RetryCause::ExitCode(137)], failed, &Outcome::Signalled { signal: 15 }));
+        assert!(covers(&[RetryCause::Signal], failed, &exited(137)));
+        assert!(!covers(&[RetryCause::Signal], failed, &exited(255)));
         assert!(covers(&[RetryCause::Timeout], TaskEnd::TimedOut, &exited(75)));
         assert!(!covers(&[RetryCause::ExitCode(75)], TaskEnd::TimedOut, &exited(75)));
         assert!(!covers(&[RetryCause::WorkerLost], failed, &exited(1)));

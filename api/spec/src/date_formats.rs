@@ -1,0 +1,46 @@
+//! Checks the formats that templates pass to the `date` filter.
+
+use quorate_expression::{Zone, claims_utc, review_format};
+
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::section::Reader;
+use crate::template::Template;
+
+/// A format in a template.
+#[derive(Debug)]
+pub(crate) struct DateFormat<'t> {
+    pub(crate) text: &'t str,
+    /// Whether another argument follows, which is the zone.
+    pub(crate) has_zone: bool,
+}
+
+/// Rejects invalid date formats, and warns about those that are probably mistakes.
+pub(crate) fn check(
+    reader: &mut Reader<'_>,
+    template: &Template<'_>,
+    formats: &[DateFormat<'_>],
+    timezone: Option<&str>,
+) {
+    // The middle of January and of July 2027.
+    let has_offset = timezone.and_then(Zone::named).is_some_and(|zone| {
+        [1_800_000_000_000, 1_815_600_000_000].iter().any(|at| !zone.date_time(*at).ends_with('Z'))
+    });
+    for format in formats {
+        let found = match review_format(format.text) {
+            Ok(None) if has_offset && !format.has_zone && claims_utc(format.text) => {
+                let message = "this date format marks a time in the workflow's zone as UTC";
+                let help = "add `zone='UTC'` after the format";
+                Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
+            }
+            Ok(None) => continue,
+            Ok(Some(mistake)) => {
+                let severity = if mistake.is_certain { Severity::Warning } else { Severity::Note };
+                let message = format!("this date format {}", mistake.problem);
+                let help = mistake.suggestion.map(|format| format!("use {format:?}"));
+                Diagnostic { help, ..Diagnostic::new(severity, Code::BadValue, message) }
+            }
+            Err(reason) => Diagnostic::new(Severity::Error, Code::TemplateSyntax, reason),
+        };
+        template.report(reader, found, format.text);
+    }
+}
