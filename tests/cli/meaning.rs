@@ -33,6 +33,17 @@ fn outputs_are_read_as_booleans_numbers_and_instants() {
 }
 
 #[test]
+fn task_outputs_read_times_in_the_workflows_zone() {
+    let _gate = Gate::light();
+    let user = User::new();
+    let source = r#"{timezone: Asia/Tokyo, outputs: {day: "${{ tasks.a.outputs.day }}"}, tasks: [{
+        id: a, sql: {connection: "sqlite::memory:", query: "select '2026-02-28T20:00:00Z' t"},
+        outputs: {day: "${{ response.rows[0].t | date }}"}}]}"#;
+    let file = user.file("w.yaml", source);
+    user.run(&format!("quorate run {file}")).exits(0).prints("day=2026-03-01");
+}
+
+#[test]
 fn validate_points_out_date_mistakes_and_only_wrong_formats_fail_strict() {
     let user = User::new();
     let berlin = "timezone: Europe/Berlin\n";

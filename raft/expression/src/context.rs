@@ -120,6 +120,15 @@ impl Context {
         self.insert(ZONE, Item::from_object(zone.clone()));
     }
 
+    /// Sets the workflow's time zone where there is no run. An unknown name changes nothing.
+    #[must_use]
+    pub fn in_zone(mut self, name: Option<&str>) -> Self {
+        if let Some(zone) = name.and_then(Zone::named) {
+            self.insert(ZONE, Item::from_object(zone));
+        }
+        self
+    }
+
     /// Sets `run.state`, for hooks that execute after the run's result is known.
     pub fn set_run_state(&mut self, state: &str) {
         let run = self.names.0.get("run").and_then(|run| serde_json::to_value(run).ok());

@@ -166,13 +166,17 @@ fn moment(filter: &str, value: &Item, zone: &Zone) -> Result<Moment, Error> {
     if value.is_undefined() {
         return Err(Error::from(ErrorKind::UndefinedError));
     }
-    let moment = value.as_str().and_then(|text| Moment::read(text, zone));
+    // No date in digits alone has the 13 digits of a Unix time in milliseconds.
+    let unix_ms = u64::try_from(value.clone()).ok().filter(|ms| ms.checked_ilog10() == Some(12));
+    let printed = unix_ms.map(|ms| zone.date_time(ms));
+    let moment = printed.as_deref().or(value.as_str()).and_then(|text| Moment::read(text, zone));
     moment.ok_or_else(|| {
         let shown = match value.as_str() {
             Some(text) => format!("{:?}", text.chars().take(40).collect::<String>()),
             None => format!("a {}", value.kind()),
         };
-        invalid(format!("{filter}: {shown} is not a date or a date-time"))
+        let help = if value.is_number() { "; multiply a Unix time in seconds by 1000" } else { "" };
+        invalid(format!("{filter}: {shown} is not a date or a date-time{help}"))
     })
 }
 

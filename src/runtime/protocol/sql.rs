@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 /// The parameter that holds the [`Facts`].
 pub const FACTS: &str = "facts";
 
+/// The variable that tells a task the zone of the expressions that it evaluates on its response.
+pub const ZONE_VARIABLE: &str = "RUN_TIMEZONE";
+
 /// The facts about a task's workflow and run that its own parameters lack.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

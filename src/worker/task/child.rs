@@ -31,6 +31,11 @@ pub(crate) const SPEC: &str = "QUORATE_SPEC";
 /// The outputs of a task.
 pub(super) type Outputs = Map<String, Value>;
 
+/// Gives the expressions on a response the workflow's time zone.
+pub(super) fn in_run_zone(known: quorate_expression::Context) -> quorate_expression::Context {
+    known.in_zone(std::env::var(quorate_runtime::protocol::sql::ZONE_VARIABLE).ok().as_deref())
+}
+
 /// Evaluates output templates against a response.
 pub(super) fn evaluate(
     texts: &BTreeMap<String, String>,

@@ -129,6 +129,7 @@ fn tool_that_exits_with_zero_without_its_work_fails_the_task() {
     let (dropped, killed) = ("读写失败总数     :     12", "Job job_17_01 failed with state KILLED");
     let cases = [
         ("dbt", "select: [a]", empty, Some("matches no node")),
+        ("dbt", "select: [' ']", empty, Some("is blank")),
         ("dbt", "select: [a], allow_empty: true", empty, None),
         ("dbt", "select: ['state:modified']", empty, None),
         ("datax", "job: '{}'", dropped, Some("dropped 12 records")),

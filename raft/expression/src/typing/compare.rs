@@ -271,7 +271,10 @@ impl Comparison {
         let read = Some(()).filter(|()| !is_text).and_then(|()| scalar(texts[0]));
         let read = read.and_then(|first| Some((first, scalar(texts[1])?)));
         let read = read.filter(|(first, second)| first.kind() == second.kind());
-        let as_typed = read.map_or(as_text, |(first, second)| first.cmp(&second));
+        let by_numbers =
+            || reading::order_by_numbers(texts).filter(|_| self.is_ordering && !is_text);
+        let as_typed = read.map(|(first, second)| first.cmp(&second));
+        let as_typed = as_typed.or_else(by_numbers).unwrap_or(as_text);
         let doubt = (as_text != as_typed).then(|| [left.clone(), right.clone()]);
         Ok(Orders { as_text, as_typed, doubt })
     }
@@ -325,6 +328,14 @@ fn check_order(left: &Item, right: &Item) -> Result<(), Error> {
 fn doubtful([left, right]: &[Item; 2]) -> Error {
     let (kind, filter) = match left.as_str().and_then(reading::parse_bool) {
         Some(_) => ("booleans", "`| bool`"),
+        None if left.as_str().and_then(scalar).is_none() => {
+            return invalid(format!(
+                "{} and {} compare differently as text and by their numbers; pad the numbers with \
+                 zeros, compare them one by one, or add `| string` to both sides for text",
+                shown(left),
+                shown(right)
+            ));
+        }
         None => ("numbers", "`| int` or `| float`"),
     };
     invalid(format!(

@@ -15,10 +15,13 @@ pub(super) const QUOTED: &str = "_quoted";
 /// The test of `select` and its relatives if the template names none.
 const TRUTHY: &str = "@truthy";
 
+/// Words that `bool` would make true, like any other text.
+const DENIALS: [&str; 7] = ["no", "n", "f", "off", "null", "none", "nil"];
+
 /// Calls the original filter, whose name is the second argument.
 type Wrapper = fn(&mut State<'_, '_>, &str, Vec<Item>) -> Result<Item, Error>;
 
-const FILTERS: [(&str, Wrapper); 41] = [
+const FILTERS: [(&str, Wrapper); 42] = [
     ("@abs", of_number),
     ("@add_days", with_count),
     ("@add_hours", with_count),
@@ -38,10 +41,11 @@ const FILTERS: [(&str, Wrapper); 41] = [
     ("@dictsort", ordering::apply),
     ("@first", of_sequence),
     ("@float", to_number),
+    ("@format", format),
     ("@groupby", ordering::apply),
     ("@indent", with_count),
     ("@int", to_number),
-    ("@join", of_sequence),
+    ("@join", join),
     ("@last", of_sequence),
     ("@length", of_sequence),
     ("@list", of_sequence),
@@ -128,7 +132,22 @@ fn convert(arguments: &mut [Item], at: usize) {
 
 fn with_count(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Result<Item, Error> {
     convert(&mut all, 1);
+    if let Some(count) = all.get(1).filter(|it| it.is_number() && it.as_i64().is_none()) {
+        return Err(invalid(format!("{name}: {count} must be a whole number")));
+    }
     state.apply_filter(name, &all)
+}
+
+/// A format for numbers shows that its arguments are numbers.
+#[expect(clippy::needless_pass_by_value, reason = "the signature of a wrapper")]
+fn format(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<Item, Error> {
+    state.apply_filter(name, &all).or_else(|error| match &all[..] {
+        [form, value] => state.apply_filter(name, &[form.clone(), converted(value)]),
+        _ => Err(invalid(format!(
+            "{}; add `| int` or `| float` to text",
+            error.detail().unwrap_or(name)
+        ))),
+    })
 }
 
 fn of_number(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Result<Item, Error> {
@@ -157,6 +176,18 @@ fn of_sequence(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<
     state.apply_filter(name, &all)
 }
 
+fn join(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<Item, Error> {
+    let input = all.first().filter(|input| loose(input).is_some_and(|text| text.contains(',')));
+    input.iter().try_for_each(|input| reading::refuse_list(state, input))?;
+    match input {
+        Some(input) => Err(invalid(format!(
+            "join: {} is text, so its characters would be joined; add `| split(',')` first",
+            reading::shown(input)
+        ))),
+        None => of_sequence(state, name, all),
+    }
+}
+
 fn of_sequences(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<Item, Error> {
     all.iter().skip(1).try_for_each(|other| reading::refuse_list(state, other))?;
     of_sequence(state, name, all)
@@ -179,6 +210,13 @@ fn attr(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Result<Ite
 }
 
 fn bool(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Result<Item, Error> {
+    let is_denial = |text: &str| DENIALS.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
+    if let Some(word) = all.first().filter(|value| loose(value).is_some_and(is_denial)) {
+        return Err(invalid(format!(
+            "bool: {} is neither true nor false; compare it with `==`",
+            reading::shown(word)
+        )));
+    }
     all.iter_mut().for_each(|value| *value = operators::typed_truth(value));
     state.apply_filter(name, &all)
 }

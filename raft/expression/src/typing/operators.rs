@@ -50,7 +50,8 @@ pub(super) fn truth(value: &Item) -> Result<Item, Error> {
     if value.is_safe() {
         return Ok(value.clone());
     }
-    let (kind, filter) = if read.is_number() { ("number", "float") } else { ("list", "from_json") };
+    let (kind, filter) =
+        if read.is_number() { ("number", "float") } else { ("list or map", "from_json") };
     Err(invalid(format!(
         "{} is false as a {kind}, but true as text; add `| {filter}` for the {kind}, or \
          `| string` to test whether the text is empty",
@@ -60,7 +61,8 @@ pub(super) fn truth(value: &Item) -> Result<Item, Error> {
 
 /// Like [`truth`], where something shows that the value is not text.
 pub(super) fn typed_truth(value: &Item) -> Item {
-    let empty_list = |text: &str| (text.trim() == "[]").then(|| Item::from(Vec::<Item>::new()));
+    let empty_list =
+        |text: &str| matches!(text.trim(), "[]" | "{}").then(|| Item::from(Vec::<Item>::new()));
     let read = value.as_str().and_then(|text| scalar(text).or_else(|| empty_list(text)));
     read.filter(|read| !read.is_true()).unwrap_or_else(|| value.clone())
 }

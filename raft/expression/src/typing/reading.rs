@@ -4,6 +4,8 @@
 //! string is *loose*: it came from outside, where everything is text. The engine's flag for safe
 //! HTML carries the mark, because no other flag survives in lists and variables.
 
+use std::cmp::Ordering;
+
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
@@ -62,11 +64,35 @@ pub(crate) fn stated(text: &str) -> Item {
 }
 
 pub(super) fn looks_typed(text: &str) -> bool {
-    looks_like_time(text) || has_year_last(text) || looks_like_list(text) || scalar(text).is_some()
+    starts_with_digit(text)
+        || looks_like_time(text)
+        || looks_like_list(text)
+        || looks_like_tree(text)
+        || scalar(text).is_some()
 }
 
 fn looks_like_list(text: &str) -> bool {
     text.starts_with('[') && text.trim_end().ends_with(']')
+}
+
+/// Whether a string is a map in JSON, or a map or a list of strings as Python prints it.
+fn looks_like_tree(text: &str) -> bool {
+    ["{\"", "{'", "['", "{}"].iter().any(|start| text.starts_with(start))
+        && text.trim_end().ends_with(['}', ']'])
+}
+
+fn starts_with_digit(text: &str) -> bool {
+    text.starts_with(|char: char| char.is_ascii_digit())
+}
+
+/// Orders strings such as `9:30` and `10:15` by the first numbers in which they differ.
+pub(super) fn order_by_numbers(texts: [&str; 2]) -> Option<Ordering> {
+    let is_alike = |a: &u8, b: &u8| a.is_ascii_digit() == b.is_ascii_digit();
+    let [left, right] = texts.map(|text| text.as_bytes().chunk_by(is_alike));
+    let (left, right) = left.zip(right).find(|(left, right)| left != right)?;
+    let [left, right] = [left, right].map(|run| str::from_utf8(run).ok()?.parse::<u128>().ok());
+    Some(left?.cmp(&right?))
+        .filter(|order| order.is_ne() && texts.into_iter().all(starts_with_digit))
 }
 
 /// Returns the list that a string holds as JSON.
@@ -82,6 +108,11 @@ pub(super) fn list(state: &mut State<'_, '_>, text: &str) -> Result<Option<Item>
 pub(super) fn refuse_list(state: &mut State<'_, '_>, value: &Item) -> Result<(), Error> {
     match loose(value).map(|text| list(state, text)).transpose()?.flatten() {
         Some(_) => Err(doubtful_list(value)),
+        None if loose(value).is_some_and(looks_like_tree) => Err(invalid(format!(
+            "{} is text that looks like a map or a list; print it as JSON and add `| from_json`, \
+             or add `| string` for the text",
+            shown(value)
+        ))),
         None => Ok(()),
     }
 }

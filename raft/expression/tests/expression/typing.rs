@@ -114,6 +114,7 @@ fn outputs() -> Context {
         "no": "false", "yes": "True", "zero": "0", "nine": "9", "ten": " 10\n", "word": "ten",
         "list": "[1, 10]", "none": "[]", "empty": "", "version": "1.1", "null": null,
         "day": "2026-03-01", "local": "01.03.2026", "ids": "15,25", "nan": "nan",
+        "share": "95%", "map": "{}", "repr": "['a']",
     });
     context.set("t", &all);
     context
@@ -136,6 +137,8 @@ fn text_is_converted_where_its_type_is_shown() {
             "[t.day < '9999-12-31', '9999-12-31T23:59:59Z' > '9999-12-31 23:59:59+01:00']",
             "[true,true]",
         ),
+        ("1772359200000 | date", "2026-03-01"),
+        ("'%03d' | format(t.nine)", "009"),
         ("[t.word != 10, t.word != true, t.yes == 1]", "[true,true,false]"),
     ] {
         assert_eq!(printed(expression, &outputs()).as_deref(), Ok(expected), "{expression}");
@@ -191,6 +194,12 @@ fn doubt_is_an_error_that_names_the_filter() {
         ("[t.local, t.local] | max", "do not sort by time"),
         ("(t.day ~ 'T10:00') | date('H') >= '9'", "`| int`"),
         ("5 in t.ids", "`| split(',')`"),
+        ("t.share > '100%'", "by their numbers"),
+        ("not t.map", "`| from_json`"),
+        ("t.repr | length", "print it as JSON"),
+        ("t.ids | join(';')", "`| split(',')`"),
+        ("('nu' ~ 'll') | bool", "neither true nor false"),
+        ("t.day | add_hours(0.5)", "add_hours: 0.5 must be a whole number"),
         ("t.gone > 10", "undefined value in t.gone"),
     ] {
         let reason = printed(expression, &outputs()).expect_err(expression);

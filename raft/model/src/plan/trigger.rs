@@ -54,7 +54,7 @@ impl ResolvedTrigger {
         let Some(when) = self.definition().and_then(|trigger| trigger.when.as_deref()) else {
             return Ok(true);
         };
-        let mut context = Context::default();
+        let mut context = Context::default().in_zone(self.definition.timezone.as_deref());
         context.set("event", event);
         evaluate_condition(when, &context)
             .map_err(|reason| TemplateError { place: "when".to_owned(), reason })
@@ -68,7 +68,7 @@ impl ResolvedTrigger {
     pub fn params(&self, event: &Value) -> Result<Value, TemplateError> {
         let mut params =
             self.definition().map_or_else(|| json!({}), |trigger| trigger.params.value());
-        let mut context = Context::default();
+        let mut context = Context::default().in_zone(self.definition.timezone.as_deref());
         context.set("event", event);
         with_task_fuel(|| RenderPass::new(context).value("params", &mut params))?;
         Ok(params)

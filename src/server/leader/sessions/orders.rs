@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_model::format::Since;
 use quorate_model::plan::{self, stored_secret};
-use quorate_model::workflow::{Action, KindFacts, OnMasterLoss};
+use quorate_model::workflow::{Action, KindFacts, OnMasterLoss, WorkKind};
 use quorate_model::{
     AttemptConnections, Effect, Epoch, FormatVersion, JobEnd, JobPhase, Name, RunningAttempt,
     Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name,
@@ -180,7 +180,7 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     }
     let workflow = state.definition(run.definition);
     let task = workflow.tasks.get(dispatch.task.position())?;
-    let (params, env) = match (&flight.rendered, &task.action) {
+    let (params, mut env) = match (&flight.rendered, &task.action) {
         (Some(rendered), _) => (rendered.params.clone(), rendered.env.clone()),
         (None, Action::Work { params, .. }) => {
             let mut env = workflow.env.clone();
@@ -199,11 +199,17 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
     let project = project(state, dispatch.task, setup, &env);
     let job = job_order(state, cluster, dispatch.task, flight);
+    let kind = task.action.work_kind()?;
+    let has_response =
+        [WorkKind::Http, WorkKind::Look, WorkKind::Sql].iter().any(|it| it.is(kind.as_str()));
+    if let Some(zone) = workflow.timezone.clone().filter(|_| has_response) {
+        env.insert(quorate_runtime::protocol::sql::ZONE_VARIABLE.to_owned(), zone);
+    }
     let task = StartTask {
         dispatch,
         workflow: run.workflow.clone(),
         id: task.id.clone(),
-        kind: task.action.work_kind()?,
+        kind,
         params,
         env,
         artifacts: task.artifacts.clone(),

@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use quorate_runtime::http::{HttpRequest, Response, address};
 use serde::Deserialize;
 
-use super::super::child::{Failure, log_line};
+use super::super::child::{Failure, in_run_zone, log_line};
 use super::{Expected, Requester, header_map, holds, judge, show};
 
 /// Default poll interval.
@@ -48,7 +48,7 @@ pub(super) async fn start_and_wait(
     let mut latest = steadily(requester, &poll, job).await?;
     if latest.status == StatusCode::NOT_FOUND {
         latest = requester.ask_patiently(&start, expected).await?;
-        judge(&latest, expected, &latest.known())?;
+        judge(&latest, expected, &in_run_zone(latest.known()))?;
         log_line(format_args!("started job {}", poll.url));
     } else {
         log_line(format_args!("job {} already exists; waiting for it to finish", poll.url));
@@ -121,7 +121,7 @@ async fn steadily(
 }
 
 fn has_ended(response: &Response, expected: &Expected) -> Result<bool, Failure> {
-    let known = response.known();
+    let known = in_run_zone(response.known());
     if let Some(failed) = &expected.failed
         && holds(failed, response, &known)?
     {

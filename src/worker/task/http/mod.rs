@@ -29,7 +29,7 @@ use quorate_runtime::http::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
+use super::child::{AttemptIdentity, Failure, Outputs, evaluate, in_run_zone, log_line};
 use super::{Context, Invocation, TaskKind};
 
 /// Default request timeout.
@@ -172,7 +172,7 @@ async fn request(way: &Requester<'_>, params: &Params) -> Result<Outputs, Failur
         None => way.ask_patiently(&question, &params.response).await?,
         Some(job) => job::start_and_wait(job, way, question, &params.response).await?,
     };
-    let known = response.known();
+    let known = in_run_zone(response.known());
     if params.job.is_none() {
         judge(&response, &params.response, &known)?;
     }

@@ -7,7 +7,7 @@ use quorate_runtime::protocol::sql::Facts;
 use quorate_spec::sql::{DOLPHIN_FIELD, HAS_ROWS};
 use serde_json::{Value, json};
 
-use super::super::child::{Failure, Outputs, evaluate, log_line};
+use super::super::child::{Failure, Outputs, evaluate, in_run_zone, log_line};
 use super::session::{StatementResult, too_many_rows};
 use super::{Params, dolphin};
 
@@ -15,7 +15,7 @@ const ROWS: &str = "rows";
 
 /// Checks the result and returns the outputs.
 pub(super) fn judge(answer: &StatementResult, params: &Params) -> Result<Outputs, Failure> {
-    let (expected, mut known) = (&params.response, Context::default());
+    let (expected, mut known) = (&params.response, in_run_zone(Context::default()));
     let texts = expected.outputs.iter().flat_map(|it| it.values()).chain(&expected.condition);
     // `${{ response }}` keeps its three fields, so the others exist only where they are named.
     let mentions = |field| texts.clone().any(|text| text.contains(&format!("{RESPONSE}.{field}")));

@@ -28,6 +28,13 @@ run: |
     fi
   done
   [[ $INPUT_SELECT != '[]' ]] || echo "warning: select is empty, so it does not limit the nodes" >&2
+  if [[ $INPUT_SELECT != '[]' && ! ${input_select[*]} =~ [^[:space:]] && $INPUT_ALLOW_EMPTY == false ]]; then
+    echo "the selector is blank, so it matches no node; correct it, or set allow_empty" >&2
+    exit 1
+  fi
+  flag='"([^"]+)": ?"[Ff]alse"'
+  [[ ! $INPUT_VARS =~ $flag ]] ||
+    echo "warning: the variable ${BASH_REMATCH[1]} is text, which dbt takes as true; add | bool" >&2
   [[ $INPUT_SELECT != '["*"]' ]] || INPUT_SELECT='[]' input_select=()
   target=${DBT_TARGET_PATH-} option='' selectors=("${input_select[@]}") listing=()
   for word in "${input_args[@]}"; do
