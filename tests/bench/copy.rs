@@ -18,13 +18,18 @@ use crate::usage::Memory;
 use crate::works::{Result, Scale, run, text};
 
 const MEMORY_MIB_MAX: f64 = 100.0;
-const TIMES_PSQL_MAX: f64 = 1.3;
+const TIMES_PSQL_MAX: f64 = 1.0;
+const CONVERTED_TIMES_PSQL_MAX: f64 = 2.0;
 
 /// The server refuses to run as root.
 const NOBODY: u32 = 65_534;
 
 const TABLE: &str = "create table orders (id bigint, customer int, amount numeric(12,2), \
      placed timestamptz, note text)";
+
+/// No column has the type of its target, so every value is converted and checked.
+const OTHER_TYPES: &str = "select id::int, customer::bigint, amount::numeric(14,4), \
+     placed::timestamp, note::varchar from orders";
 
 const CHECKSUM: &str = "select count(*), sum(id), sum(customer), sum(amount), max(placed), \
      sum(hashtext(note)) from orders";
@@ -156,7 +161,7 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
         postgres.verify(&checksum)?;
         copied.push(copy("select * from orders").await?);
     }
-    let converted = copy("select id::int, customer, amount, placed, note from orders").await?;
+    let converted = copy(OTHER_TYPES).await?;
     if peak.get() == 0.0 {
         return Err("the task's process was not found".to_owned());
     }
@@ -166,7 +171,8 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
             .against("psql", piped)
             .aiming(Goal::TimesYardstick(TIMES_PSQL_MAX)),
         Figure::new("W14", 1, "the same with different types", converted, "s")
-            .against("psql", piped),
+            .against("psql", piped)
+            .aiming(Goal::TimesYardstick(CONVERTED_TIMES_PSQL_MAX)),
         Figure::new("W14", 1, "peak memory of the task", peak.get(), "MiB").within(MEMORY_MIB_MAX),
     ])
 }

@@ -111,3 +111,16 @@ fn a_file_keeps_null_apart_from_text() {
         "NULL,'','NULL'"
     );
 }
+
+#[test]
+fn a_file_without_quoting_keeps_its_rows() {
+    let user = User::new();
+    let shop = shop(&user);
+    let file = "id\tfull_name\n1\t\"Best\n2\ta\\tb\\\\N\n3\t\\N\n4\tpipe 5\"\n";
+    load(&user, &shop, file.as_bytes(), json!({})).exits(1).prints_stderr("set `quote: none`");
+    let commas = file.replace('\t', ",");
+    load(&user, &shop, commas.as_bytes(), json!({})).exits(0).prints_stderr("warning");
+    load(&user, &shop, file.as_bytes(), json!({"quote": "none", "escape": "backslash"})).exits(0);
+    let names = shop.query("select json_group_array(full_name) as names from t")["names"].clone();
+    assert_eq!(names, json!(["\"Best", "a\tb\\N", null, "pipe 5\""]).to_string());
+}

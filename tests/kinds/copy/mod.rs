@@ -1,10 +1,13 @@
 //! `copy` tasks, judged by the rows and files that they leave.
 
+mod clients;
 mod csv;
+mod effects;
+mod matrix;
 mod values;
 
 use std::fs;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use quorate_model::FormatVersion;
 use quorate_model::workflow::Action;
@@ -51,6 +54,10 @@ impl Database {
 
 /// Compiles a copy and runs one attempt in the user's home.
 fn attempt(user: &User, copy: &Value) -> Ran {
+    Running::of(&mut command(user, copy)).ends()
+}
+
+fn command(user: &User, copy: &Value) -> Command {
     let file = json!({"tasks": [{"id": "a", "copy": copy}]}).to_string();
     let definition = quorate_api::spec::parse(&file, Some("w")).unwrap().definition;
     assert!(FormatVersion::required_by(&definition) >= FormatVersion::V3);
@@ -61,8 +68,9 @@ fn attempt(user: &User, copy: &Value) -> Ran {
         .current_dir(user.home.path())
         .env("QUORATE_IDEMPOTENCY_KEY", "run/copy")
         .env("QUORATE_FENCING_TOKEN", "1")
-        .env("QUORATE_OUTPUT", user.file("output", "{}"));
-    Running::of(command.stdin(Stdio::null())).ends()
+        .env("QUORATE_OUTPUT", user.file("output", "{}"))
+        .stdin(Stdio::null());
+    command
 }
 
 fn copy(user: &User, from: &Value, to: &Value) -> Ran {

@@ -40,7 +40,12 @@ const ON_SERVERS: &[Misfit] = &[
 
 const ON_POSTGRES: &[Misfit] = &[
     ("price", "1.005", "would be rounded"),
-    ("numeric(5,2)[]", "{1.005}", "would be rounded"),
+    ("numeric(5,2)[]", "{1.005}", "would be stored as \"{1.01}\""),
+    ("interval day", "1 day 02:00", "would be stored as \"1 day\""),
+    ("price[]", "{1.005}", "would be stored as"),
+    ("daterange", "[2026-01-01 10:00,2026-01-03)", "would be stored as"),
+    ("interval", "1,5 hours", "write a point"),
+    ("money", "1,50", "is not a number"),
     ("uuid", "7", "invalid input syntax"),
     ("boolean", "2", "neither true nor false"),
 ];
@@ -48,6 +53,7 @@ const ON_POSTGRES: &[Misfit] = &[
 const ON_MYSQL: &[Misfit] = &[
     ("int unsigned", "-1", "Out of range"),
     ("enum('a','b')", "2", "not one of"),
+    ("enum('a','b')", "A", "would be stored as \"a\""),
     ("enum('a','b')", "c", "truncated"),
     ("text character set latin1", "日", "Incorrect string"),
     ("binary(4)", "ab", "2 bytes instead of 4"),

@@ -15,8 +15,11 @@ fn submit(rig: &Rig, name: &str) -> String {
     } else {
         json!({"connection": "sqlite::memory:", "query": format!("select '{name}' as name")})
     };
-    // The condition deletes nothing, and shows the name to the relay.
-    let to = json!({"connection": rig.url, "table": "paid", "replace": format!("'{name}' = ''")});
+    // The condition deletes nothing, and shows the name to the relay. A slow copy has none, because
+    // the others would wait for it.
+    let replace =
+        if name.starts_with("slow") { json!(false) } else { json!(format!("'{name}' = ''")) };
+    let to = json!({"connection": rig.url, "table": "paid", "replace": replace});
     let to = if name.ends_with("file") { json!({"csv": "paid.csv"}) } else { to };
     let copy = json!({"from": from, "to": to, "once": name.ends_with("once")});
     let workflow = json!({"name": name, "tasks": [{"id": "pay", "copy": copy}]});

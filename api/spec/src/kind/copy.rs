@@ -22,7 +22,8 @@ const DELIMITERS: [(&str, &str); 5] =
     [(",", ","), (";", ";"), ("|", "|"), ("tab", "\t"), ("\t", "\t")];
 
 /// The keys of either side that describe a database. All others describe a file.
-const OF_DATABASE: [&str; 6] = ["connection", "query", "file", "table", "columns", "replace"];
+const OF_DATABASE: [&str; 8] =
+    ["connection", "query", "file", "table", "columns", "replace", "cascade", "allow_rounding"];
 
 pub(super) static KIND: Kind = Kind {
     key: key! {
@@ -99,6 +100,10 @@ static FROM: Schema = Schema {
         "csv": {"type": "string", "minLength": 1, "examples": ["orders.csv"]},
         /// The character between fields. By default, it is taken from the header.
         "delimiter": {"enum": [",", ";", "|", "tab"]},
+        /// Whether a field can be in double quotes. With `none`, a quote is an ordinary character.
+        "quote": {"enum": ["double", "none"]},
+        /// Whether a backslash starts an escape, as in the text files of PostgreSQL and MySQL.
+        "escape": {"enum": ["backslash", "none"], "default": "none"},
         /// Whether the first row names the columns. Without it, set `columns` under `to`.
         "header": {"type": "boolean", "default": true},
         /// The unquoted text that means NULL. By default, an empty field does.
@@ -138,6 +143,13 @@ static TO: Schema = Schema {
         "replace": {
             "anyOf": [{"$ref": "#/$defs/statement"}, {"type": "boolean"}],
             "examples": ["day = :day"],
+        },
+        /// Let `replace` delete or change the rows that refer to its rows through foreign keys.
+        "cascade": {"type": "boolean", "default": false},
+        /// The columns whose values may be rounded to fit, or `true` for all.
+        "allow_rounding": {
+            "anyOf": [{"type": "array", "items": {"type": "string"}}, {"type": "boolean"}],
+            "examples": [["amount"]],
         },
         /// CSV file to write. It is kept as an artifact.
         "csv": {
@@ -279,7 +291,16 @@ fn side<'n>(
         let value = match key {
             "connection" => json!(sql::connection(reader, item, index)),
             "delimiter" => json!(reader.one_of(item, &DELIMITERS, "delimiter")),
-            "header" => json!(reader.flag(item)),
+            "header" | "cascade" => json!(reader.flag(item)),
+            "quote" => json!(reader.one_of(item, &[("double", true), ("none", false)], "quote")),
+            "escape" => {
+                json!(reader.one_of(item, &[("backslash", true), ("none", false)], "escape"))
+            }
+            "allow_rounding" => match names(reader, item)[..] {
+                ["true"] => json!(true),
+                ["false"] => json!(false),
+                ref names => json!(names),
+            },
             "null_text" => json!(null_text(reader, item)),
             "encoding" => json!(reader.fixed(item)),
             "decimal" => json!(reader.one_of(item, &[("point", "."), ("comma", ",")], "mark")),

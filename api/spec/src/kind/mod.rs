@@ -10,6 +10,7 @@ mod kubernetes;
 mod spark;
 pub mod spark_rules;
 mod sql;
+mod sql_control;
 mod sql_file;
 mod sql_list;
 pub(super) mod sql_options;

@@ -37,10 +37,11 @@ pub(super) struct Readings {
 impl Readings {
     /// Scans the source. Returns the first dialect's error if no dialect accepts it.
     pub(super) fn of(source: Source<'_>, setting: Setting<'_>) -> Result<Self, ScanError> {
-        let has_backslash = match source {
-            Source::Script(text) => text.contains('\\'),
-            Source::List(items) => items.iter().any(|text| text.contains('\\')),
+        let has = |char: char| match source {
+            Source::Script(text) => text.contains(char),
+            Source::List(items) => items.iter().any(|text| text.contains(char)),
         };
+        let (has_backslash, has_choice) = (has('\\'), has('?') && has('#'));
         let mut dialects = setting.dialect.map_or_else(
             || {
                 vec![
@@ -67,7 +68,9 @@ impl Readings {
             // A JDBC dialect counts only for SQL that needs it, so that other SQL stays split.
             let is_needed = |reading: &Reading| {
                 reading.has_batch && !reading.is_foreign
-                    || readings.is_empty() && dialect == Dialect::Hive && has_backslash
+                    || readings.is_empty()
+                        && dialect == Dialect::Hive
+                        && (has_backslash || has_choice)
             };
             if setting.dialect.is_none()
                 && !dialect.is_native()
@@ -137,6 +140,7 @@ mod tests {
             "do $$ begin a; end $$; select 1",
             "select j #>> '{k}', array[:a]; select :a",
             "select `a;b`; select 1",
+            "# it's\nselect a ? b : c",
             "select 'it\\'s'; select 1",
         ] {
             assert_eq!(key(text, None).as_deref(), Ok("statements"), "{text}");

@@ -176,7 +176,8 @@ impl dialect::Dialect for Rules {
     }
 
     fn supports_hash_comment(&self) -> bool {
-        self.base.supports_hash_comment()
+        // ClickHouse and BigQuery have them, and the others have no other use for `#`.
+        self.dialect == Dialect::Hive || self.base.supports_hash_comment()
     }
 
     fn requires_single_line_comment_whitespace(&self) -> bool {

@@ -3,6 +3,7 @@
 //! Both depend on the dialect, which may be known only on the worker. The compiler and the worker
 //! therefore share this scanner.
 
+use super::sql_control::{AFTER_BEGIN, VERBS};
 pub use super::sql_token::{Dialect, ScanError};
 use super::sql_token::{Kind, Token, tokenize};
 
@@ -49,26 +50,13 @@ impl Statement {
 
     /// Returns whether this is procedural code, which continues up to [`Dialect::batch_end`].
     pub fn is_batch(&self, dialect: Dialect) -> bool {
-        const TRANSACTION: [&str; 11] = [
-            "",
-            "tran",
-            "transaction",
-            "work",
-            "distributed",
-            "deferred",
-            "immediate",
-            "exclusive",
-            "isolation",
-            "read",
-            "not",
-        ];
         let is_unit = |at| {
             matches!(self.word(at), "package" | "proc")
                 || (self.word(at), self.word(at + 1)) == ("type", "body")
         };
         dialect.batch_end().is_some()
             && match self.word(0) {
-                "begin" => !TRANSACTION.contains(&self.word(1)),
+                "begin" => !AFTER_BEGIN.contains(&self.word(1)) && self.word(1) != "not",
                 "declare" | "if" | "while" => true,
                 "alter" if dialect == Dialect::Oracle => false,
                 "create" | "alter" => {
@@ -108,6 +96,8 @@ pub struct Reading {
     pub(super) is_foreign: bool,
     /// Whether the text ends inside a `#` comment.
     pub(super) ends_in_comment: bool,
+    /// Whether the text ends inside a `BEGIN ... END` block that is not a part of a routine.
+    pub(super) ends_in_block: bool,
     /// Whether the text has procedural code of Oracle or SQL Server.
     pub(super) has_batch: bool,
 }
@@ -149,7 +139,7 @@ impl Scanner<'_> {
     }
 
     /// Reads statements that the compiler has split. Release 0.1.0 also split at a semicolon in a
-    /// `#` comment, so such statements are joined again.
+    /// `#` comment, and releases before 0.4.0 at one in a block, so such statements are joined again.
     ///
     /// # Errors
     ///
@@ -159,11 +149,12 @@ impl Scanner<'_> {
         let mut statements = Vec::new();
         while let Some(mut text) = texts.next() {
             let mut reading = self.scan(&text, None)?;
-            while reading.ends_in_comment
+            while (reading.ends_in_comment || reading.ends_in_block)
                 && let Some(next) = texts.next()
             {
                 // An item of a list has code, and does not start with whitespace.
-                if !reading.statements.is_empty() && !next.starts_with(char::is_whitespace) {
+                let is_item = !next.starts_with(char::is_whitespace);
+                if reading.ends_in_comment && !reading.statements.is_empty() && is_item {
                     let message = "a stored statement ends inside a `#` comment, which may or may \
                          not include the next statement; apply the workflow file again";
                     return Err(ScanError { at: 0, message: message.to_owned() });
@@ -183,6 +174,7 @@ impl Scanner<'_> {
         let reading = Reading {
             statements: Vec::new(),
             has_batch: false,
+            ends_in_block: false,
             // PostgreSQL's operators `#>` and `#>>`.
             is_foreign: comments.iter().any(|comment| comment.text.starts_with("#>")),
             ends_in_comment: comments
@@ -190,11 +182,16 @@ impl Scanner<'_> {
                 .is_some_and(|last| last.text.starts_with('#') && last.end() == text.len()),
         };
         let current = Current::default();
-        let mut scan = Scan { scanner: self, text, delimiter, from: 0, current, reading };
+        let mut scan =
+            Scan { scanner: self, text, delimiter, from: 0, is_choice: false, current, reading };
         for (at, token) in tokens.iter().enumerate() {
             let previous = at.checked_sub(1).map(|at| &tokens[at]);
+            scan.is_choice = self.dialect == Dialect::Hive && is_choice(&tokens[at..]);
             scan.token(previous, token, tokens.get(at + 1))?;
         }
+        scan.reading.ends_in_block = scan.current.blocks > 0
+            && !self.dialect.is_native()
+            && scan.current.statement.word(0) == "begin";
         scan.end(text.len(), text.len());
         Ok(scan.reading)
     }
@@ -220,6 +217,8 @@ struct Scan<'a, 't> {
     delimiter: Option<&'t str>,
     /// The offset of the next fragment.
     from: usize,
+    /// Whether the token is the `?` of ClickHouse's `a ? b : c`.
+    is_choice: bool,
     current: Current,
     reading: Reading,
 }
@@ -244,6 +243,11 @@ impl Scan<'_, '_> {
             self.reading.has_batch = true;
             self.end(token.at, token.end());
             return Ok(());
+        }
+        // T-SQL needs no semicolon after `BEGIN TRANSACTION`.
+        let is_next = !self.scanner.dialect.is_native() && token.is(&VERBS);
+        if is_next && self.current.statement.is_whole_control() {
+            self.end(token.at, token.at);
         }
         // A delimiter can be a part of a word, as in `END$$`.
         let start = token.at.max(self.from);
@@ -358,7 +362,7 @@ impl Scan<'_, '_> {
             let statement = &self.current.statement;
             !(is_postgres && (statement.is_routine() || statement.word(0) == "prepare"))
         } else {
-            !is_postgres && token.text.starts_with('?')
+            !is_postgres && token.text.starts_with('?') && !self.is_choice
         };
         if !is_positional {
             return Ok(());
@@ -399,7 +403,12 @@ impl Scan<'_, '_> {
             current.blocks += usize::from(match self.scanner.dialect {
                 Dialect::Postgres => is_routine && precedes(&["atomic"]),
                 Dialect::Sqlite => is_routine && current.blocks == 0,
-                Dialect::Standard | Dialect::Hive => is_routine,
+                Dialect::Standard | Dialect::Hive => {
+                    let is_inside = current.blocks > 0 || current.statement.words.len() == 1;
+                    let opens =
+                        next.is_some() && !precedes(&AFTER_BEGIN) && !precedes(&[";", "name"]);
+                    is_routine || is_inside && opens
+                }
                 Dialect::Oracle | Dialect::SqlServer => false,
                 // MariaDB also has blocks outside routines: `BEGIN NOT ATOMIC`.
                 Dialect::MySql | Dialect::MySqlWithoutEscapes => {
@@ -461,13 +470,16 @@ impl Scan<'_, '_> {
 
 /// Returns whether a `/` is between two operands. To end a statement there would change its meaning.
 fn is_division(previous: Neighbor<'_, '_>, token: &Token<'_>, next: Neighbor<'_, '_>) -> bool {
-    const VERBS: [&str; 18] = [
-        "select", "with", "insert", "update", "delete", "merge", "create", "alter", "drop",
-        "grant", "revoke", "truncate", "comment", "begin", "declare", "call", "execute", "commit",
-    ];
     token.text == "/"
         && previous.is_some_and(Token::is_operand)
-        && next.is_some_and(|it| !it.is(&VERBS))
+        && next.is_some_and(|it| !it.is(&VERBS) && !it.is(&["with", "comment"]))
+}
+
+/// Returns whether the first token is a `?` that has its `:` soon after it.
+fn is_choice(tokens: &[Token<'_>]) -> bool {
+    const TOKENS_MAX: usize = 1_000;
+    let mut rest = tokens.iter().take(TOKENS_MAX).take_while(|token| token.text != ";");
+    tokens[0].text.starts_with('?') && rest.any(|token| token.text == ":")
 }
 
 fn is_word(char: char) -> bool {
@@ -478,7 +490,7 @@ fn is_word(char: char) -> bool {
 mod tests {
     use proptest::prelude::*;
 
-    use super::Dialect::{MySql, MySqlWithoutEscapes, Postgres, Sqlite};
+    use super::Dialect::{Hive, MySql, MySqlWithoutEscapes, Postgres, SqlServer, Sqlite, Standard};
     use super::*;
 
     fn scanner(dialect: Dialect) -> Scanner<'static> {
@@ -544,6 +556,12 @@ mod tests {
                 &["create table event (begin date)", "b"],
             ),
             (Sqlite, "a [;]; b", &["a [;]", "b"]),
+            (Hive, "select a ? b : c # it's; d\n; e", &["select a ? b : c # it's; d", "e"]),
+            (
+                SqlServer,
+                "begin tran t\ndelete a; commit\nexec b",
+                &["begin tran t", "delete a", "commit", "exec b"],
+            ),
         ] {
             assert_eq!(texts(&split(dialect, text)), expected, "{text}");
         }
@@ -560,6 +578,8 @@ mod tests {
             (MySql, "create procedure p() begin if a then begin b; end; end if; c; end"),
             (MySql, "create trigger t before insert on a for each row set new.begin = 1"),
             (MySql, "begin not atomic a; end"),
+            (Hive, "begin delete a; begin transaction; begin b; end; commit; end"),
+            (Standard, "begin atomic a; b; end"),
         ] {
             assert_eq!(texts(&split(dialect, &format!("{routine}; next"))), [routine, "next"]);
         }
@@ -576,6 +596,8 @@ mod tests {
         assert_eq!(stored(&["a # b", " c\nd", "e"]).unwrap(), ["a # b; c\nd", "e"]);
         assert_eq!(stored(&["a -- b", "c # d"]).unwrap(), ["a -- b", "c # d"]);
         assert!(stored(&["a # b", "c"]).unwrap_err().message.contains("apply the workflow"));
+        let block = ["begin a", "b", "end", "c"].map(|part| vec![part.to_owned()]);
+        assert_eq!(texts(&scanner(Standard).stored(&block).unwrap()), ["begin a;b;end", "c"]);
     }
 
     #[test]

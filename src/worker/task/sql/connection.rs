@@ -25,7 +25,7 @@ pub(super) struct Target {
     pub(super) connect_timeout: Duration,
     /// Replaces `url` if the database is reached through JDBC.
     pub(super) jdbc: Option<jdbc::Url>,
-    /// The task's `timezone`.
+    /// The task's `timezone`, or that of a JDBC connection.
     pub(super) timezone: Option<String>,
 }
 
@@ -34,6 +34,12 @@ impl Target {
     pub(super) fn option(&self, option: &str) -> Option<String> {
         let url = Url::parse(&self.url).ok()?;
         url.query_pairs().filter(|(key, _)| key == option).last().map(|(_, value)| value.into())
+    }
+
+    /// Returns whether the connection has Quorate's option for a time zone.
+    pub(super) fn names_zone(&self) -> bool {
+        let has = |name: &&str| self.jdbc.is_none() && self.option(name).is_some();
+        self.timezone.is_some() || ["timezone", "options[timezone]"].iter().any(has)
     }
 
     /// Reads the PEM file that an option of the URL names.
@@ -95,8 +101,8 @@ pub(super) fn resolve(
             url,
             has_own_ca: false,
             connect_timeout,
+            timezone: jdbc.timezone.clone(),
             jdbc: Some(jdbc),
-            timezone: None,
         });
     }
     if dialect == Dialect::Sqlite {

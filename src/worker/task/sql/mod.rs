@@ -31,6 +31,7 @@ mod jdbc;
 mod literal;
 mod mysql;
 mod notice;
+mod offsets;
 mod once;
 mod own_ca;
 mod postgres;
@@ -231,6 +232,7 @@ impl<'p> Task<'p> {
             && !self.statements.is_empty()
             && self.effects().all(|(_, effect)| effect.can_hand_over())
             && self.list_values <= HANDED_OVER_VALUES_MAX
+            && !offsets::may_repeat(self)
             && self.params.result_from.is_none()
             && response.condition.is_none();
         let with = |affected| judge(&StatementResult::of_changes(affected), self.params).ok();
@@ -259,6 +261,7 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
         Params::deserialize(&spec).map_err(|error| Failure::permanent(error.to_string()))?;
     params.identify(identity);
     let mut target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
+    params.timezone = params.timezone.take().or(target.timezone.take());
     target.timezone.clone_from(&params.timezone);
     if target.has_own_ca && own_ca::has_system_cas() {
         return own_ca::run(WorkKind::Sql.name(), &spec, identity).await;

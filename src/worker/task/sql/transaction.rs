@@ -73,6 +73,22 @@ impl Effect {
             ("create" | "alter", _) if statement.is_batch(dialect) => Self::Write,
             _ if statement.is_batch(dialect) => Self::Indirect,
             ("begin", "not") | ("call" | "exec" | "execute", _) => Self::Indirect,
+            // These reach the server as written, because a driver call would drop the rest.
+            ("begin" | "commit" | "end" | "abort" | "rollback", _) | ("start", "transaction")
+                if !dialect.is_native()
+                    && !statement.is_bare_control()
+                    && !statement.has(&["isolation", "read", "to"]) =>
+            {
+                Self::Indirect
+            }
+            // T-SQL needs no semicolon before `COMMIT`.
+            (verb, _)
+                if dialect == Dialect::SqlServer
+                    && verb != "commit"
+                    && statement.has(&["commit"]) =>
+            {
+                Self::Indirect
+            }
             ("set", "statement") if is_mysql => Self::Indirect,
             ("begin", _) | ("start", "transaction") => Self::Begin,
             ("commit" | "end" | "xa", _) | ("prepare", "transaction") => Self::Commit,
@@ -175,7 +191,7 @@ fn hides_changes(statement: &Statement) -> bool {
 
 /// Returns whether a statement is a `COMMIT` that the worker's own commit can replace.
 pub(super) fn is_plain_commit(statement: &Statement) -> bool {
-    matches!(statement.word(0), "commit" | "end") && statement.word(1) != "prepared"
+    matches!(statement.word(0), "commit" | "end") && statement.is_bare_control()
 }
 
 /// Returns whether a `COMMIT` or `ROLLBACK` starts the next transaction at once.
@@ -282,9 +298,11 @@ fn irreversible<'t>(task: &'t Task<'_>) -> Option<(&'t Statement, String)> {
 /// Finds a statement that would bypass a transaction which the JDBC driver controls.
 fn unmanaged<'t>(task: &'t Task<'_>) -> Option<(&'t Statement, String)> {
     task.effects().filter(|_| !task.dialect.is_native()).find_map(|(statement, effect)| {
-        let reason = if effect == Effect::Begin && statement.has(&["isolation", "read"]) {
+        let reason = if effect == Effect::Begin && !statement.is_bare_control() {
             "has options that JDBC cannot apply; use SET TRANSACTION".to_owned()
-        } else if effect == Effect::Commit && !is_plain_commit(statement) {
+        } else if matches!(effect, Effect::Commit | Effect::Rollback)
+            && !statement.is_bare_control()
+        {
             "bypasses the JDBC driver; use BEGIN and COMMIT, or `transaction: false`".to_owned()
         } else if effect == Effect::Indirect && statement.has(&["commit"]) && task.is_transaction()
         {
@@ -405,6 +423,8 @@ mod tests {
             (Postgres, "begin; delete from a; commit; vacuum", "autocommit", None),
             (Postgres, hidden, "expect", Some(hidden)),
             (Postgres, "with d as (select 1 from a for update) select 1", "expect", None),
+            (Dialect::SqlServer, "delete from a\ncommit", "once", Some("delete from a commit")),
+            (Postgres, "delete from a; commit select 1", "once", Some("commit select 1")),
             (Postgres, "copy a from stdin", "", Some("copy a from stdin")),
             (MySql, "create table a (b int); delete from a", "once", None),
             (MySql, "delete from a; drop table b", "once", Some("drop table b")),

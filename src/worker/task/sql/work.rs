@@ -10,7 +10,7 @@ use super::once::{self, CompletionRecord};
 use super::progress::{Progress, Stage};
 use super::session::{Pending, Reach, Session, StatementResult, failure};
 use super::transaction::{self, Effect};
-use super::{Params, Task, judge, shown, storage_engine, zone};
+use super::{Params, Task, judge, offsets, shown, storage_engine, zone};
 
 /// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
@@ -27,7 +27,7 @@ pub(super) async fn work<S: Loader>(
     identity: &AttemptIdentity,
     progress: &Progress,
 ) -> Result<Outputs, Failure> {
-    let task = Task::new(params, session.dialect(), session.abilities())?;
+    let mut task = Task::new(params, session.dialect(), session.abilities())?;
     if !task.abilities.has_transactions && task.statements.len() > 1 && params.transaction.is_none()
     {
         log_line("note: the server has no transactions, so each statement takes effect by itself");
@@ -35,6 +35,7 @@ pub(super) async fn work<S: Loader>(
     if let Some(name) = &params.timezone {
         zone::set(session, name).await?;
     }
+    offsets::adapt(session, &mut task).await?;
     storage_engine::check(session, &task).await?;
     if task.dialect != Dialect::Sqlite {
         let is_busy = params.once
@@ -127,7 +128,7 @@ async fn run_statements<S: Session>(
         }
         // The other databases accept `BEGIN` inside a transaction.
         let is_nested = effect == Effect::Begin && is_open && task.dialect == Dialect::Sqlite;
-        if is_nested || task.is_deferred(at) {
+        if is_nested && statement.is_bare_control() || task.is_deferred(at) {
             total = combine(task.params, at, total, StatementResult::default());
             continue;
         }
@@ -219,7 +220,7 @@ async fn run_wrapped<S: Session>(
         return Ok(None);
     }
     session.command(S::BEGIN).await?;
-    match session.run_limited(statement, &task.values, true, task.params.max_rows).await {
+    match offsets::run(session, task, statement, true).await {
         Err(refusal) if session.has_refused_transaction() => {
             session.command("ROLLBACK").await?;
             log_line(format_args!(
@@ -245,7 +246,7 @@ async fn run_statement<S: Session>(
     if is_watched {
         session.command("SAVEPOINT quorate_guard").await?;
     }
-    let answer = session.run_limited(statement, &task.values, is_open, task.params.max_rows).await;
+    let answer = offsets::run(session, task, statement, is_open).await;
     let answer = explained(session, statement, answer).await?;
     if is_watched {
         // The next command would clear them.

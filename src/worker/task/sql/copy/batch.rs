@@ -71,6 +71,14 @@ impl Batch {
         std::mem::replace(self, next)
     }
 
+    /// Returns a copy with only the cells at the positions that are marked.
+    pub(super) fn only(&self, marks: &[bool]) -> Self {
+        let mut part = Self { before: self.before, rows: self.rows, ..Self::default() };
+        let cells = (0..self.rows).flat_map(|row| self.row(row).zip(marks));
+        cells.filter(|(_, mark)| **mark).for_each(|((form, text), _)| part.push(form, text));
+        part
+    }
+
     /// Returns the number by which messages name a row, counting from 1.
     pub(in super::super) fn number(&self, row: usize) -> u64 {
         self.before + row as u64 + 1

@@ -16,6 +16,8 @@ const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of fields in a record: the width of a sheet in Excel.
 const FIELDS_MAX: usize = 16_384;
 
+pub(super) const UNQUOTED: &str = "if the file does not quote its fields, set `quote: none`";
+
 /// The delimiters, starting with the least likely to be a part of a column's name.
 const DELIMITERS: [char; 4] = ['\t', ';', ',', '|'];
 
@@ -33,7 +35,9 @@ pub(super) struct Record {
     /// The line on which the record starts.
     pub(super) line: u64,
     text: String,
-    /// The start and the end of each field, and whether it was quoted.
+    /// Whether a line ends between quotes.
+    spans_lines: bool,
+    /// The start and the end of each field, and whether it was quoted or has an escape.
     fields: Vec<(usize, usize, bool)>,
 }
 
@@ -41,6 +45,17 @@ impl Record {
     /// Returns each field, and whether it was quoted.
     pub(super) fn fields(&self) -> impl ExactSizeIterator<Item = (&str, bool)> {
         self.fields.iter().map(|&(start, end, is_quoted)| (&self.text[start..end], is_quoted))
+    }
+
+    /// Returns whether each of several lines would be a whole row if the quotes were characters.
+    pub(super) fn may_be_several(&self, delimiter: char) -> bool {
+        if !self.spans_lines || self.fields.len() < 2 {
+            return false;
+        }
+        let fields: Vec<&str> = self.fields().map(|(text, _)| text).collect();
+        let text = fields.join(&delimiter.to_string());
+        let mut lines = text.split(['\r', '\n']).filter(|line| !line.is_empty());
+        lines.clone().count() > 1 && lines.all(|it| it.split(delimiter).count() == fields.len())
     }
 
     /// DOS ends a file with Ctrl-Z.
@@ -62,6 +77,8 @@ pub(super) struct Records {
     pub(super) delimiter: char,
     /// Whether a space belongs to the delimiter, as in `id, name`.
     pub(super) is_spaced: bool,
+    pub(super) has_quotes: bool,
+    pub(super) has_escapes: bool,
 }
 
 impl Records {
@@ -87,6 +104,8 @@ impl Records {
             line: 1,
             delimiter: ',',
             is_spaced: false,
+            has_quotes: true,
+            has_escapes: false,
         };
         records.decode(&head);
         Ok(records)
@@ -166,7 +185,7 @@ impl Records {
     pub(super) fn read(&mut self, record: &mut Record) -> Result<bool, String> {
         record.text.clear();
         record.fields.clear();
-        record.line = self.line;
+        (record.line, record.spans_lines) = (self.line, false);
         if self.peek()?.is_none() {
             return Ok(false);
         }
@@ -185,6 +204,7 @@ impl Records {
     fn field(&mut self, record: &mut Record) -> Result<bool, String> {
         let (start, line) = (record.text.len(), self.line);
         let (mut is_quoted, mut is_open, mut is_blank) = (false, false, true);
+        let mut is_escaped = false;
         let has_more = loop {
             if record.text.len() > RECORD_BYTES_MAX {
                 let limit = RECORD_BYTES_MAX >> 20;
@@ -193,9 +213,25 @@ impl Records {
                 ));
             }
             match self.next_char()? {
-                None if is_open => return Err(format!("the quote on line {line} is never closed")),
+                None if is_open => {
+                    return Err(format!("the quote on line {line} is never closed; {UNQUOTED}"));
+                }
+                Some('\\') if self.has_escapes && (is_open || !is_quoted) => {
+                    let char = self.next_char()?.ok_or("the file ends with a backslash")?;
+                    // `\N` is kept, because it can be the text for NULL.
+                    record.text.extend((char == 'N').then_some('\\'));
+                    record.text.push(unescaped(char).ok_or_else(|| {
+                        format!(
+                            "line {line} has the unknown escape \\{char}; write a backslash as \\\\"
+                        )
+                    })?);
+                    (is_escaped, is_blank) = (is_escaped || char != 'N', false);
+                }
                 Some('"') if is_open && !self.skips('"')? => is_open = false,
-                Some(char) if is_open => record.text.push(char),
+                Some(char) if is_open => {
+                    record.spans_lines |= matches!(char, '\r' | '\n');
+                    record.text.push(char);
+                }
                 Some(char) if char == self.delimiter => break true,
                 Some('\r') => {
                     self.skips('\n')?;
@@ -206,10 +242,10 @@ impl Records {
                 Some(_) if is_quoted => {
                     return Err(format!(
                         "text follows the quoted field on line {line}; write a quote inside a field \
-                         as \"\", or set `delimiter` under `from`"
+                         as \"\", or set `delimiter` under `from`; {UNQUOTED}"
                     ));
                 }
-                Some('"') if is_blank => {
+                Some('"') if is_blank && self.has_quotes => {
                     record.text.truncate(start);
                     (is_quoted, is_open) = (true, true);
                 }
@@ -219,9 +255,26 @@ impl Records {
                 }
             }
         };
-        record.fields.push((start, record.text.len(), is_quoted));
+        record.fields.push((start, record.text.len(), is_quoted || is_escaped));
         Ok(has_more)
     }
+}
+
+/// Returns the character that a backslash and `char` stand for.
+fn unescaped(char: char) -> Option<char> {
+    Some(match char {
+        '0' => '\0',
+        'b' => '\u{8}',
+        'f' => '\u{c}',
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        'v' => '\u{b}',
+        'Z' => '\u{1a}',
+        'N' => 'N',
+        _ if char.is_alphanumeric() => return None,
+        _ => char,
+    })
 }
 
 fn chunk(file: &mut File) -> Result<Vec<u8>, String> {

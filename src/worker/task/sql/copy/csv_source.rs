@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::batch::{Form, bytes_of};
 use super::csv_locale::{DateOrder, Locale};
-use super::csv_records::{Record, Records};
+use super::csv_records::{Record, Records, UNQUOTED};
 use super::fit::Type;
 use super::pipe::{Fault, Inlet, shown};
 use super::table::Field;
@@ -28,8 +28,11 @@ pub(super) struct Import {
     levels_up: usize,
     delimiter: Option<char>,
     header: Option<bool>,
+    null_text: Option<String>,
+    /// Whether fields can be quoted.
+    quote: Option<bool>,
     #[serde(default)]
-    null_text: String,
+    escape: bool,
     encoding: Option<String>,
     decimal: Option<char>,
     date_order: Option<DateOrder>,
@@ -55,6 +58,11 @@ impl Import {
         self.skip_columns.iter().any(|skipped| skipped == name)
     }
 
+    /// A file with escapes has `\N` for NULL, so its empty fields are values.
+    fn is_empty(&self, record: &Record) -> bool {
+        record.is_blank() && !(self.escape && record.fields().len() > 1)
+    }
+
     fn file(&self) -> Result<File, String> {
         let path = Path::new(&self.csv);
         if path.components().skip(self.levels_up).any(|part| part == Component::ParentDir) {
@@ -75,6 +83,7 @@ impl Import {
     /// Opens the file and reads its header. A file without a header has the `listed` columns.
     pub(super) fn open(&self, listed: Option<&[String]>) -> Result<CsvSource<'_>, String> {
         let mut records = Records::open(self.file()?, self.encoding.as_deref())?;
+        (records.has_quotes, records.has_escapes) = (self.quote != Some(false), self.escape);
         records.start(self.skip_lines, self.delimiter)?;
         let mut names = listed.unwrap_or_default().to_vec();
         if self.header != Some(false) {
@@ -99,7 +108,7 @@ impl Import {
     pub(super) fn line_of(&self, mut row: u64) -> Option<u64> {
         let (mut records, mut record) = (self.open(None).ok()?.records, Record::default());
         while row > 0 && records.read(&mut record).ok()? {
-            row -= u64::from(!record.is_blank());
+            row -= u64::from(!self.is_empty(&record));
         }
         Some(record.line)
     }
@@ -121,9 +130,12 @@ impl CsvSource<'_> {
                 && !matches!(column.kind, Type::Integer(..)),
         });
         let mut locales: Vec<Locale> = locales.collect();
-        let (mut record, mut blank) = (Record::default(), 0_u64);
+        let (mut record, mut blank, mut is_sure) =
+            (Record::default(), 0_u64, import.quote.is_some());
+        let null_text =
+            import.null_text.as_deref().unwrap_or(if import.escape { "\\N" } else { "" });
         while self.records.read(&mut record).map_err(Failure::permanent)? {
-            if record.is_blank() {
+            if import.is_empty(&record) {
                 blank += 1;
                 if blank.is_multiple_of(BLANK_ROWS_PER_PAUSE) {
                     tokio::task::yield_now().await;
@@ -131,9 +143,22 @@ impl CsvSource<'_> {
                 continue;
             }
             self.check_shape(&record).map_err(Failure::permanent)?;
+            if !is_sure && record.may_be_several(self.records.delimiter) {
+                let doubt = format!(
+                    "quotes join the row on line {} with the next lines, which look like rows too; \
+                     {UNQUOTED}, or else `quote: double`",
+                    record.line
+                );
+                // Only files with these delimiters are commonly written without quoting.
+                if matches!(self.records.delimiter, '\t' | '|') {
+                    return Err(Failure::permanent(doubt).into());
+                }
+                log_line(format_args!("warning: {}: {doubt}", import.csv));
+                is_sure = true;
+            }
             let named = record.fields().zip(&self.names).filter(|(_, name)| import.takes(name));
             for ((((text, is_quoted), _), column), locale) in named.zip(columns).zip(&mut locales) {
-                if !is_quoted && text == import.null_text {
+                if !is_quoted && text == null_text {
                     inlet.push(Form::Null, "")?;
                     continue;
                 }

@@ -6,7 +6,9 @@ use quorate_spec::sql::Statement;
 
 use super::batch::Batch;
 use super::pipe::{Fault, Inlet, Outlet};
+use super::spool::Spool;
 use super::table::{Field, Table, TableName};
+use super::zones::Clock;
 use crate::task::child::log_line;
 use crate::task::sql::session::{Session, Values};
 
@@ -30,6 +32,28 @@ pub(in super::super) trait Driver: Session {
 
     /// Loads all rows. After a failure, the session must still answer.
     async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault>;
+
+    /// Fails unless the table keeps the values that were `sent` to its unproven columns.
+    async fn verify(&mut self, table: &Table, sent: &mut Spool<Batch>) -> Result<(), Fault>;
+
+    /// Returns the session's time zone.
+    async fn clock(&mut self) -> Result<Clock, Fault>;
+
+    /// Starts a transaction's work by waiting for other copies that replace rows of a table. Returns
+    /// `false` if the server has no lock for that.
+    async fn lock(&mut self, name: &TableName) -> Result<bool, Fault>;
+
+    /// Lists the tables whose rows a deletion from a table would delete or change.
+    async fn dependents(&mut self, name: &TableName) -> Result<Vec<Dependent>, Fault>;
+}
+
+/// A table with a foreign key, and whether that key refers to the table itself.
+pub(in super::super) type Dependent = (String, bool);
+
+/// Reads rows that hold the name of a [`Dependent`], and 1 or 0.
+pub(in super::super) fn dependents(rows: Vec<Vec<String>>) -> Vec<Dependent> {
+    let pairs = rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok());
+    pairs.map(|[name, is_own]| (name, is_own == "1")).collect()
 }
 
 /// A session that answers the copy's own queries, natively or through JDBC.

@@ -1,7 +1,7 @@
 //! Converts a value for its target column, or says why the column would change it.
 //!
 //! Every database silently rounds or cuts some values, even in its strictest mode. The checks here
-//! cover those cases. The server still has the last word on everything else.
+//! cover the types whose rules are known. For the others, [`verify`](super::verify) asks the server.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,8 @@ use jiff::civil::Time;
 
 use super::batch::{Form, bytes_of, hex_text};
 use super::moment::{Moment, time_of_day};
-use super::number::{Decimal, is_machine_number, longest_fraction};
+use super::number::{Decimal, float_text, is_machine_number, longest_fraction};
+use super::zones::{Zone, Zones};
 
 /// The values that a column holds unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,10 @@ pub(in super::super) enum Type {
     ShortText(usize),
     /// With the length to which the column pads a value.
     Bytes(Option<usize>),
+    /// PostgreSQL's string of bits, with its length if that is fixed.
+    Bits(Option<usize>),
+    /// MySQL's `BIT`, which is a number.
+    BitNumber,
     Date,
     /// With the number of digits in the fraction of a second.
     Time(usize),
@@ -40,6 +45,11 @@ pub(in super::super) enum Type {
     Choice,
     /// MySQL's `JSON`, which stores a number in 64 bits.
     Json,
+    /// JSON or a list, whose spelling a server may change.
+    Tree,
+    Uuid,
+    /// PostgreSQL's `money`, which also takes its own text, such as `$1.50`.
+    Money,
     /// A decimal in SQLite, which is stored in 64 bits.
     MachineNumber,
     /// A column in SQLite that converts text to a number where it can.
@@ -48,16 +58,6 @@ pub(in super::super) enum Type {
     Rounding(usize),
     /// A column that takes each value in its own form.
     Any,
-}
-
-/// How a column takes a time with an offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Zone {
-    Kept,
-    /// As the time in UTC, without the offset.
-    Utc,
-    /// Not at all, because the session reads times in another zone.
-    Local,
 }
 
 /// A converted value, or the rest of a sentence about the value that says why it does not fit.
@@ -75,18 +75,23 @@ impl Type {
     pub(in super::super) fn is_number(&self) -> bool {
         matches!(
             self,
-            Self::Integer(..) | Self::Decimal(_) | Self::Float { .. } | Self::MachineNumber
+            Self::Integer(..)
+                | Self::Decimal(_)
+                | Self::Float { .. }
+                | Self::MachineNumber
+                | Self::BitNumber
+                | Self::Money
         )
     }
 
     /// Converts a value that is not null.
-    pub(in super::super) fn fit<'t>(&self, form: Form, text: &'t str) -> Fitted<'t> {
+    pub(in super::super) fn fit<'t>(&self, form: Form, text: &'t str, zones: &Zones) -> Fitted<'t> {
         if form == Form::Bytes && !matches!(self, Self::Bytes(_) | Self::Any | Self::PrefersNumbers)
         {
             // MySQL returns the result of many string functions as bytes.
             let decoded = bytes_of(text).and_then(|bytes| String::from_utf8(bytes).ok());
             let decoded = decoded.ok_or("is binary data; encode it as text in the query")?;
-            return self.fit(Form::Text, &decoded).map(|(form, it)| (form, it.into_owned().into()));
+            return self.fit(Form::Text, &decoded, zones).map(owned);
         }
         match self {
             Self::Bool => {
@@ -107,21 +112,79 @@ impl Type {
                 Err(format!("is too long: {} bytes", text.len()))
             }
             Self::Bytes(length) => bytes(form, text, *length),
-            Self::Date | Self::Time(_) | Self::Timestamp(..) => self.time(form, text.trim()),
+            Self::Date | Self::Time(_) | Self::Timestamp(..) => self.time(form, text.trim(), zones),
+            Self::Bits(length) if form.is_number() => {
+                let number = text.parse::<u64>().ok().zip(*length);
+                let (number, length) =
+                    number.ok_or("is a number; cast it to its digits in the query")?;
+                Ok((Form::Other, format!("{number:0length$b}").into()))
+            }
+            Self::BitNumber => match u64::from_str_radix(text, 2) {
+                Ok(number) if form == Form::Other => Ok((Form::Number, number.to_string().into())),
+                _ => Self::Integer(0, u64::MAX.into()).number(form, text.trim()),
+            },
             Self::Json if has_long_number(text) => {
                 Err("has a number that would be rounded; use a text column".to_owned())
             }
             Self::PrefersNumbers if changes_as_number(form, text) => {
                 Err("would be stored as another number; declare the column as TEXT".to_owned())
             }
+            Self::Money if text.contains(['$', '€', '£', '¥']) || form == Form::Other => {
+                Self::Rounding(2).fit(form, text, zones)
+            }
+            Self::Money => Self::Decimal(Some((19, 2))).number(form, text.trim()),
+            // The server would read `1,5 hours` as a day and five hours.
+            Self::Rounding(6..) if has_decimal_comma(text) => {
+                Err("has a comma in a number; write a point".to_owned())
+            }
             Self::Rounding(digits) if longest_fraction(text) > *digits => Err(rounded()),
             Self::Text { .. }
             | Self::ShortText(_)
+            | Self::Bits(_)
+            | Self::Tree
+            | Self::Uuid
             | Self::Choice
             | Self::Json
             | Self::Rounding(_) => Ok((Form::Text, text.into())),
             Self::PrefersNumbers | Self::Any => Ok((form, text.into())),
         }
+    }
+
+    /// Converts a value that [`Self::fit`] has refused, if rounding makes it fit.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have nothing to round")]
+    pub(super) fn round<'t>(
+        &self,
+        form: Form,
+        text: &'t str,
+        zones: &Zones,
+    ) -> Option<(Form, Cow<'t, str>)> {
+        let to_scale = |scale: i64| Some(Decimal::parse(text.trim())?.rounded(scale).plain());
+        let finite = |float: &f64| float.is_finite();
+        let near = match *self {
+            Self::Integer(..) => to_scale(0)?,
+            Self::Decimal(Some((_, scale))) | Self::Float { scale: Some(scale), .. } => {
+                to_scale(scale)?
+            }
+            Self::Float { is_single: true, .. } => {
+                float_text(text.trim().parse::<f32>().ok().filter(|float| float.is_finite())?)
+            }
+            Self::Float { .. } | Self::MachineNumber => {
+                float_text(text.trim().parse().ok().filter(finite)?)
+            }
+            Self::Date => Moment::parse(text.trim())?.civil.date().to_string(),
+            // The fraction is cut, so that the time stays on its day.
+            Self::Time(digits) | Self::Timestamp(digits, _) => {
+                let (whole, rest) = text.split_once('.')?;
+                let zone = rest.trim_start_matches(|char: char| char.is_ascii_digit());
+                let kept = &rest[..digits.min(rest.len() - zone.len())];
+                [whole, if kept.is_empty() { "" } else { "." }, kept, zone].concat()
+            }
+            Self::Json | Self::Money | Self::Rounding(_) if form != Form::Bytes => {
+                return Some((Form::Text, text.into()));
+            }
+            _ => return None,
+        };
+        self.fit(form, &near, zones).ok().map(owned)
     }
 
     fn number<'t>(&self, form: Form, text: &'t str) -> Fitted<'t> {
@@ -176,7 +239,7 @@ impl Type {
         Ok((Form::Number, plain.into()))
     }
 
-    fn time<'t>(&self, form: Form, text: &'t str) -> Fitted<'t> {
+    fn time<'t>(&self, form: Form, text: &'t str, zones: &Zones) -> Fitted<'t> {
         let within = |digits: usize, text: Cow<'t, str>| {
             if longest_fraction(&text) > digits { Err(rounded()) } else { Ok((Form::Time, text)) }
         };
@@ -211,21 +274,22 @@ impl Type {
             }
             return Ok((Form::Time, text[..10].into()));
         };
-        let suffix = match (moment.offset, zone) {
-            (None, _) | (_, Zone::Utc) => "",
-            (_, Zone::Kept) => "+00:00",
-            (_, Zone::Local) => {
-                return Err(
-                    "has an offset; set the time zone to UTC in the target's URL".to_owned()
-                );
-            }
-        };
+        let moment = zones.convert(moment, zone)?;
+        let suffix = if moment.offset.is_some() { "+00:00" } else { "" };
         within(digits, (moment.text().ok_or("is out of range")? + suffix).into())
     }
 }
 
+fn owned<'t>((form, text): (Form, Cow<'_, str>)) -> (Form, Cow<'t, str>) {
+    (form, text.into_owned().into())
+}
+
+/// The ways to get a value into a column that would change it.
+pub(super) const REMEDY: &str =
+    "change it in the source, widen the column, or list the column in `allow_rounding`";
+
 fn rounded() -> String {
-    "would be rounded; round it in the source, or widen the column".to_owned()
+    format!("would be rounded; {REMEDY}")
 }
 
 fn flag(text: &str) -> Option<bool> {
@@ -235,6 +299,9 @@ fn flag(text: &str) -> Option<bool> {
 }
 
 fn bytes(form: Form, text: &str, length: Option<usize>) -> Fitted<'_> {
+    if form.is_number() || matches!(form, Form::Bool | Form::Other) {
+        return Err("is not binary data or text; cast it in the query".to_owned());
+    }
     let hex: Cow<'_, str> =
         if form == Form::Bytes { text.into() } else { hex_text(text.as_bytes()).into() };
     let count = (hex.len() / 2).saturating_sub(1);
@@ -242,6 +309,11 @@ fn bytes(form: Form, text: &str, length: Option<usize>) -> Fitted<'_> {
         Some(length) if length != count => Err(format!("has {count} bytes instead of {length}")),
         Some(_) | None => Ok((Form::Bytes, hex)),
     }
+}
+
+fn has_decimal_comma(text: &str) -> bool {
+    let is_inside = |it: &[u8]| it[0].is_ascii_digit() && it[1] == b',' && it[2].is_ascii_digit();
+    !text.starts_with('{') && text.as_bytes().windows(3).any(is_inside)
 }
 
 fn has_long_number(json: &str) -> bool {

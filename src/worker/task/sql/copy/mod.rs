@@ -18,12 +18,16 @@ mod csv_source;
 mod csv_target;
 pub(super) mod driver;
 pub(super) mod fit;
-mod moment;
+pub(super) mod moment;
 pub(super) mod number;
 pub(super) mod pipe;
+mod replace;
 mod source;
+pub(super) mod spool;
 pub(super) mod table;
 mod transfer;
+pub(super) mod verify;
+pub(super) mod zones;
 
 use std::cell::Cell;
 
@@ -54,6 +58,8 @@ struct Sides {
 pub(super) struct Job {
     reading: Reading,
     load: Load,
+    /// Whether the target's connection names a time zone.
+    names_zone: bool,
 }
 
 #[derive(Debug)]
@@ -87,6 +93,17 @@ struct Load {
     columns: Option<Vec<String>>,
     /// The condition for the rows to delete.
     replace: Option<String>,
+    #[serde(default)]
+    cascade: bool,
+    allow_rounding: Option<Rounding>,
+}
+
+/// The columns whose values may change.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Rounding {
+    All(bool),
+    Columns(Vec<String>),
 }
 
 /// The kind `copy`.
@@ -159,7 +176,8 @@ pub(in crate::task) async fn execute(
         }
         Destination::Table(load) => {
             let target = resolve(&load.connection).map_err(|it| prefixed("to", &it))?;
-            params.copy = Some(Box::new(Job { reading, load }));
+            params.timezone.clone_from(&target.timezone);
+            params.copy = Some(Box::new(Job { reading, load, names_zone: target.names_zone() }));
             let done = run_on(&target, &params, identity).await;
             (done, params.copy.as_ref().is_some_and(|job| job.reading.is_active.get()))
         }

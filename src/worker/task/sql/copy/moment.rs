@@ -9,14 +9,14 @@ use jiff::civil::{Date, DateTime, Time};
 use super::number::is_digits;
 
 /// A date with a time of day, which is midnight if the text has none.
-pub(super) struct Moment {
+pub(in super::super) struct Moment {
     pub(super) civil: DateTime,
     /// Seconds east of UTC.
-    pub(super) offset: Option<i64>,
+    pub(in super::super) offset: Option<i64>,
 }
 
 impl Moment {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(in super::super) fn parse(text: &str) -> Option<Self> {
         let (date, rest) = text.split_at_checked(10)?;
         let date = date.parse::<Date>().ok().filter(|_| date.as_bytes()[4] == b'-')?;
         if rest.is_empty() {
@@ -29,10 +29,12 @@ impl Moment {
     }
 
     /// Writes the date and the time, in UTC if there is an offset.
-    pub(super) fn text(&self) -> Option<String> {
-        let shift = SignedDuration::from_secs(self.offset.unwrap_or(0));
-        let civil = self.civil.checked_sub(shift).ok()?;
-        Some(format!("{} {}", civil.date(), civil.time()))
+    pub(in super::super) fn text(&self) -> Option<String> {
+        self.in_utc().map(|civil| format!("{} {}", civil.date(), civil.time()))
+    }
+
+    pub(super) fn in_utc(&self) -> Option<DateTime> {
+        self.civil.checked_sub(SignedDuration::from_secs(self.offset.unwrap_or(0))).ok()
     }
 }
 
@@ -54,7 +56,7 @@ pub(super) fn time_of_day(text: &str) -> Option<Time> {
     format!("{hour:02}:{rest}").parse().ok()
 }
 
-fn offset(zone: &str) -> Option<i64> {
+pub(super) fn offset(zone: &str) -> Option<i64> {
     if matches!(zone, "Z" | "UTC") {
         return Some(0);
     }

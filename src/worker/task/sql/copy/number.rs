@@ -48,6 +48,24 @@ impl Decimal {
         is_same(format!("{float:e}")) || places < 1_000 && is_same(format!("{float:.places$e}"))
     }
 
+    /// Rounds to `scale` digits after the point, and a half away from zero.
+    pub(super) fn rounded(self, scale: i64) -> Self {
+        if self.has_scale(scale) {
+            return self;
+        }
+        let kept = usize::try_from(self.digits.len() as i64 + self.exponent + scale).ok();
+        let (head, tail) = kept.map_or(("", ""), |kept| self.digits.split_at(kept));
+        let mut digits = format!("0{head}");
+        if tail >= "5" {
+            let nines = digits.len() - digits.trim_end_matches('9').len();
+            digits.truncate(digits.len() - nines);
+            let last = digits.pop().and_then(|digit| digit.to_digit(10)).unwrap_or(0);
+            digits = format!("{digits}{}{}", last + 1, "0".repeat(nines));
+        }
+        let sign = if self.is_negative { "-" } else { "" };
+        Self::parse(&format!("{sign}{digits}e{}", -scale)).unwrap_or(self)
+    }
+
     /// Writes the number without an exponent.
     pub(in super::super) fn plain(&self) -> String {
         let (sign, digits) = (if self.is_negative { "-" } else { "" }, &self.digits);
@@ -103,6 +121,19 @@ mod tests {
         }
         for text in ["", ".", "-", "1e", "1e9999", "1.2.3", "0x10", "1 ", "--1"] {
             assert_eq!(Decimal::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_half_is_rounded_away_from_zero() {
+        for (text, scale, rounded) in [
+            ("-9.995", 2, "-10"),
+            ("0.5", 0, "1"),
+            ("0.0049", 2, "0"),
+            ("0.0009", 2, "0"),
+            ("149", -2, "100"),
+        ] {
+            assert_eq!(Decimal::parse(text).unwrap().rounded(scale).plain(), rounded);
         }
     }
 

@@ -3,17 +3,15 @@
 //! The end of the rows is a message of its own, so a source that breaks cannot pass for a short one.
 
 use std::cell::Cell;
-use std::fs::File;
-use std::io::{BufReader, BufWriter, Seek as _};
 
-use bincode::config::standard;
-use bincode::serde::{decode_from_std_read, encode_into_std_write};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::batch::{Batch, Form};
 use super::fit::Type;
-use super::table::Column;
-use crate::task::child::Failure;
+use super::spool::{Items, Spool};
+use super::table::{Column, Table};
+use super::zones::{Clock, Zones};
+use crate::task::child::{Failure, log_line};
 use crate::task::sql::session::failure;
 
 /// How many batches the source may be ahead of the target.
@@ -61,19 +59,25 @@ pub(in super::super) fn shown(text: &str) -> String {
 
 type Message = Result<Option<Batch>, Fault>;
 
-/// Creates a pipe for rows with these target columns. `count` follows the rows that leave it.
+/// Creates a pipe for the rows of a table. `count` follows the rows that leave it.
 pub(in super::super) fn pipe<'p>(
-    columns: &'p [Column],
+    Table { columns, zones, .. }: &'p Table,
     count: &'p Cell<u64>,
-) -> (Inlet<'p>, Outlet<'p>) {
+) -> Result<(Inlet<'p>, Outlet<'p>), Failure> {
     let (sender, receiver) = channel(BATCHES_AHEAD);
-    let inlet = Inlet { columns, at: 0, batch: Batch::default(), sender };
-    (inlet, Outlet { receiver, count, spool: None })
+    let warned = Vec::new();
+    let inlet = Inlet { columns, zones, warned, at: 0, batch: Batch::default(), sender };
+    let unproven: Vec<bool> = columns.iter().map(Column::is_unproven).collect();
+    let sent = unproven.contains(&true).then(Spool::new).transpose()?;
+    Ok((inlet, Outlet { receiver, count, spooled: None, unproven, sent }))
 }
 
 /// The source's end, which converts each value for its column.
 pub(in super::super) struct Inlet<'p> {
     pub(in super::super) columns: &'p [Column],
+    zones: &'p Zones,
+    /// The positions of the columns whose assumed time zone is in the log.
+    warned: Vec<usize>,
     /// The position of the next cell in its row.
     at: usize,
     pub(in super::super) batch: Batch,
@@ -88,9 +92,23 @@ impl Inlet<'_> {
                 return Err(self.fault("the value is NULL, but the column is NOT NULL"));
             }
             self.batch.push(form, "");
+        } else if column.is_same {
+            self.batch.push(form, text);
         } else {
-            let (form, fitted) =
-                column.kind.fit(form, text).map_err(|it| self.misfit(text, &it))?;
+            let fitted = column.kind.fit(form, text, self.zones).or_else(|reason| {
+                let rounded = column.may_round.then(|| column.kind.round(form, text, self.zones));
+                rounded.flatten().ok_or(reason)
+            });
+            let (form, fitted) = fitted.map_err(|reason| self.misfit(text, &reason))?;
+            if self.zones.has_assumed.take() && !self.warned.contains(&self.at) {
+                self.warned.push(self.at);
+                log_line(format_args!(
+                    "warning: the times for column {} are converted in the time zone {}, which no \
+                     connection names; set `timezone` on the target's connection",
+                    column.label(),
+                    self.zones.target.name
+                ));
+            }
             if column.kind == Type::Choice
                 && fitted.trim().parse::<i128>().is_ok()
                 && !column.declared.contains(&format!("'{fitted}'"))
@@ -101,6 +119,19 @@ impl Inlet<'_> {
         }
         self.at += 1;
         Ok(())
+    }
+
+    /// Like [`Self::push`]. With a clock, the value is an instant that lacks its offset.
+    pub(in super::super) fn push_local(
+        &mut self,
+        form: Form,
+        text: &str,
+        clock: Option<&Clock>,
+    ) -> Result<(), Fault> {
+        match clock.map(|clock| clock.with_offset(text)) {
+            Some(instant) => self.push(form, &instant.map_err(|it| self.misfit(text, &it))?),
+            None => self.push(form, text),
+        }
     }
 
     /// Returns a fault at the next cell.
@@ -149,17 +180,19 @@ fn changed() -> Failure {
 pub(in super::super) struct Outlet<'p> {
     receiver: Receiver<Message>,
     count: &'p Cell<u64>,
-    spool: Option<BufReader<File>>,
+    spooled: Option<Items<Batch>>,
+    /// Whether each column needs to be verified.
+    unproven: Vec<bool>,
+    /// The values of those columns, if there are any.
+    pub(super) sent: Option<Spool<Batch>>,
 }
 
 impl Outlet<'_> {
     /// Returns the next batch, or `None` after the source has confirmed its last row.
     pub(in super::super) async fn next(&mut self) -> Message {
-        let batch: Option<Batch> = if let Some(spool) = &mut self.spool {
-            decode_from_std_read(spool, standard()).map_err(spool_failure)?
-        } else {
-            let message = self.receiver.recv().await;
-            message.ok_or_else(|| Failure::transient("the source ended early"))??
+        let batch: Option<Batch> = match &mut self.spooled {
+            Some(batches) => batches.next().transpose()?,
+            None => self.receive().await?,
         };
         if let Some(batch) = &batch {
             self.count.set(batch.before + batch.rows as u64);
@@ -167,23 +200,22 @@ impl Outlet<'_> {
         Ok(batch)
     }
 
+    async fn receive(&mut self) -> Message {
+        let message = self.receiver.recv().await;
+        let batch = message.ok_or_else(|| Failure::transient("the source ended early"))??;
+        if let Some((batch, sent)) = batch.as_ref().zip(self.sent.as_mut()) {
+            sent.push(&batch.only(&self.unproven))?;
+        }
+        Ok(batch)
+    }
+
     /// Moves all rows to a temporary file, so that the source can release its locks.
     pub(in super::super) async fn spool(&mut self) -> Result<(), Fault> {
-        let mut writer = BufWriter::new(tempfile::tempfile().map_err(spool_failure)?);
-        loop {
-            let batch = self.next().await?;
-            encode_into_std_write(&batch, &mut writer, standard()).map_err(spool_failure)?;
-            if batch.is_none() {
-                break;
-            }
+        let mut spool = Spool::new()?;
+        while let Some(batch) = self.next().await? {
+            spool.push(&batch)?;
         }
-        let mut file = writer.into_inner().map_err(spool_failure)?;
-        file.rewind().map_err(spool_failure)?;
-        self.spool = Some(BufReader::new(file));
+        self.spooled = Some(spool.items()?);
         Ok(())
     }
-}
-
-fn spool_failure(error: impl std::fmt::Display) -> Failure {
-    Failure::transient(format!("cannot keep the rows in a temporary file: {error}"))
 }

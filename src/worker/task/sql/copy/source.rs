@@ -10,6 +10,7 @@ use super::csv_source::CsvSource;
 use super::driver::{Driver, Shape};
 use super::pipe::{Fault, Inlet, prefixed};
 use super::table::Field;
+use super::zones::Clock;
 use super::{Origin, Reading, resolve};
 use crate::task::child::{AttemptIdentity, Failure};
 use crate::task::sql::connection::Target;
@@ -21,7 +22,7 @@ use crate::task::sql::settle::Attempt;
 use crate::task::sql::sqlite::Sqlite;
 use crate::task::sql::transaction::Effect;
 use crate::task::sql::work::claim;
-use crate::task::sql::{Params, Task};
+use crate::task::sql::{Params, Task, offsets, zone};
 
 /// How long a task tries to close the source's session, or to end its query.
 const END_TIME_MAX: Duration = Duration::from_secs(3);
@@ -30,6 +31,7 @@ const END_TIME_MAX: Duration = Duration::from_secs(3);
 pub(super) struct Source<'s> {
     pub(super) fields: Vec<Field>,
     pub(super) is_sqlite: bool,
+    pub(super) clock: Clock,
     rows: Box<dyn Rows + 's>,
     pub(super) reading: &'s Reading,
 }
@@ -79,6 +81,7 @@ impl Reading {
                 file.map(|file| Source {
                     fields: file.fields(),
                     is_sqlite: false,
+                    clock: Clock::default(),
                     rows: Box::new(file),
                     reading: self,
                 })
@@ -112,18 +115,25 @@ impl Reading {
         params: &'s Params,
     ) -> Result<Source<'s>, Fault> {
         let mut session = attempt.connect::<S>().await?;
-        let task = Task::new(params, session.dialect(), session.abilities())?;
+        let mut task = Task::new(params, session.dialect(), session.abilities())?;
         if !task.effects().map(|(_, effect)| effect).eq([Effect::Read]) {
             return Err(Failure::permanent("`query` must be one SELECT statement").into());
         }
         claim(&mut session, attempt.identity, false).await?;
+        if let Some(name) = &attempt.target.timezone {
+            zone::set(&mut session, name).await?;
+        }
+        offsets::adapt(&mut session, &mut task).await?;
+        let mut clock = session.clock().await?;
+        clock.is_stated |= attempt.target.names_zone();
         self.is_active.set(true);
         let fields = session.describe_query((&task.statements[0], &task.values)).await?;
         if fields.is_empty() {
             return Err(Failure::permanent("the query returns no columns").into());
         }
         let is_sqlite = task.dialect == Dialect::Sqlite;
-        Ok(Source { fields, is_sqlite, rows: Box::new(Cursor(Some(session), task)), reading: self })
+        let rows = Box::new(Cursor(Some(session), task));
+        Ok(Source { fields, is_sqlite, clock, rows, reading: self })
     }
 
     /// Says that a failure is the source's, unless it is about a value.

@@ -1,22 +1,26 @@
 //! The target table: its name, its columns, and which column each field of the source goes to.
 
+use super::Rounding;
 use super::batch::Form;
 use super::fit::Type;
 use super::pipe::shown;
+use super::zones::{Clock, Zones};
 use crate::task::child::{Failure, log_line};
 
 /// A column of the source.
 pub(in super::super) struct Field {
     pub(in super::super) name: String,
     pub(in super::super) form: Form,
-    /// Whether times are in UTC although the driver gives them no offset.
-    pub(in super::super) is_utc: bool,
+    /// The zone of instants to which the driver gives no offset.
+    pub(in super::super) clock: Option<Clock>,
+    /// Whether the values are floats of 32 bits that arrive with the digits of a double.
+    pub(in super::super) is_widened: bool,
     pub(in super::super) wire: Option<Wire>,
 }
 
 impl Field {
     pub(in super::super) fn new(name: &str, form: Form) -> Self {
-        Self { name: name.to_owned(), form, is_utc: false, wire: None }
+        Self { name: name.to_owned(), form, clock: None, is_widened: false, wire: None }
     }
 }
 
@@ -38,11 +42,31 @@ pub(in super::super) struct Column {
     /// Set where the server might replace a null, or reject it without naming the column.
     pub(in super::super) rejects_null: bool,
     pub(in super::super) wire: Option<Wire>,
+    pub(in super::super) proof: Proof,
+    /// Whether the source's column has the same type.
+    pub(in super::super) is_same: bool,
+    pub(in super::super) may_round: bool,
+}
+
+/// How a copy knows that a column keeps a value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in super::super) enum Proof {
+    /// By the known rules of its type.
+    Rules,
+    /// The server shows what it stores.
+    Shown,
+    /// The server compares what it stores with the value in this wider type.
+    Cast(&'static str),
 }
 
 impl Column {
     pub(in super::super) fn new(name: String, declared: String, kind: Type) -> Self {
-        Self { name, declared, kind, rejects_null: false, wire: None }
+        let (proof, is_same, may_round) = (Proof::Rules, false, false);
+        Self { name, declared, kind, rejects_null: false, wire: None, proof, is_same, may_round }
+    }
+
+    pub(in super::super) fn is_unproven(&self) -> bool {
+        self.proof != Proof::Rules && !self.is_same && !self.may_round
     }
 
     pub(in super::super) fn label(&self) -> String {
@@ -60,17 +84,31 @@ pub(in super::super) struct Table {
     pub(in super::super) columns: Vec<Column>,
     /// Whether rows pass in PostgreSQL's binary format, because every value is sure to fit.
     pub(in super::super) is_binary: bool,
+    pub(in super::super) zones: Zones,
 }
 
 impl Table {
     pub(in super::super) fn new(name: String, columns: Vec<Column>) -> Self {
-        Self { name, columns, is_binary: false }
+        Self { name, columns, is_binary: false, zones: Zones::default() }
     }
 
     /// Makes the table take rows only as cells.
     pub(in super::super) fn without_binary(mut self) -> Self {
         self.columns.iter_mut().for_each(|column| column.wire = None);
         self
+    }
+
+    pub(super) fn allow_rounding(&mut self, allowed: &Rounding) -> Result<(), String> {
+        let names = match allowed {
+            Rounding::All(false) => Vec::new(),
+            Rounding::All(true) => self.columns.iter().map(|it| it.name.clone()).collect(),
+            Rounding::Columns(names) => {
+                let found = names.iter().map(|name| self.find(name).map(|it| it.name.clone()));
+                found.collect::<Result<_, _>>()?
+            }
+        };
+        self.columns.iter_mut().for_each(|column| column.may_round = names.contains(&column.name));
+        Ok(())
     }
 
     /// Keeps the column of each field, in the order of the fields.
@@ -91,7 +129,9 @@ impl Table {
         };
         let mut columns: Vec<Column> = Vec::new();
         for name in names {
-            let column = self.find(name)?;
+            let column = self.find(name).map_err(|problem| {
+                problem + ". Rename the column in the source, or set `columns` under `to`"
+            })?;
             if columns.iter().any(|earlier| earlier.name == column.name) {
                 return Err(format!(
                     "the source has two columns for {:?}; rename one",
@@ -108,11 +148,13 @@ impl Table {
         if !rest.is_empty() {
             log_line(format_args!("note: these columns get their defaults: {}", rest.join(", ")));
         }
-        let is_binary = fields.iter().zip(&columns).all(|(field, column)| {
+        for (field, column) in fields.iter().zip(&mut columns) {
             let pair = field.wire.zip(column.wire);
-            pair.is_some_and(|(from, to)| from == to || from.oid == to.oid && to.modifier < 0)
-        });
-        Ok(Self { name: self.name, columns, is_binary })
+            column.is_same =
+                pair.is_some_and(|(from, to)| from == to || from.oid == to.oid && to.modifier < 0);
+        }
+        let is_binary = columns.iter().all(|column| column.is_same);
+        Ok(Self { columns, is_binary, ..self })
     }
 
     fn find(&self, name: &str) -> Result<&Column, String> {
@@ -127,8 +169,7 @@ impl Table {
         }
         let known: Vec<_> = self.columns.iter().map(|column| column.name.as_str()).collect();
         Err(format!(
-            "table {} has no column {}; its columns are {:.300}. Rename the column in the source, \
-             or set `columns` under `to`",
+            "table {} has no column {}; its columns are {:.300}",
             self.name,
             shown(name),
             known.join(", ")

@@ -12,12 +12,13 @@ use super::csv_target::Export;
 use super::driver::Driver;
 use super::fit::Type;
 use super::pipe::{Fault, Outlet, pipe};
+use super::replace::Sqlite;
 use super::source::Source;
 use super::table::{Column, Table, TableName};
-use super::{Job, Origin, Reading};
+use super::{Job, Origin, Reading, replace};
 use crate::task::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
+use crate::task::sql::Params;
 use crate::task::sql::session::Session;
-use crate::task::sql::{Params, Query, Task};
 
 /// The interval between progress lines grows with the time spent, between these bounds.
 const REPORT_MIN: Duration = Duration::from_secs(5);
@@ -53,55 +54,57 @@ impl<S: Driver> Loader for S {
 /// Returns the numbers of copied and deleted rows.
 async fn load<S: Driver>(
     session: &mut S,
-    Job { reading, load }: &Job,
+    Job { reading, load, names_zone }: &Job,
     params: &Params,
     identity: &AttemptIdentity,
 ) -> Result<(u64, u64), Fault> {
     let (name, listed) = (TableName::parse(&load.table)?, load.columns.as_deref());
     let from_csv = matches!(reading.from, Origin::File(_));
-    let source = reading.open(listed, identity).await?;
     session.command(S::BEGIN).await?;
-    let table = session.describe_table(&name, from_csv).await?;
+    // The source is opened later, so the last copy to commit has the newest rows.
+    let is_alone = load.replace.is_some() && replace::take_turn(session, &name).await?;
+    let source = reading.open(listed, identity).await?;
+    let mut table = session.describe_table(&name, from_csv).await?;
+    if let Some(condition) = load.replace.as_deref().filter(|_| !load.cascade) {
+        replace::refuse_cascades(session, &name, condition).await?;
+    }
+    if let Some(allowed) = &load.allow_rounding {
+        let refuse = |problem| Failure::permanent(format!("allow_rounding: {problem}"));
+        table.allow_rounding(allowed).map_err(refuse)?;
+    }
+    (table.zones.source, table.zones.target) = (source.clock.clone(), session.clock().await?);
+    table.zones.target.is_stated |= names_zone;
     let table = table.select(&source.fields, listed).map_err(|problem| {
         let help = ". To leave out a column or a title, set `skip_columns` or `skip_lines`";
         Failure::permanent(problem + if from_csv { help } else { "" })
     })?;
-    // In one SQLite file, a reader and a large transaction would wait for each other.
-    let needs_spool = source.is_sqlite && session.dialect() == Dialect::Sqlite;
-    transfer(source, &table, async |outlet: &mut Outlet<'_>| {
-        if needs_spool {
+    let sqlite = match (session.dialect() == Dialect::Sqlite, source.is_sqlite) {
+        (true, true) => Sqlite::Both,
+        (true, false) => Sqlite::Target,
+        (false, _) => Sqlite::No,
+    };
+    let condition = load.replace.as_deref();
+    let params = &replace::in_stored_form(&table, condition.unwrap_or_default(), params, sqlite);
+    let write = async |outlet: &mut Outlet<'_>| {
+        // In one SQLite file, a reader and a large transaction would wait for each other.
+        if sqlite == Sqlite::Both {
             outlet.spool().await?;
         }
-        let deleted = match &load.replace {
-            Some(condition) => delete(session, &table, condition, params).await?,
+        let deleted = match condition {
+            Some(condition) => replace::delete(session, &table, condition, params).await?,
             None => 0,
         };
         session.write_rows(&table, outlet).await?;
+        if let Some(condition) = condition {
+            replace::check(session, (&table, reading.count.get(), is_alone), condition, params)
+                .await?;
+        }
+        if let Some(sent) = &mut outlet.sent {
+            session.verify(&table, sent).await?;
+        }
         Ok(deleted)
-    })
-    .await
-}
-
-async fn delete<S: Session>(
-    session: &mut S,
-    table: &Table,
-    condition: &str,
-    params: &Params,
-) -> Result<u64, Failure> {
-    let params = Params {
-        query: Some(Query::Script(format!("DELETE FROM {} WHERE {condition}", table.name))),
-        params: params.params.clone(),
-        facts: params.facts,
-        ..Params::default()
     };
-    let task = Task::new(&params, session.dialect(), session.abilities())?;
-    let [statement] = &task.statements[..] else {
-        return Err(Failure::permanent("`replace` must be one condition, without a semicolon"));
-    };
-    let answer = session.run(statement, &task.values, true).await;
-    let deleted = answer.map_err(|cause| super::prefixed("replace", &cause))?.affected;
-    log_line(format_args!("replacing {deleted} rows of {}", table.name));
-    Ok(deleted)
+    transfer(source, &table, write).await
 }
 
 /// Copies the rows of a query to a file.
@@ -128,7 +131,7 @@ async fn transfer<T>(
     write: impl AsyncFnOnce(&mut Outlet<'_>) -> Result<T, Fault>,
 ) -> Result<(u64, T), Fault> {
     let (began, count) = (Instant::now(), &source.reading.count);
-    let (inlet, mut outlet) = pipe(&table.columns, count);
+    let (inlet, mut outlet) = pipe(table, count)?;
     let read = async {
         source.drain(table.is_binary, inlet).await;
         std::future::pending::<Infallible>().await

@@ -9,6 +9,8 @@ import java.math.BigInteger;
 import java.net.*;
 import java.sql.*;
 import java.time.*;
+import java.time.format.DateTimeFormatter;
+import java.time.temporal.TemporalAccessor;
 import java.util.*;
 import java.util.concurrent.*;
 import java.util.regex.Matcher;
@@ -33,9 +35,26 @@ final class Runner {
     private static final Pattern TEMPORAL = Pattern.compile(MOMENT + "|\\d\\d:[\\d:.]+");
     private static final Pattern NUMBER = Pattern.compile("-?\\d+(\\.\\d+)?([eE][+-]?\\d+)?");
     private static final Pattern ZEROS = Pattern.compile("\\.0*$|(\\.\\d*[1-9])0+$");
+    private static final Pattern JSON_TOKEN =
+        Pattern.compile("\"((?:[^\"\\\\]++|\\\\.)*+)\"|[^\\s,\"\\[\\]]+|[\\[\\]\"]");
+    private static final Pattern JSON_ESCAPE = Pattern.compile("\\\\(?:u(....)|(.))");
+    /** The types of Oracle's instants, which java.sql.Types lacks. */
+    private static final int TIMESTAMPTZ = -101, TIMESTAMPLTZ = -102;
+    /** Oracle's scale for a number without one. */
+    private static final int NO_SCALE = -127;
 
     private enum Kind {
-        BOOL, INTEGER, DECIMAL, FLOAT, DATE, TIME, DATE_TIME, INSTANT, BYTES, JSON, LIST, TEXT, OTHER
+        BOOL, INTEGER, DECIMAL, FLOAT, DATE, TIME, DATE_TIME, INSTANT, INTERVAL, BYTES, JSON, LIST,
+        TEXT, OTHER
+    }
+
+    /** A value that has no standard text. The message ends with the remedy. */
+    private static final class UnknownValue extends SQLException {
+        private static final long serialVersionUID = 1;
+
+        UnknownValue(String message) {
+            super(message);
+        }
     }
 
     private interface Call<T> {
@@ -106,6 +125,10 @@ final class Runner {
     }
 
     private Connection connection;
+    /** The word after "jdbc:". */
+    private String scheme;
+    /** Whether the driver's text is the server's own, which has values that Java lacks. */
+    private boolean hasWireText;
     private boolean isManual;
     private boolean hasManyResults;
     private int fetchSize = ROWS_PER_FETCH;
@@ -219,6 +242,7 @@ final class Runner {
             case "fetch": return fetch(Boolean.parseBoolean(request.next()));
             case "describe": return describe(request);
             case "insert": insert(request); return null;
+            case "dependents": return dependents(request);
             case "commit": if (isManual) { connection.commit(); } return null;
             case "rollback": if (isManual) { connection.rollback(); } return null;
             case "ping": return optional(() -> connection.isValid(0), !connection.isClosed());
@@ -261,6 +285,8 @@ final class Runner {
     /** Connects and describes the server. Returns null if no driver accepts the URL. */
     private Object open(Iterator<String> request) throws Exception {
         String url = request.next();
+        scheme = url.split(":")[1];
+        hasWireText = List.of("postgresql", "redshift", "mysql", "mariadb").contains(scheme);
         String name = request.next();
         List<URL> jars = new ArrayList<>();
         for (String jar; (jar = request.next()) != null; ) {
@@ -326,6 +352,35 @@ final class Runner {
             "commits_ddl", optional(() -> about.dataDefinitionCausesTransactionCommit()
                 || about.supportsDataManipulationTransactionsOnly(), true),
             "schema", Arrays.asList(optional(catalog, null), optional(schema, null)));
+    }
+
+    /** Lists the tables whose foreign keys act on a deletion. The name's parts come last first. */
+    private Object dependents(Iterator<String> request) throws SQLException {
+        DatabaseMetaData about = connection.getMetaData();
+        String[] parts =
+            {null, optional(connection::getSchema, null), optional(connection::getCatalog, null)};
+        for (int at = 0; request.hasNext(); at++) {
+            String part = request.next();
+            parts[at] = Boolean.parseBoolean(request.next()) ? part
+                : about.storesUpperCaseIdentifiers() ? part.toUpperCase(Locale.ROOT)
+                : about.storesLowerCaseIdentifiers() ? part.toLowerCase(Locale.ROOT) : part;
+        }
+        List<Object> found = new ArrayList<>();
+        try (ResultSet keys = about.getExportedKeys(parts[2], parts[1], parts[0])) {
+            while (keys.next()) {
+                String schema = keys.getString("FKTABLE_SCHEM");
+                String table = keys.getString("FKTABLE_NAME");
+                int rule = keys.getInt("DELETE_RULE");
+                if (rule != DatabaseMetaData.importedKeyNoAction
+                    && rule != DatabaseMetaData.importedKeyRestrict) {
+                    boolean isOwn = table.equals(parts[0]) && Objects.equals(schema, parts[1]);
+                    found.add(List.of(table, isOwn));
+                }
+            }
+        } catch (SQLFeatureNotSupportedException unsupported) {
+            System.out.println("cannot look for foreign keys that cascade: " + unsupported);
+        }
+        return found;
     }
 
     private void setManual(boolean wanted) throws SQLException {
@@ -403,15 +458,19 @@ final class Runner {
             int at = columns.size() + 1;
             String type = Objects.toString(optional(() -> about.getColumnTypeName(at), ""), "");
             int precision = Math.max(optional(() -> about.getPrecision(at), 0), 0);
-            kinds[at - 1] = kind(optional(() -> about.getColumnType(at), 0), type, precision);
+            int scale = optional(() -> about.getScale(at), 0);
+            // MySQL's string of bits is a number.
+            boolean isBits = scheme.matches("mysql|mariadb") && type.equals("BIT") && precision > 1;
+            kinds[at - 1] = isBits ? Kind.INTEGER
+                : kind(optional(() -> about.getColumnType(at), 0), type, precision);
             columns.add(object("name", Objects.toString(about.getColumnLabel(at), ""),
-                "kind", kinds[at - 1].name(), "type_name", type, "precision", precision,
-                "scale", Math.max(optional(() -> about.getScale(at), 0), 0)));
+                "kind", kinds[at - 1].name(), "type_name", type,
+                "precision", scale == NO_SCALE ? 0 : precision, "scale", Math.max(scale, 0)));
         }
         return object("rows", rows, "affected", affected, "columns", columns, "has_more", true);
     }
 
-    private Object fetch(boolean listsAsJson) throws SQLException {
+    private Object fetch(boolean isOutput) throws SQLException {
         List<Object> rows = new ArrayList<>();
         for (int chars = 0; chars < CHARS_PER_REPLY; chars++) {
             if (!cursor.next()) {
@@ -421,14 +480,39 @@ final class Runner {
             }
             List<String> cells = new ArrayList<>();
             for (Kind kind : kinds) {
-                boolean isRaw = kind == Kind.LIST && !listsAsJson;
-                String cell = read(cursor, cells.size() + 1, isRaw ? Kind.OTHER : kind);
+                String cell = cell(cells.size() + 1, kind, isOutput);
                 cells.add(cell);
                 chars += cell == null ? 4 : cell.length() + 4;
             }
             rows.add(cells);
         }
         return object("rows", rows, "has_more", true);
+    }
+
+    /** Reads a cell. An output may be the driver's text where a copy would have to fail. */
+    private String cell(int at, Kind kind, boolean isOutput) throws SQLException {
+        if (hasWireText) {
+            return wire(cursor, at, kind == Kind.LIST && !isOutput ? Kind.OTHER : kind);
+        }
+        if (isOutput && (kind == Kind.OTHER || kind == Kind.INTERVAL)) {
+            return cursor.getString(at);
+        }
+        try {
+            String text = typed(cursor, at, kind);
+            // ClickHouse's strings can hold any bytes, and its driver replaces the invalid ones.
+            if (!isOutput && text != null && text.codePoints().anyMatch(it -> it == 0xfffd
+                ? scheme.matches("clickhouse|ch") : Character.getType(it) == Character.SURROGATE)) {
+                throw new UnknownValue("text that is not valid Unicode; convert it to hex");
+            }
+            return text;
+        } catch (UnknownValue unknown) {
+            if (isOutput) {
+                return cursor.getString(at);
+            }
+            ResultSetMetaData about = cursor.getMetaData();
+            throw new SQLDataException(String.format("column \"%s\" (%s) has %s in the query",
+                about.getColumnLabel(at), about.getColumnTypeName(at), unknown.getMessage()));
+        }
     }
 
     private void insert(Iterator<String> request) throws SQLException {
@@ -474,13 +558,22 @@ final class Runner {
     }
 
     private static Kind kind(int type, String name, int precision) {
-        switch (name.toLowerCase(Locale.ROOT)) {
+        name = name.toLowerCase(Locale.ROOT);
+        if (type != Types.ARRAY && name.matches("timestamp.* with (local )?time zone")) {
+            return Kind.INSTANT;
+        }
+        if (type != Types.ARRAY && name.startsWith("interval ")) {
+            return Kind.INTERVAL;
+        }
+        if (name.matches("time(\\(\\d\\))? with time zone")) {
+            return Kind.OTHER;
+        }
+        switch (name) {
             case "json": case "jsonb": return Kind.JSON;
             case "binary_float": case "binary_double": return Kind.FLOAT;
             case "uuid": return Kind.TEXT;
             case "timetz": case "money": return type == Types.DECIMAL ? Kind.DECIMAL : Kind.OTHER;
-            case "timestamptz": case "datetimeoffset": case "timestamp with time zone":
-                return Kind.INSTANT;
+            case "timestamptz": case "datetimeoffset": return Kind.INSTANT;
             default: break;
         }
         switch (type) {
@@ -493,7 +586,8 @@ final class Runner {
             case Types.DATE: return Kind.DATE;
             case Types.TIME: return Kind.TIME;
             case Types.TIMESTAMP: return Kind.DATE_TIME;
-            case Types.TIMESTAMP_WITH_TIMEZONE: return Kind.INSTANT;
+            case Types.TIMESTAMP_WITH_TIMEZONE: case TIMESTAMPTZ: case TIMESTAMPLTZ:
+                return Kind.INSTANT;
             case Types.BINARY: case Types.VARBINARY: case Types.LONGVARBINARY: case Types.BLOB:
                 return Kind.BYTES;
             case Types.ARRAY: return Kind.LIST;
@@ -504,14 +598,137 @@ final class Runner {
         }
     }
 
-    /** Prefers the driver's text, which keeps values that Java lacks, such as "infinity". */
-    private static String read(ResultSet rows, int at, Kind kind) throws SQLException {
+    /** Reads a value through typed calls, because a driver's text is meant for display. */
+    private String typed(ResultSet rows, int at, Kind kind) throws SQLException {
+        switch (kind) {
+            case TEXT: case JSON: return rows.getString(at);
+            case BOOL:
+                boolean flag = rows.getBoolean(at);
+                return rows.wasNull() ? null : String.valueOf(flag);
+            case DECIMAL:
+                // A DECFLOAT can be infinite.
+                Object number = optional(() -> rows.getObject(at), rows);
+                return standard(number == rows ? Double.valueOf(rows.getDouble(at)) : number);
+            case DATE: return standard(time(rows, at, LocalDate.class));
+            case TIME: return standard(time(rows, at, LocalTime.class));
+            case DATE_TIME: return standard(time(rows, at, LocalDateTime.class));
+            case INSTANT: return standard(time(rows, at, OffsetDateTime.class));
+            case INTERVAL:
+                Object span = optional(() -> rows.getObject(at, Duration.class), null);
+                span = span != null ? span : optional(() -> rows.getObject(at, Period.class), null);
+                return standard(span != null ? span : rows.getObject(at));
+            default: return standard(rows.getObject(at));
+        }
+    }
+
+    /** Reads a time as a class of java.time. The older classes depend on Java's zone. */
+    private static Object time(ResultSet rows, int at, Class<?> wanted) throws SQLException {
+        Object value = rows.getObject(at);
+        if (value == null || wanted.isInstance(value) || value instanceof String
+            || value instanceof OffsetDateTime || value instanceof ZonedDateTime) {
+            return value;
+        }
+        Object asked = optional(() -> rows.getObject(at, wanted), null);
+        if (wanted.isInstance(asked)) {
+            return asked;
+        }
+        if (wanted == OffsetDateTime.class) {
+            return rows.getTimestamp(at).toInstant();
+        }
+        return optional(() -> {
+            if (wanted == LocalDateTime.class) {
+                return rows.getTimestamp(at, utc()).toInstant().atOffset(ZoneOffset.UTC)
+                    .toLocalDateTime();
+            }
+            boolean isDay = wanted == LocalDate.class;
+            long ms = (isDay ? rows.getDate(at, utc()) : rows.getTime(at, utc())).getTime();
+            OffsetDateTime moment = Instant.ofEpochMilli(ms).atOffset(ZoneOffset.UTC);
+            return isDay ? moment.toLocalDate() : moment.toLocalTime();
+        }, value);
+    }
+
+    /** A calendar without clock changes, which like java.time is Gregorian for all years. */
+    private static Calendar utc() {
+        return GregorianCalendar.from(Instant.EPOCH.atZone(ZoneOffset.UTC));
+    }
+
+    /** Writes a value in ISO 8601, as a plain number, as hex or as JSON. */
+    private String standard(Object value) throws SQLException {
+        if (value instanceof Timestamp) {
+            value = ((Timestamp) value).toLocalDateTime();
+        } else if (value instanceof OffsetDateTime || value instanceof ZonedDateTime) {
+            value = Instant.from((TemporalAccessor) value);
+        } else if (value instanceof Blob) {
+            int length = Math.toIntExact(((Blob) value).length());
+            value = length == 0 ? new byte[0] : ((Blob) value).getBytes(1, length);
+        } else if (value instanceof Clob) {
+            value = ((Clob) value).getSubString(1, Math.toIntExact(((Clob) value).length()));
+        }
+        if (value instanceof BigDecimal) {
+            return ((BigDecimal) value).toPlainString();
+        } else if (value instanceof byte[]) {
+            return hex((byte[]) value);
+        } else if (value instanceof Instant) {
+            return iso(LocalDateTime.ofInstant((Instant) value, ZoneOffset.UTC)) + "Z";
+        } else if (value instanceof LocalDateTime) {
+            return iso((LocalDateTime) value);
+        } else if (value instanceof LocalTime || value instanceof OffsetTime) {
+            return DateTimeFormatter.ISO_TIME.format((TemporalAccessor) value);
+        } else if (value instanceof InetAddress) {
+            return ((InetAddress) value).getHostAddress();
+        } else if (value instanceof SQLXML) {
+            return ((SQLXML) value).getString();
+        } else if (value == null || value instanceof String || value instanceof Number
+            || value instanceof Boolean || value instanceof UUID || value instanceof LocalDate
+            || value instanceof java.sql.Date || value instanceof Time
+            || value instanceof Duration || value instanceof Period) {
+            return Objects.toString(value, null);
+        } else if (isTree(value)) {
+            return json(tree(value));
+        }
+        throw new UnknownValue("a type without a standard form; cast it to VARCHAR");
+    }
+
+    private static boolean isTree(Object value) {
+        return value instanceof Array || value instanceof List || value instanceof Map
+            || value != null && value.getClass().isArray() && !(value instanceof byte[]);
+    }
+
+    /** Converts an array or a map to the lists, maps and values that {@link #json} takes. */
+    private Object tree(Object value) throws SQLException {
+        if (!isTree(value)) {
+            String text = standard(value);
+            boolean isNumber = value instanceof Number && NUMBER.matcher(text).matches();
+            return isNumber ? new StringBuilder(text) : value instanceof Boolean ? value : text;
+        }
+        if (value instanceof Map) {
+            Map<Object, Object> entries = new LinkedHashMap<>();
+            for (Map.Entry<?, ?> entry : ((Map<?, ?>) value).entrySet()) {
+                entries.put("" + standard(entry.getKey()), tree(entry.getValue()));
+            }
+            return entries;
+        }
+        Object array = value instanceof Array ? ((Array) value).getArray()
+            : value instanceof List ? ((List<?>) value).toArray() : value;
+        List<Object> items = new ArrayList<>();
+        while (items.size() < java.lang.reflect.Array.getLength(array)) {
+            items.add(tree(java.lang.reflect.Array.get(array, items.size())));
+        }
+        return items;
+    }
+
+    /** Reads the text that PostgreSQL or MySQL has sent, such as "infinity" or a zero date. */
+    private static String wire(ResultSet rows, int at, Kind kind) throws SQLException {
         if (kind == Kind.BYTES) {
             Object value = rows.getObject(at);
             if (value instanceof Blob) {
-                value = ((Blob) value).getBytes(1, Math.toIntExact(((Blob) value).length()));
+                value = rows.getBytes(at);
             }
             return value instanceof byte[] ? hex((byte[]) value) : Objects.toString(value, null);
+        }
+        if (kind == Kind.INTEGER && "BIT".equals(rows.getMetaData().getColumnTypeName(at))) {
+            byte[] bits = rows.getBytes(at);
+            return bits == null ? null : new BigInteger(1, bits).toString();
         }
         String text = rows.getString(at);
         if (text == null) {
@@ -537,7 +754,7 @@ final class Runner {
             ResultSetMetaData about = rows.getMetaData();
             while (rows.next()) {
                 Kind kind = kind(about.getColumnType(2), about.getColumnTypeName(2), 0);
-                String text = read(rows, 2, kind);
+                String text = wire(rows, 2, kind);
                 boolean isJson = kind == Kind.BOOL || kind == Kind.JSON || kind == Kind.LIST
                     || EnumSet.range(Kind.INTEGER, Kind.FLOAT).contains(kind)
                         && NUMBER.matcher("" + text).matches();
@@ -559,7 +776,7 @@ final class Runner {
     }
 
     private static String iso(LocalDateTime moment) {
-        return moment.format(java.time.format.DateTimeFormatter.ISO_LOCAL_DATE_TIME);
+        return moment.format(DateTimeFormatter.ISO_LOCAL_DATE_TIME);
     }
 
     private static String hex(byte[] bytes) {
@@ -583,10 +800,17 @@ final class Runner {
     }
 
     /** Binds a value. OTHER leaves the type to the server, which only PostgreSQL supports. */
-    private static void bind(PreparedStatement to, int at, Kind kind, String text)
+    private void bind(PreparedStatement to, int at, Kind kind, String text)
         throws SQLException {
         if (text == null) {
-            to.setNull(at, nullType(kind));
+            try {
+                to.setNull(at, nullType(kind));
+            } catch (SQLException needsOwnType) {
+                to.setNull(at, to.getParameterMetaData().getParameterType(at));
+            }
+        } else if (kind == Kind.JSON && scheme.equals("h2")) {
+            // This server takes a string as a JSON string.
+            to.setBytes(at, text.getBytes(UTF_8));
         } else if (kind == Kind.OTHER) {
             to.setObject(at, text, Types.OTHER);
         } else {
@@ -599,11 +823,17 @@ final class Runner {
                 to.setObject(at, value);
             } catch (SQLException error) {
                 // An older driver lacks the types of java.time.
-                if (!(value instanceof java.time.temporal.Temporal)) {
+                if (value instanceof LocalDate) {
+                    long ms = moment(text).toInstant(ZoneOffset.UTC).toEpochMilli();
+                    to.setDate(at, new java.sql.Date(ms), utc());
+                } else if (value instanceof LocalTime) {
+                    to.setObject(at, standard(value));
+                } else if (value instanceof TemporalAccessor) {
+                    Instant instant = moment(text).toInstant(ZoneOffset.UTC);
+                    to.setTimestamp(at, Timestamp.from(instant), utc());
+                } else {
                     throw error;
                 }
-                boolean isMoment = kind == Kind.DATE_TIME || kind == Kind.INSTANT;
-                to.setObject(at, isMoment ? Timestamp.valueOf(moment(text)) : value.toString());
             }
         }
     }
@@ -631,7 +861,8 @@ final class Runner {
                     return whole.intValue();
                 }
                 return whole.bitLength() < Long.SIZE ? whole.longValue() : new BigDecimal(whole);
-            case DECIMAL: return new BigDecimal(text);
+            case DECIMAL:
+                return text.matches("NaN|-?Infinity") ? Double.valueOf(text) : new BigDecimal(text);
             case FLOAT: return Double.valueOf(text);
             case DATE:
                 LocalDateTime day = moment(text);
@@ -639,9 +870,37 @@ final class Runner {
             case TIME: return LocalTime.parse(text);
             case DATE_TIME: return moment(text);
             case INSTANT: return moment(text).atOffset(ZoneOffset.UTC);
+            case INTERVAL:
+                return text.contains("T") ? Duration.parse(text) : Period.parse(text);
             case BYTES: return bytes(text);
+            case LIST:
+                Matcher tokens = JSON_TOKEN.matcher(text);
+                Object[] items = tokens.find() && tokens.group().equals("[") ? items(tokens) : null;
+                return tokens.find() ? null : items;
             default: return text;
         }
+    }
+
+    /** Reads the rest of a JSON list of lists and plain values. */
+    private static Object[] items(Matcher tokens) {
+        List<Object> items = new ArrayList<>();
+        while (tokens.find()) {
+            String token = tokens.group();
+            if (token.equals("]")) {
+                return items.toArray();
+            }
+            items.add(tokens.group(1) != null ? unescaped(tokens.group(1))
+                : token.equals("[") ? items(tokens)
+                : token.equals("null") ? null
+                : token.matches("true|false") ? Boolean.valueOf(token) : new BigDecimal(token));
+        }
+        throw new IllegalArgumentException("the list is not closed");
+    }
+
+    private static String unescaped(String text) {
+        return JSON_ESCAPE.matcher(text).replaceAll(found -> Matcher.quoteReplacement("" + (
+            found.group(1) != null ? (char) Integer.parseInt(found.group(1), 16)
+                : "\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(found.group(2))))));
     }
 
     private static Map<Object, Object> object(Object... pairs) {

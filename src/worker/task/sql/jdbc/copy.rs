@@ -6,16 +6,28 @@ use std::borrow::Cow;
 
 use quorate_spec::sql::{Dialect, Statement};
 
+use super::runner::Request;
 use super::{Jdbc, Kind, Rejected};
 use crate::task::child::Failure;
 use crate::task::sql::copy::batch::{Batch, Form, bytes_of};
-use crate::task::sql::copy::driver::{Catalog, Driver, Query, Shape};
-use crate::task::sql::copy::fit::{Type, Zone};
-use crate::task::sql::copy::number::float_text;
+use crate::task::sql::copy::driver::{Catalog, Dependent, Driver, Query, Shape};
+use crate::task::sql::copy::fit::Type;
+use crate::task::sql::copy::number::{float_text, is_machine_number};
 use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet, prefixed};
-use crate::task::sql::copy::table::{Column, Field, Table, TableName, quoted};
-use crate::task::sql::session::{Session as _, Values};
+use crate::task::sql::copy::spool::Spool;
+use crate::task::sql::copy::table::{Column, Field, Proof, Table, TableName, quoted};
+use crate::task::sql::copy::zones::{Clock, Zone};
+use crate::task::sql::session::{Session as _, Values, failure};
 use crate::task::sql::{mysql, postgres};
+
+/// The words after `LOCK TABLE name` that keep other writers out, by scheme.
+const LOCKS: [(&str, &str); 5] = [
+    ("db2", " IN EXCLUSIVE MODE"),
+    ("derby", " IN EXCLUSIVE MODE"),
+    ("hsqldb", " WRITE"),
+    ("oracle", " IN EXCLUSIVE MODE"),
+    ("redshift", ""),
+];
 
 impl Catalog for Jdbc {
     async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault> {
@@ -44,20 +56,24 @@ impl Driver for Jdbc {
         &mut self,
         (statement, values): Query<'_>,
     ) -> Result<Vec<Field>, Fault> {
-        let (dialect, mut is_utc) = (self.dialect(), false);
+        let (dialect, mut clock) = (self.dialect(), None);
         if dialect.is_mysql() {
-            is_utc = mysql::copy::begin_reading(self).await;
-        } else if dialect == Dialect::Postgres && self.abilities().has_locks {
+            clock = Some(mysql::copy::begin_reading(self).await);
+        } else if self.is_postgres() {
             self.command(postgres::copy::BEGIN_READING).await?;
         } else {
             self.command(Self::BEGIN).await?;
         }
-        let mut fields = Vec::new();
-        for column in self.open_cursor(statement, values).await? {
+        let (mut fields, columns) = (Vec::new(), self.open_cursor(statement, values).await?);
+        if dialect.is_mysql() && columns.iter().any(is_mysql_float) {
+            let widened = with_doubles(statement, &columns)?;
+            self.open_cursor(&widened, values).await?;
+        }
+        for column in columns {
             let mut field = Field::new(&column.name, form(&column));
             if dialect.is_mysql() {
-                check_mysql_column(&column, is_utc)?;
-                field.is_utc = column.type_name == "TIMESTAMP";
+                field.clock = clock.clone().filter(|_| column.type_name == "TIMESTAMP");
+                field.is_widened = is_mysql_float(&column);
             } else if dialect == Dialect::Hive
                 && let Some((table, name)) = column.name.split_once('.')
                 && table.chars().all(|char| char.is_alphanumeric() || char == '_')
@@ -83,7 +99,10 @@ impl Driver for Jdbc {
             }
             for row in rows {
                 row.iter().zip(shape.fields).try_for_each(|(cell, field)| match cell {
-                    Some(text) => inlet.push(field.form, &standard(text, field)),
+                    Some(text) => {
+                        let (form, text) = standard(text, field);
+                        inlet.push_local(form, &text, field.clock.as_ref())
+                    }
                     None => inlet.push(Form::Null, ""),
                 })?;
                 inlet.end_row().await?;
@@ -95,16 +114,13 @@ impl Driver for Jdbc {
         if self.dialect().is_mysql() {
             return mysql::copy::describe_table(self, name).await;
         }
-        if self.dialect() == Dialect::Postgres && self.abilities().has_locks {
+        if self.is_postgres() {
             return postgres::copy::describe_table(self, name).await.map(Table::without_binary);
         }
-        if self.quote.is_empty() && name.0.iter().any(|(_, is_quoted)| *is_quoted) {
-            return Err(Failure::permanent("the JDBC driver does not support quoted names").into());
-        }
-        let name = name.sql(&self.quote, str::to_owned);
+        let name = self.sql_name(name)?;
         let columns = self.columns_of("*", &name).await?.into_iter().map(|column| {
             let kind = kind(&column);
-            Column::new(column.name, column.type_name, kind)
+            Column { proof: Proof::Shown, ..Column::new(column.name, column.type_name, kind) }
         });
         let columns = columns.collect();
         Ok(Table::new(name, columns))
@@ -128,9 +144,67 @@ impl Driver for Jdbc {
         }
         Ok(())
     }
+
+    async fn verify(&mut self, table: &Table, sent: &mut Spool<Batch>) -> Result<(), Fault> {
+        if self.dialect().is_mysql() {
+            mysql::copy::verify(self, table, sent).await
+        } else if self.is_postgres() {
+            postgres::copy::verify(self, table, sent).await
+        } else {
+            self.read_back(table, sent).await
+        }
+    }
+
+    async fn clock(&mut self) -> Result<Clock, Fault> {
+        if self.dialect().is_mysql() {
+            Ok(mysql::copy::clock(self).await)
+        } else if self.is_postgres() {
+            postgres::copy::clock(self).await
+        } else {
+            Ok(Clock::named(&self.zone, false))
+        }
+    }
+
+    async fn lock(&mut self, name: &TableName) -> Result<bool, Fault> {
+        if self.dialect().is_mysql() {
+            return mysql::copy::lock(self, name).await;
+        }
+        if self.is_postgres() {
+            return postgres::copy::lock(self, name).await;
+        }
+        let Some((_, mode)) = LOCKS.iter().find(|it| it.0 == self.scheme) else { return Ok(false) };
+        self.command(&format!("LOCK TABLE {}{mode}", self.sql_name(name)?)).await?;
+        Ok(true)
+    }
+
+    async fn dependents(&mut self, name: &TableName) -> Result<Vec<Dependent>, Fault> {
+        if self.dialect().is_mysql() {
+            return mysql::copy::dependents(self, name).await;
+        }
+        if self.is_postgres() {
+            return postgres::copy::dependents(self, name).await;
+        }
+        let parts = name.0.iter().rev();
+        let request = parts.fold(Request::new("dependents"), |request, (part, is_quoted)| {
+            request.with(part.as_str()).with(if *is_quoted { "true" } else { "false" })
+        });
+        Ok(self.runner.call(request).await.map_err(|error| failure(&error))?)
+    }
 }
 
 impl Jdbc {
+    /// Returns whether the server has PostgreSQL's catalog, and not only its protocol.
+    fn is_postgres(&self) -> bool {
+        self.dialect() == Dialect::Postgres && self.abilities().has_locks
+    }
+
+    fn sql_name(&self, name: &TableName) -> Result<String, Failure> {
+        if self.quote.is_empty() && name.0.iter().any(|(_, is_quoted)| *is_quoted) {
+            return Err(Failure::permanent("the JDBC driver does not support quoted names"));
+        }
+        Ok(name.sql(&self.quote, str::to_owned))
+    }
+
     async fn columns_of(&mut self, list: &str, table: &str) -> Result<Vec<super::Column>, Failure> {
         let query = format!("SELECT {list} FROM {table} WHERE 1 = 0");
         let columns = self.open_cursor(&Statement::of(&[&query]), &Values::new()).await?;
@@ -138,15 +212,28 @@ impl Jdbc {
     }
 }
 
-fn check_mysql_column(column: &super::Column, is_utc: bool) -> Result<(), Failure> {
-    if column.type_name.starts_with("FLOAT") {
-        return Err(Failure::permanent(format!(
-            "the server would round the FLOAT column {:?} for JDBC; cast it to DOUBLE, or use a \
-             mysql: URL",
-            column.name
-        )));
+fn is_mysql_float(column: &super::Column) -> bool {
+    column.type_name.starts_with("FLOAT")
+}
+
+/// Wraps a query so that its `FLOAT` columns are doubles. The server sends a `FLOAT` with six digits.
+fn with_doubles(statement: &Statement, columns: &[super::Column]) -> Result<Statement, Failure> {
+    // The outer query would lose the order.
+    if statement.words.iter().any(|(depth, word)| *depth == 0 && word == "order") {
+        return Err(Failure::permanent(
+            "the server would round the FLOAT columns for JDBC; cast them to DOUBLE, remove ORDER \
+             BY, or use a mysql: URL",
+        ));
     }
-    mysql::copy::check_zone(&column.name, &column.type_name, is_utc)
+    let cell =
+        |it: &super::Column| quoted(&it.name, "`") + if is_mysql_float(it) { " * 1e0" } else { "" };
+    let list = columns.iter().map(cell).collect::<Vec<_>>().join(", ");
+    let mut wrapped = Statement { leading_bytes: 0, ..statement.clone() };
+    wrapped.pieces[0].replace_range(..statement.leading_bytes, &format!("SELECT {list} FROM ("));
+    if let Some(last) = wrapped.pieces.last_mut() {
+        *last = format!("{}\n) AS quorate_rows", last.trim_end().trim_end_matches(';'));
+    }
+    Ok(wrapped)
 }
 
 fn locate(rejected: Rejected, batch: &Batch, table: &Table) -> Fault {
@@ -159,13 +246,22 @@ fn locate(rejected: Rejected, batch: &Batch, table: &Table) -> Fault {
 }
 
 /// Spells a value as the native drivers do.
-fn standard<'t>(text: &'t str, field: &Field) -> Cow<'t, str> {
-    if field.form == Form::Time {
-        let zone = if field.is_utc && !text.starts_with("0000") { "+00:00" } else { "" };
-        return (text.replacen('T', " ", 1).replace('Z', "+00:00") + zone).into();
-    }
+fn standard<'t>(text: &'t str, field: &Field) -> (Form, Cow<'t, str>) {
     let float = (field.form == Form::Float).then(|| text.parse::<f64>().ok()).flatten();
-    float.map_or(Cow::Borrowed(text), |float| float_text(float).into())
+    match (field.form, float) {
+        (Form::Time, _) => {
+            let time = text.strip_suffix('Z').map_or(text.to_owned(), |it| format!("{it}+00:00"));
+            (Form::Time, time.replacen('T', " ", 1).into())
+        }
+        #[expect(clippy::cast_possible_truncation, reason = "it was a float of 32 bits")]
+        (_, Some(float)) if field.is_widened => (Form::Float, float_text(float as f32).into()),
+        // Oracle's `FLOAT` is a decimal with 38 digits.
+        (_, Some(float)) if float.is_finite() && !is_machine_number(text) => {
+            (Form::Number, text.into())
+        }
+        (_, Some(float)) => (Form::Float, float_text(float).into()),
+        (form, None) => (form, text.into()),
+    }
 }
 
 fn form(column: &super::Column) -> Form {
@@ -175,7 +271,7 @@ fn form(column: &super::Column) -> Form {
         Kind::Float => Form::Float,
         Kind::Date | Kind::Time | Kind::DateTime | Kind::Instant => Form::Time,
         Kind::Bytes => Form::Bytes,
-        Kind::Json | Kind::List | Kind::Text => Form::Text,
+        Kind::Interval | Kind::Json | Kind::List | Kind::Text => Form::Text,
         Kind::Other => Form::Other,
     }
 }
@@ -197,13 +293,15 @@ fn kind(column: &super::Column) -> Type {
         (Kind::Float, _) => Type::DOUBLE,
         (Kind::Date, _) => Type::Date,
         (Kind::Time, _) => Type::Time(digits),
-        (Kind::DateTime, _) => Type::Timestamp(digits, Zone::Utc),
+        (Kind::DateTime, _) => Type::Timestamp(digits, Zone::Dropped),
         (Kind::Instant, _) => Type::Timestamp(digits, Zone::Kept),
         (Kind::Bytes, _) => Type::Bytes(length.filter(|_| name == "binary")),
         (Kind::Text, "char" | "character" | "nchar" | "bpchar") => {
             Type::Text { length, is_padded: true }
         }
         (Kind::Text, _) if name.contains("char") => Type::Text { length, is_padded: false },
-        (Kind::Text | Kind::Json | Kind::List | Kind::Other, _) => Type::TEXT,
+        (_, "uuid" | "uniqueidentifier") => Type::Uuid,
+        (Kind::Json | Kind::List, _) => Type::Tree,
+        (Kind::Text | Kind::Interval | Kind::Other, _) => Type::TEXT,
     }
 }

@@ -4,6 +4,7 @@
 //! servers the driver controls the transaction, and no other session can find this one.
 
 mod copy;
+mod read_back;
 mod runner;
 mod statement;
 mod stream;
@@ -84,6 +85,10 @@ pub(super) struct Jdbc {
     folds_up: bool,
     can_bind: bool,
     one_row: Option<&'static str>,
+    /// The word after `jdbc:`.
+    scheme: String,
+    /// Java's time zone.
+    zone: String,
     has_cursor: bool,
     has_written: bool,
     has_refused_transaction: bool,
@@ -101,7 +106,10 @@ impl Session for Jdbc {
         let application = format!("quorate {}", identity.key);
         let request = open_request(url, &application).map_err(Error::InvalidArgument)?;
         let zone = target.timezone.as_deref().filter(|zone| *zone != SERVER_ZONE);
-        let mut runner = Runner::start(url.secrets(), zone.unwrap_or("UTC"))?;
+        // These servers get the zone as a setting. In Java's zone, their drivers would move a time
+        // that a clock change skips.
+        let zone = zone.filter(|_| !target.dialect.is_native()).unwrap_or("UTC");
+        let mut runner = Runner::start(url.secrets(), zone)?;
         let Some(Product { product, quote, folds_up }) = runner.call(request).await? else {
             return Err(Error::InvalidArgument(format!(
                 "no driver in the connection's jars accepts this jdbc:{} URL; check the URL, or {}",
@@ -132,6 +140,8 @@ impl Session for Jdbc {
             folds_up,
             can_bind: !CANNOT_BIND.contains(&url.scheme()),
             one_row: ONE_ROW.iter().find(|it| it.0 == url.scheme()).map(|it| it.1),
+            scheme: url.scheme().to_owned(),
+            zone: zone.to_owned(),
             has_cursor: false,
             has_written: false,
             has_refused_transaction: false,

@@ -50,7 +50,7 @@ impl Jdbc {
     ) -> Result<(), Rejected> {
         let kinds = columns.iter().map(|column| match (&self.family, column.kind) {
             (Family::Postgres(_), _) => Some(UNTYPED),
-            (_, kind) => Some(kind.bound_as()),
+            (_, kind) => Some(kind.inserted_as()),
         });
         let start = kinds.fold(self.runner.statement("insert", sql), |it, kind| it.with(kind));
         let request =

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The keys of Quorate's options.
-const KEYS: [&str; 5] = ["jars", "driver", "user", "password", "connect_timeout"];
+const KEYS: [&str; 6] = ["jars", "driver", "user", "password", "connect_timeout", "timezone"];
 
 /// The ends of the keys in a driver's URL whose values are hidden in messages.
 const SECRET_KEYS: [&str; 4] = ["password", "pwd", "token", "secret"];
@@ -34,6 +34,7 @@ pub(in super::super) struct Url {
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
     pub(in super::super) connect_timeout: Option<Duration>,
+    pub(in super::super) timezone: Option<String>,
 }
 
 impl Url {
@@ -70,6 +71,7 @@ impl Url {
             "driver" => _ = self.driver.get_or_insert_with(|| decode(value)),
             "user" => _ = self.user.get_or_insert_with(|| decode(value)),
             "password" => _ = self.password.get_or_insert_with(|| decode(value)),
+            "timezone" => _ = self.timezone.get_or_insert_with(|| decode(value)),
             "connect_timeout" => {
                 let limit = super::super::connection::timeout(value)?;
                 self.connect_timeout.get_or_insert(limit);

@@ -20,6 +20,7 @@ pub(in super::super) enum Kind {
     Time,
     DateTime,
     Instant,
+    Interval,
     Bytes,
     Json,
     List,
@@ -43,8 +44,14 @@ impl Kind {
             Self::DateTime => "DATE_TIME",
             Self::Instant => "INSTANT",
             Self::Bytes => "BYTES",
-            Self::Json | Self::List | Self::Text | Self::Other => "TEXT",
+            Self::Interval | Self::Json | Self::List | Self::Text | Self::Other => "TEXT",
         }
+    }
+
+    /// Like [`Self::bound_as`], for a value whose column is known to have this kind.
+    pub(super) fn inserted_as(self) -> &'static str {
+        let own = [(Self::Interval, "INTERVAL"), (Self::Json, "JSON"), (Self::List, "LIST")];
+        own.into_iter().find(|(kind, _)| *kind == self).map_or(self.bound_as(), |(_, name)| name)
     }
 
     /// Converts a value to an output.
@@ -59,6 +66,7 @@ impl Kind {
             | Self::Time
             | Self::DateTime
             | Self::Instant
+            | Self::Interval
             | Self::Bytes
             | Self::Text
             | Self::Other => None,

@@ -3,6 +3,7 @@
 //! `LOAD DATA LOCAL` is off by default, and turns errors into warnings and skipped rows.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures_util::TryStreamExt as _;
@@ -15,13 +16,18 @@ use sqlx::{
 };
 
 use super::{MySql, scale, sql, time};
-use crate::task::child::Failure;
+use crate::task::child::{Failure, log_line};
 use crate::task::sql::copy::batch::{Batch, Form, hex_text};
-use crate::task::sql::copy::driver::{Catalog, Driver, Query, Shape, insert_batches};
-use crate::task::sql::copy::fit::{Type, Zone};
+use crate::task::sql::copy::driver::{
+    self, Catalog, Dependent, Driver, Query, Shape, insert_batches,
+};
+use crate::task::sql::copy::fit::Type;
 use crate::task::sql::copy::number::float_text;
 use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet, reworded};
-use crate::task::sql::copy::table::{Column, Field, Table, TableName, quoted};
+use crate::task::sql::copy::spool::Spool;
+use crate::task::sql::copy::table::{Column, Field, Proof, Table, TableName, quoted};
+use crate::task::sql::copy::verify::probe;
+use crate::task::sql::copy::zones::{Clock, Zone};
 use crate::task::sql::session::{Session as _, bind};
 
 /// By default, the server drops a client that takes no row for a minute, as during a long `DELETE`.
@@ -47,19 +53,20 @@ impl Driver for MySql {
             let message = "the server has no prepared statements; connect to it through JDBC";
             return Err(Failure::permanent(message).into());
         }
-        let is_utc = begin_reading(self).await;
+        let clock = begin_reading(self).await;
         let query = AssertSqlSafe(sql(statement, values)).into_sql_str();
         let prepared = self.connection.prepare(query).await?;
-        for column in prepared.columns() {
-            check_zone(column.name(), column.type_info().name(), is_utc)?;
-        }
-        Ok(prepared.columns().iter().map(|it| Field::new(it.name(), Form::Text)).collect())
+        let fields = prepared.columns().iter().map(|column| Field {
+            clock: (column.type_info().name() == "TIMESTAMP").then(|| clock.clone()),
+            ..Field::new(column.name(), Form::Text)
+        });
+        Ok(fields.collect())
     }
 
     async fn read_rows(
         &mut self,
         (statement, values): Query<'_>,
-        _: Shape<'_>,
+        shape: Shape<'_>,
         inlet: &mut Inlet<'_>,
     ) -> Result<(), Fault> {
         // A prepared statement, because the text protocol rounds a FLOAT to six digits.
@@ -67,10 +74,10 @@ impl Driver for MySql {
         let query = bind(query, statement, values, |number| scale(number).is_none());
         let mut rows = self.connection.fetch(query);
         while let Some(row) = rows.try_next().await? {
-            for at in 0..row.len() {
+            for (at, field) in shape.fields.iter().enumerate() {
                 let cell = cell(row.try_get_raw(at)?);
                 let (form, text) = cell.map_err(|error| inlet.fault(&error.to_string()))?;
-                inlet.push(form, &text)?;
+                inlet.push_local(form, &text, field.clock.as_ref())?;
             }
             inlet.end_row().await?;
         }
@@ -86,6 +93,22 @@ impl Driver for MySql {
     async fn write_rows(&mut self, table: &Table, outlet: &mut Outlet<'_>) -> Result<(), Fault> {
         write_rows(self, table, outlet).await
     }
+
+    async fn verify(&mut self, table: &Table, sent: &mut Spool<Batch>) -> Result<(), Fault> {
+        verify(self, table, sent).await
+    }
+
+    async fn clock(&mut self) -> Result<Clock, Fault> {
+        Ok(clock(self).await)
+    }
+
+    async fn lock(&mut self, name: &TableName) -> Result<bool, Fault> {
+        lock(self, name).await
+    }
+
+    async fn dependents(&mut self, name: &TableName) -> Result<Vec<Dependent>, Fault> {
+        dependents(self, name).await
+    }
 }
 
 impl Catalog for MySql {
@@ -95,29 +118,104 @@ impl Catalog for MySql {
     }
 }
 
-/// Sets a session up for reading. Returns whether its time zone is UTC.
-pub(in super::super) async fn begin_reading(session: &mut impl Catalog) -> bool {
+/// Sets a session up for reading. Returns the zone in which it sends a `TIMESTAMP`.
+pub(in super::super) async fn begin_reading(session: &mut impl Catalog) -> Clock {
     for setting in SETTINGS_FOR_READING {
         // Not every server with this protocol has them.
         drop(session.command(setting).await);
     }
-    is_utc(session).await
+    clock(session).await
 }
 
-async fn is_utc(session: &mut impl Catalog) -> bool {
-    let zone = session.list(ZONE).await.unwrap_or_default().concat().concat();
-    ["+00:00", "UTC"].contains(&zone.as_str())
+pub(in super::super) async fn clock(session: &mut impl Catalog) -> Clock {
+    Clock::named(&session.list(ZONE).await.unwrap_or_default().concat().concat(), false)
 }
 
-/// Refuses a column whose instants the server would send as local times.
-pub(in super::super) fn check_zone(name: &str, kind: &str, is_utc: bool) -> Result<(), Failure> {
-    if is_utc || kind != "TIMESTAMP" {
-        return Ok(());
+/// Returns the schema and the name of a table, as expressions.
+fn strings(name: &TableName, dialect: Dialect) -> (String, String) {
+    let (schema, own) = name.split();
+    (schema.map_or_else(|| "DATABASE()".to_owned(), |it| string(it, dialect)), string(own, dialect))
+}
+
+/// The lock ends with the session, which is closed after the commit.
+pub(in super::super) async fn lock(
+    session: &mut impl Catalog,
+    name: &TableName,
+) -> Result<bool, Fault> {
+    let (schema, own) = strings(name, session.dialect());
+    let key = format!("SHA2(LOWER(CONCAT_WS('.', 'quorate copy', {schema}, {own})), 256)");
+    while session.abilities().has_locks {
+        if session.list(&format!("SELECT GET_LOCK({key}, 60)")).await?.concat() == ["1"] {
+            return Ok(true);
+        }
     }
-    Err(Failure::permanent(format!(
-        "column {name:?} would lose its time zone; set the session's time zone to UTC in the URL, \
-         or cast the column to DATETIME"
-    )))
+    Ok(false)
+}
+
+pub(in super::super) async fn dependents(
+    session: &mut impl Catalog,
+    name: &TableName,
+) -> Result<Vec<Dependent>, Fault> {
+    let (schema, own) = strings(name, session.dialect());
+    let query = format!(
+        "SELECT table_name, table_name = referenced_table_name \
+         AND constraint_schema = unique_constraint_schema \
+         FROM information_schema.referential_constraints WHERE delete_rule IN ('CASCADE', 'SET NULL') \
+         AND unique_constraint_schema = {schema} AND referenced_table_name = {own}"
+    );
+    session.list(&query).await.map(driver::dependents)
+}
+
+/// Stores the values in a temporary table with the column's type, and reads them again.
+pub(in super::super) async fn verify(
+    session: &mut impl Catalog,
+    table: &Table,
+    sent: &mut Spool<Batch>,
+) -> Result<(), Fault> {
+    let mut is_possible = true;
+    let try_values = async |column: &Column, values: &[String]| {
+        let is_known = |value: &&String| column.kind != Type::Choice && value.is_ascii();
+        let tried = values.iter().enumerate().filter(|(_, value)| !is_known(value));
+        let rows = tried.map(|(at, value)| format!("({at}, {})", string(value, session.dialect())));
+        let rows = rows.collect::<Vec<_>>().join(",");
+        if rows.is_empty() || !is_possible {
+            return Ok(None);
+        }
+        let (name, from) = (quoted(&column.name, "`"), &table.name);
+        let create = format!(
+            "CREATE TEMPORARY TABLE quorate_probe SELECT 0 AS n, {name} AS v FROM {from} LIMIT 0"
+        );
+        match session.command(&create).await {
+            Err(refusal) if !refusal.is_transient() => {
+                is_possible = false;
+                log_line(format_args!(
+                    "warning: the values of column {} are not verified, because that needs a \
+                     temporary table: {}",
+                    column.label(),
+                    refusal.message()
+                ));
+                return Ok(None);
+            }
+            created => created?,
+        }
+        session.command(&format!("INSERT INTO quorate_probe VALUES {rows}")).await?;
+        let stored = session.list("SELECT n, v FROM quorate_probe ORDER BY n").await?;
+        session.command("DROP TEMPORARY TABLE quorate_probe").await?;
+        Ok(stored.into_iter().find_map(|row| {
+            let [at, stored] = <[String; 2]>::try_from(row).ok()?;
+            let at: usize = at.parse().ok()?;
+            (!is_same(column, values.get(at)?, &stored)).then_some((at, stored))
+        }))
+    };
+    probe(table, sent, try_values).await
+}
+
+fn is_same(column: &Column, sent: &str, stored: &str) -> bool {
+    if column.declared.starts_with("set(") {
+        return sent.split(',').collect::<BTreeSet<_>>() == stored.split(',').collect();
+    }
+    let is_padded = matches!(column.kind, Type::Text { is_padded: true, .. });
+    stored == if is_padded { sent.trim_end_matches(' ') } else { sent }
 }
 
 pub(in super::super) async fn describe_table(
@@ -125,14 +223,13 @@ pub(in super::super) async fn describe_table(
     name: &TableName,
 ) -> Result<Table, Fault> {
     session.command(STRICT).await?;
-    let ((schema, own), name) = (name.split(), name.sql("`", |part| quoted(part, "`")));
-    let rows = session.list(&format!("SHOW COLUMNS FROM {name}")).await?;
+    let (schema, own) = strings(name, session.dialect());
+    let name = name.sql("`", |part| quoted(part, "`"));
+    let rows = session.list(&format!("SHOW FULL COLUMNS FROM {name}")).await?;
     let can_roll_back = format!(
         "SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e \
          ON e.engine = t.engine WHERE e.transactions = 'YES' \
-         AND t.table_schema = {} AND t.table_name = {}",
-        schema.map_or_else(|| "DATABASE()".to_owned(), |it| string(it, session.dialect())),
-        string(own, session.dialect())
+         AND t.table_schema = {schema} AND t.table_name = {own}"
     );
     if session.list(&can_roll_back).await?.is_empty() {
         return Err(Failure::permanent(format!(
@@ -141,13 +238,16 @@ pub(in super::super) async fn describe_table(
         ))
         .into());
     }
-    let is_utc = is_utc(session).await;
     let columns = rows.iter().filter_map(|row| {
-        let [name, declared, is_nullable, ..] = &row[..] else { return None };
+        let [name, declared, collation, is_nullable, ..] = &row[..] else { return None };
+        let kind = kind(declared);
+        // The server matches a choice by its collation, and may map a character to a similar one.
+        let is_mapped = !collation.is_empty() && !collation.starts_with("utf");
         Some(Column {
+            proof: if kind == Type::Choice || is_mapped { Proof::Shown } else { Proof::Rules },
             // The server stores the current time for a null in some TIMESTAMP columns.
             rejects_null: is_nullable == "NO" && declared.starts_with("timestamp"),
-            ..Column::new(name.clone(), declared.clone(), kind(declared, is_utc))
+            ..Column::new(name.clone(), declared.clone(), kind)
         })
     });
     Ok(Table::new(name, columns.collect()))
@@ -219,7 +319,7 @@ fn with_column(fault: Fault, table: &Table) -> Fault {
 }
 
 /// Reads a type such as `decimal(10,2) unsigned`.
-fn kind(declared: &str, is_utc: bool) -> Type {
+fn kind(declared: &str) -> Type {
     let mut words = declared.split(['(', ',', ')', ' ']);
     let name = words.next().unwrap_or_default();
     let [first, second] = [(); 2].map(|()| words.next().and_then(|it| it.parse::<u16>().ok()));
@@ -229,7 +329,7 @@ fn kind(declared: &str, is_utc: bool) -> Type {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => {
             Type::Integer(i64::MIN.into(), u64::MAX.into())
         }
-        "bit" => Type::Integer(0, u64::MAX.into()),
+        "bit" => Type::BitNumber,
         // The server would read 26 as 2026.
         "year" => Type::Integer(1901, 2155),
         "decimal" => Type::Decimal(first.map(i64::from).zip(scale)),
@@ -241,8 +341,8 @@ fn kind(declared: &str, is_utc: bool) -> Type {
         | "geometrycollection" | "geomcollection" | "vector" => Type::Bytes(None),
         "date" => Type::Date,
         "time" => Type::Time(digits),
-        "timestamp" if !is_utc => Type::Timestamp(digits, Zone::Local),
-        "datetime" | "timestamp" => Type::Timestamp(digits, Zone::Utc),
+        "timestamp" => Type::Timestamp(digits, Zone::Local),
+        "datetime" => Type::Timestamp(digits, Zone::Dropped),
         "enum" | "set" => Type::Choice,
         "json" => Type::Json,
         _ => Type::TEXT,
@@ -268,9 +368,8 @@ fn cell(raw: MySqlValueRef<'_>) -> Result<(Form, Cow<'_, str>), BoxDynError> {
         "DOUBLE" => (Form::Float, float_text(as_::<f64>(raw)?).into()),
         "DECIMAL" => (Form::Number, str::from_utf8(bytes)?.into()),
         name @ ("DATE" | "DATETIME" | "TIMESTAMP" | "TIME") => {
-            let time = time(name, bytes).ok_or("invalid date or time value")?.replace('T', " ");
-            let is_instant = name == "TIMESTAMP" && !time.starts_with("0000");
-            (Form::Time, (time + if is_instant { "+00:00" } else { "" }).into())
+            let time = time(name, bytes).ok_or("invalid date or time value")?;
+            (Form::Time, time.replace('T', " ").into())
         }
         name if name == "JSON" || <str as sqlx::Type<mysql::MySql>>::compatible(&info) => {
             (Form::Text, str::from_utf8(bytes)?.into())

@@ -6,16 +6,21 @@ use futures_util::TryStreamExt as _;
 use sqlx::postgres::{PgColumn, PgDatabaseError, PgRow};
 use sqlx::{AssertSqlSafe, Column as _, Error, Executor as _, Row as _, TypeInfo as _};
 
-use super::copy_types::{COLUMNS, form, kind, wire};
+use super::copy_types::{COLUMNS, form, kind, proof, wire};
 use super::session::string;
 use super::{Postgres, cast};
 use crate::task::child::Failure;
 use crate::task::sql::ability::Channel as _;
 use crate::task::sql::copy::batch::{Batch, Form};
-use crate::task::sql::copy::driver::{Catalog, Driver, Query, Shape, compare_counts};
-use crate::task::sql::copy::number::float_text;
+use crate::task::sql::copy::driver::{
+    self, Catalog, Dependent, Driver, Query, Shape, compare_counts,
+};
+use crate::task::sql::copy::number::{Decimal, float_text};
 use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet};
-use crate::task::sql::copy::table::{Column, Field, Table, TableName, Wire, quoted};
+use crate::task::sql::copy::spool::Spool;
+use crate::task::sql::copy::table::{Column, Field, Proof, Table, TableName, Wire, quoted};
+use crate::task::sql::copy::verify::probe;
+use crate::task::sql::copy::zones::Clock;
 use crate::task::sql::session::{Session as _, failure};
 
 /// Fixes the text of values, whatever the server's defaults are.
@@ -28,6 +33,17 @@ const SILENCE: &str = "SET LOCAL client_min_messages = error";
 /// Finds a trigger of the table `{table}` whose messages no setting turns off.
 const HAS_INFO: &str = "SELECT count(*) > 0 FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid \
      WHERE tgrelid = {table} AND prosrc ~* 'raise[[:space:]]+info'";
+
+/// Waits for the lock of the table `{table}`. With a snapshot from before the wait, the deletion
+/// would miss the other copy's rows.
+const LOCK: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+     SELECT pg_advisory_xact_lock(1903521651, {table}::oid::int)";
+
+/// Lists the foreign keys that act on a deletion from the table `{table}` or its partitions.
+const DEPENDENTS: &str = "WITH RECURSIVE own (id) AS (SELECT {table}::oid \
+     UNION SELECT inhrelid FROM pg_inherits JOIN own ON inhparent = id) \
+     SELECT conrelid::regclass::text, (conrelid IN (SELECT id FROM own))::int FROM pg_constraint \
+     WHERE contype = 'f' AND confdeltype IN ('c', 'n', 'd') AND confrelid IN (SELECT id FROM own)";
 
 /// The lengths of the last message of a binary copy: the trailer, after the header if there was no
 /// row.
@@ -140,6 +156,89 @@ impl Driver for Postgres {
         compare_counts(sent, taken);
         Ok(())
     }
+
+    async fn verify(&mut self, table: &Table, sent: &mut Spool<Batch>) -> Result<(), Fault> {
+        verify(self, table, sent).await
+    }
+
+    async fn clock(&mut self) -> Result<Clock, Fault> {
+        clock(self).await
+    }
+
+    async fn lock(&mut self, name: &TableName) -> Result<bool, Fault> {
+        lock(self, name).await
+    }
+
+    async fn dependents(&mut self, name: &TableName) -> Result<Vec<Dependent>, Fault> {
+        dependents(self, name).await
+    }
+}
+
+pub(in super::super) async fn verify(
+    session: &mut impl Catalog,
+    table: &Table,
+    sent: &mut Spool<Batch>,
+) -> Result<(), Fault> {
+    // This gives the shortest text of a float, or before version 12 the digits that it keeps.
+    session.command("SET LOCAL extra_float_digits = 1").await?;
+    // The server then rejects a date such as 01/02/2026, whose order it has guessed.
+    session.command("SET LOCAL DateStyle = 'ISO, YMD'").await?;
+    let try_values = async |column: &Column, values: &[String]| {
+        let literals: Vec<String> = values.iter().map(|value| literal(Some(value))).collect();
+        let stored = format!("v::{}::text", column.declared);
+        let differs = match column.proof {
+            Proof::Cast(wider) => format!("{stored}::{wider} <> v::{wider}"),
+            Proof::Rules | Proof::Shown => format!("{stored} <> v"),
+        };
+        let query = format!(
+            "SELECT n - 1, {stored} FROM unnest(ARRAY[{}]) WITH ORDINALITY AS sent (v, n) \
+             WHERE {differs} ORDER BY n",
+            literals.join(",")
+        );
+        Ok(session.list(&query).await?.into_iter().find_map(|row| {
+            let [at, stored] = <[String; 2]>::try_from(row).ok()?;
+            let at: usize = at.parse().ok()?;
+            let is_same =
+                column.proof == Proof::Shown && numbers(values.get(at)?) == numbers(&stored);
+            (!is_same).then_some((at, stored))
+        }))
+    };
+    probe(table, sent, try_values).await
+}
+
+/// Lists the numbers in a text, except the zeros that a server adds to a time.
+fn numbers(text: &str) -> Vec<Decimal> {
+    let parts = text.split(|char: char| !char.is_ascii_digit() && char != '.');
+    parts.filter_map(Decimal::parse).filter(|number| number.plain() != "0").collect()
+}
+
+pub(in super::super) async fn clock(session: &mut impl Catalog) -> Result<Clock, Fault> {
+    let name = session.list("SHOW timezone").await?.concat().concat();
+    // Here `+08:00` is west of Greenwich, so such a zone is left to the server.
+    let name = if name.starts_with(['+', '-']) { format!("UTC{name}") } else { name };
+    Ok(Clock::named(&name, name != "UTC"))
+}
+
+pub(in super::super) async fn lock(
+    session: &mut impl Catalog,
+    name: &TableName,
+) -> Result<bool, Fault> {
+    let has_locks = session.abilities().has_locks;
+    if has_locks {
+        session.command(&about(LOCK, &sql_name(name))).await?;
+    }
+    Ok(has_locks)
+}
+
+pub(in super::super) async fn dependents(
+    session: &mut impl Catalog,
+    name: &TableName,
+) -> Result<Vec<Dependent>, Fault> {
+    session.list(&about(DEPENDENTS, &sql_name(name))).await.map(driver::dependents)
+}
+
+fn sql_name(name: &TableName) -> String {
+    name.sql("\"", |part| quoted(&part.to_ascii_lowercase(), "\""))
 }
 
 impl Catalog for Postgres {
@@ -155,13 +254,18 @@ pub(in super::super) async fn describe_table(
     session: &mut impl Catalog,
     name: &TableName,
 ) -> Result<Table, Fault> {
-    let name = name.sql("\"", |part| quoted(&part.to_ascii_lowercase(), "\""));
+    let name = sql_name(name);
     let rows = session.list(&about(COLUMNS, &name)).await?;
     let columns = rows.into_iter().filter_map(|row| {
         let [name, declared, base, oid, modifier] = <[String; 5]>::try_from(row).ok()?;
         let modifier: i64 = modifier.parse().ok()?;
-        let wire = wire(&base, oid.parse().ok()?, modifier);
-        Some(Column { wire, ..Column::new(name, declared, kind(&base, modifier)) })
+        let oid = oid.parse().ok()?;
+        let wire = wire(&base, oid, modifier);
+        Some(Column {
+            wire,
+            proof: proof(&base, oid),
+            ..Column::new(name, declared, kind(&base, modifier))
+        })
     });
     Ok(Table::new(name, columns.collect()))
 }

@@ -1,8 +1,9 @@
 //! The types of PostgreSQL's columns.
 
 use crate::task::sql::copy::batch::Form;
-use crate::task::sql::copy::fit::{Type, Zone};
-use crate::task::sql::copy::table::Wire;
+use crate::task::sql::copy::fit::Type;
+use crate::task::sql::copy::table::{Proof, Wire};
+use crate::task::sql::copy::zones::Zone;
 
 /// Types with a lower id have the same id on every server.
 const FIXED_OID_LIMIT: i64 = 10_000;
@@ -16,7 +17,8 @@ pub(in super::super) const COLUMNS: &str = "WITH RECURSIVE found (number, name, 
      FROM pg_attribute WHERE attrelid = {table} AND attnum > 0 AND NOT attisdropped \
      UNION ALL SELECT number, name, declared, typbasetype, greatest(modifier, typtypmod) \
      FROM found JOIN pg_type ON pg_type.oid = type WHERE typtype = 'd') \
-     SELECT name, declared, typname::text, type::bigint, modifier::bigint \
+     SELECT name, declared, CASE typtype WHEN 'c' THEN 'record' ELSE typname::text END, \
+     type::bigint, modifier::bigint \
      FROM found JOIN pg_type ON pg_type.oid = type WHERE typtype <> 'd' ORDER BY number";
 
 /// Returns the wire type of a target column, unless its bytes depend on the catalog or the locale.
@@ -50,6 +52,9 @@ pub(in super::super) fn kind(name: &str, modifier: i64) -> Type {
         "int2" => Type::signed(16),
         "int4" => Type::signed(32),
         "int8" => Type::signed(64),
+        "oid" => Type::Integer(0, u32::MAX.into()),
+        "bit" => Type::Bits(usize::try_from(modifier).ok()),
+        "varbit" => Type::Bits(None),
         "numeric" => Type::Decimal(decimal),
         "float4" => Type::Float { is_single: true, scale: None },
         "float8" => Type::DOUBLE,
@@ -62,12 +67,29 @@ pub(in super::super) fn kind(name: &str, modifier: i64) -> Type {
         "bytea" => Type::Bytes(None),
         "date" => Type::Date,
         "time" => Type::Time(digits),
-        "timestamp" => Type::Timestamp(digits, Zone::Utc),
+        "timestamp" => Type::Timestamp(digits, Zone::Dropped),
         "timestamptz" => Type::Timestamp(digits, Zone::Kept),
         "timetz" | "interval" | "_time" | "_timestamp" | "_timestamptz" => Type::Rounding(digits),
-        "money" => Type::Rounding(2),
-        "_numeric" => decimal
-            .map_or(Type::TEXT, |(_, scale)| Type::Rounding(scale.try_into().unwrap_or_default())),
+        "money" => Type::Money,
         _ => Type::TEXT,
     }
+}
+
+/// Returns how to prove that a type keeps a value. A type that is not listed here or in [`kind`]
+/// either keeps a value or rejects it.
+pub(in super::super) fn proof(name: &str, oid: i64) -> Proof {
+    Proof::Cast(match name {
+        "_numeric" | "_float8" => "numeric[]",
+        "_float4" => "float8[]",
+        "_date" | "_timestamp" | "_timestamptz" => "timestamptz[]",
+        "_time" => "timetz[]",
+        "_varchar" | "_name" | "_char" => "text[]",
+        "_interval" => "interval[]",
+        "interval" => "interval",
+        "tsrange" | "tstzrange" => "tstzrange",
+        // These have no wider type. An array of the user's own type may hold a domain or a record.
+        "record" | "daterange" | "datemultirange" => return Proof::Shown,
+        _ if name.starts_with('_') && oid >= FIXED_OID_LIMIT => return Proof::Shown,
+        _ => return Proof::Rules,
+    })
 }

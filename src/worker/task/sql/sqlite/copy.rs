@@ -16,14 +16,22 @@ use sqlx::{
 use super::Sqlite;
 use crate::task::child::Failure;
 use crate::task::sql::copy::batch::{Batch, Form, bytes_of, hex_text};
-use crate::task::sql::copy::driver::{Driver, Query, Shape, compare_counts, insert_batches};
-use crate::task::sql::copy::fit::{Type, Zone};
+use crate::task::sql::copy::driver::{
+    Dependent, Driver, Query, Shape, compare_counts, insert_batches,
+};
+use crate::task::sql::copy::fit::Type;
 use crate::task::sql::copy::number::{float_text, is_machine_number};
 use crate::task::sql::copy::pipe::{Fault, Inlet, Outlet};
+use crate::task::sql::copy::spool::Spool;
 use crate::task::sql::copy::table::{Column, Field, Table, TableName, quoted};
+use crate::task::sql::copy::zones::{Clock, Zone};
 use crate::task::sql::session::{bind, text};
 
 const COLUMNS: &str = "SELECT name, type, \"notnull\" AND NOT pk FROM pragma_table_info(?, ?)";
+
+const DEPENDENTS: &str = "SELECT name, name = ?1 COLLATE NOCASE \
+     FROM sqlite_master, pragma_foreign_key_list(name) \
+     WHERE type = 'table' AND \"table\" = ?1 COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')";
 
 impl Driver for Sqlite {
     async fn describe_query(&mut self, (statement, _): Query<'_>) -> Result<Vec<Field>, Fault> {
@@ -84,6 +92,24 @@ impl Driver for Sqlite {
         compare_counts(sent.get(), taken.get());
         Ok(())
     }
+
+    /// The engine is a part of the binary, so the rules of all its columns are known.
+    async fn verify(&mut self, _: &Table, _: &mut Spool<Batch>) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    async fn clock(&mut self) -> Result<Clock, Fault> {
+        Ok(Clock::default())
+    }
+
+    /// The transaction has locked the file.
+    async fn lock(&mut self, _: &TableName) -> Result<bool, Fault> {
+        Ok(true)
+    }
+
+    async fn dependents(&mut self, name: &TableName) -> Result<Vec<Dependent>, Fault> {
+        Ok(sqlx::query_as(DEPENDENTS).bind(name.split().1).fetch_all(&mut self.0).await?)
+    }
 }
 
 fn arguments(batch: &Batch, rows: Range<usize>, table: &Table) -> Result<SqliteArguments, Fault> {
@@ -125,7 +151,7 @@ fn kind(declared: &str, from_csv: bool) -> Type {
         _ if has(&["BOOL"]) => Type::Bool,
         // From a database, a date can also be a number of days or seconds.
         "DATE" if from_csv => Type::Date,
-        _ if has(&["DATETIME", "TIMESTAMP"]) && from_csv => Type::Timestamp(9, Zone::Kept),
+        _ if has(&["DATETIME", "TIMESTAMP"]) && from_csv => Type::Timestamp(9, Zone::Either),
         _ => Type::PrefersNumbers,
     }
 }

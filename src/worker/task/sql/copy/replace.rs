@@ -1,0 +1,165 @@
+//! Deletes the rows that a copy replaces, and no others.
+
+use std::time::Duration;
+
+use quorate_spec::sql::{Dialect, Scanner};
+use serde_json::Value;
+
+use super::driver::Driver;
+use super::fit::Type;
+use super::pipe::{Fault, prefixed};
+use super::table::{Column, Table, TableName, quoted};
+use super::zones::Zone;
+use crate::task::child::{Failure, log_line};
+use crate::task::sql::offsets::instant;
+use crate::task::sql::session::{Session, StatementResult};
+use crate::task::sql::{Params, Query, Task, offsets};
+
+/// The condition that `replace: true` stands for.
+const ALL_ROWS: &str = "1 = 1";
+
+/// A longer wait for the lock is logged.
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Waits for other copies that replace rows of the table. Returns whether they now wait in turn.
+///
+/// Without this, neither copy would see the other's new rows, and both sets would stay.
+pub(super) async fn take_turn<S: Driver>(session: &mut S, name: &TableName) -> Result<bool, Fault> {
+    let tell = async {
+        tokio::time::sleep(QUIET_WAIT_MAX).await;
+        log_line("waiting for another copy that replaces rows of this table");
+        std::future::pending().await
+    };
+    tokio::select! {
+        locked = session.lock(name) => locked,
+        never = tell => never,
+    }
+}
+
+/// Fails if foreign keys would carry the deletion to rows that the copy does not replace.
+pub(super) async fn refuse_cascades<S: Driver>(
+    session: &mut S,
+    name: &TableName,
+    condition: &str,
+) -> Result<(), Fault> {
+    let found = session.dependents(name).await?.into_iter();
+    let others = found.filter(|(_, is_own)| !is_own || condition != ALL_ROWS);
+    let mut names: Vec<String> = others.map(|(name, _)| name).collect();
+    names.sort();
+    names.dedup();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::permanent(format!(
+        "`replace` would also delete or change rows of {:.300} through foreign keys; load a staging \
+         table and merge it, or set `cascade: true` under `to`",
+        names.join(", ")
+    ))
+    .into())
+}
+
+/// Returns the number of deleted rows.
+pub(super) async fn delete<S: Session>(
+    session: &mut S,
+    table: &Table,
+    condition: &str,
+    params: &Params,
+) -> Result<u64, Failure> {
+    let sql = format!("DELETE FROM {} WHERE {condition}", table.name);
+    let deleted = run(session, sql, params).await?.affected;
+    log_line(format_args!("replacing {deleted} rows of {}", table.name));
+    Ok(deleted)
+}
+
+/// Spells the bound instants as the copy stores them, if the condition names a column without a zone.
+/// Otherwise the server would drop their offsets, and delete other hours than the copy loads.
+pub(super) fn in_stored_form(
+    table: &Table,
+    condition: &str,
+    params: &Params,
+    sqlite: Sqlite,
+) -> Params {
+    let read =
+        Scanner { dialect: Dialect::Standard, bound: &[] }.script(condition).unwrap_or_default();
+    let is_named = |column: &&Column| {
+        let name = column.name.to_ascii_lowercase();
+        read.statements.iter().any(|it| it.has(&[&name]))
+            || condition.contains(&quoted(&column.name, "\""))
+    };
+    let form = table.columns.iter().filter(is_named).find_map(|column| match sqlite {
+        Sqlite::No => {
+            matches!(column.kind, Type::Timestamp(_, Zone::Dropped)).then_some((Zone::Dropped, ""))
+        }
+        Sqlite::Target => column
+            .declared
+            .to_ascii_uppercase()
+            .contains("TIME")
+            .then_some((Zone::Either, "+00:00")),
+        Sqlite::Both => None,
+    });
+    let mut values = params.params.clone();
+    for value in values.values_mut() {
+        let stored = instant(value).zip(form).and_then(|(moment, (zone, suffix))| {
+            Some(table.zones.convert(moment, zone).ok()?.text()? + suffix)
+        });
+        *value = stored.map_or_else(|| value.take(), Value::from);
+    }
+    table.zones.has_assumed.set(false);
+    Params { params: values, facts: params.facts, ..Params::default() }
+}
+
+/// The sides of a copy that are SQLite, which keeps a time as the text that it was given.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sqlite {
+    No,
+    Target,
+    Both,
+}
+
+/// Checks that a second copy would delete the rows that this one has `sent`, and no others.
+/// `is_alone` says that other copies wait for this one.
+pub(super) async fn check<S: Session>(
+    session: &mut S,
+    (table, sent, is_alone): (&Table, u64, bool),
+    condition: &str,
+    params: &Params,
+) -> Result<(), Failure> {
+    if is_alone && condition == ALL_ROWS {
+        return Ok(());
+    }
+    let sql = format!("SELECT COUNT(*) FROM {} WHERE {condition}", table.name);
+    let rows = run(session, sql, params).await?.rows;
+    let found = rows.iter().flat_map(|row| row.values()).find_map(Value::as_u64).unwrap_or(sent);
+    if found > sent && !is_alone {
+        return Err(Failure::transient(format!(
+            "{found} rows meet `replace`, but the copy has sent {sent}, so another session is \
+             loading the same rows; run one at a time, for example with `concurrency`"
+        )));
+    }
+    if found < sent {
+        log_line(format_args!(
+            "warning: only {found} of the {sent} new rows meet `replace`, so a rerun would add the \
+             others again; make the condition select the same rows as the query"
+        ));
+    }
+    Ok(())
+}
+
+async fn run<S: Session>(
+    session: &mut S,
+    sql: String,
+    params: &Params,
+) -> Result<StatementResult, Failure> {
+    let params = Params {
+        query: Some(Query::Script(sql)),
+        params: params.params.clone(),
+        facts: params.facts,
+        ..Params::default()
+    };
+    let mut task = Task::new(&params, session.dialect(), session.abilities())?;
+    offsets::adapt(session, &mut task).await?;
+    let [statement] = &task.statements[..] else {
+        return Err(Failure::permanent("`replace` must be one condition, without a semicolon"));
+    };
+    offsets::run(session, &task, statement, true).await.map_err(|it| prefixed("replace", &it))
+}
