@@ -7,6 +7,7 @@ export PYTHONPATH=$QUORATE_CI_TOOLS/python
 export QUORATE_TEST_AIRFLOW=$QUORATE_CI_TOOLS/airflow/bin/python
 export QUORATE_TEST_AIRFLOW_OLDEST=$QUORATE_CI_TOOLS/airflow-oldest/bin/python
 export QUORATE_TEST_DBT=$QUORATE_CI_TOOLS/dbt/bin/dbt
+export QUORATE_TEST_DATA_PYTHON=$QUORATE_CI_TOOLS/data/bin/python
 export QUORATE_TEST_DSCTL=$QUORATE_CI_TOOLS/dsctl/bin/dsctl
 export QUORATE_TEST_KUBERNETES_BIN=$QUORATE_CI_TOOLS/kubernetes/bin
 export QUORATE_TEST_MYSQLD=$QUORATE_CI_TOOLS/mysql/bin/mysqld

@@ -147,6 +147,8 @@ pub(super) async fn execute(global: &Global, args: RunOptions, job: Job) -> anyh
     if let Some(path) = document.python_path() {
         config.task_env.entry("PATH".to_owned()).or_insert(path);
     }
+    let terminal = super::debugger::listen(scratch.path());
+    config.task_env.extend(terminal.map(|path| (super::debugger::VARIABLE.to_owned(), path)));
     let server = Server::start(config).await?;
     let client = Client::new([server.url()])?;
     let outcome = Box::pin(async {

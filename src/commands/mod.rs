@@ -9,6 +9,7 @@ mod ca;
 mod cluster;
 mod cluster_keys;
 mod credential_file;
+mod debugger;
 mod demo;
 mod doctor;
 mod help;
@@ -30,6 +31,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate_cli::ClientVerb;
 use quorate_cli::commands::admin::worker;
+use quorate_cli::session::destination;
 use quorate_cli::session::executor::block_on;
 use quorate_cli::session::exit::{self, Exit};
 use quorate_cli::session::namespace;
@@ -111,7 +113,8 @@ impl Verb {
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     complete::answer();
-    let Cli { global, verb } = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let (Cli { mut global, verb }, matches) =
+        parse_with_matches(std::env::args_os()).unwrap_or_else(|error| error.exit());
     stream_colours(global.color).write_global();
     if let Verb::Task(args) = &verb {
         // It exits with the task's code, not with one of the CLI's codes.
@@ -120,18 +123,28 @@ pub fn main() -> ExitCode {
     if verb.is_daemon() && pid_one::is_this_process() {
         return pid_one::supervise().unwrap_or_else(|error| exit::report(&error).into());
     }
-    let exit = dispatch(&global, verb).unwrap_or_else(|error| exit::report(&error));
-    exit.into()
+    let selected = match global.target {
+        Some(_) => destination::select_target(&mut global, &Cli::command(), &matches),
+        None => Ok(()),
+    };
+    let exit = selected.and_then(|()| dispatch(&global, verb));
+    exit.unwrap_or_else(|error| exit::report(&error)).into()
 }
 
 /// Parses a command line, including the program name. Errors never quote a secret value.
-fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, clap::Error> {
+fn parse_with_matches(
+    words: impl IntoIterator<Item = impl Into<OsString>>,
+) -> Result<(Cli, clap::ArgMatches), clap::Error> {
     let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
     let matches = usage::command().try_get_matches_from(&words);
     let matches = matches.map_err(|error| secret::redact(without_hidden(error), &words))?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     cli.global.is_listing = namespace::is_listing(&matches);
-    Ok(cli)
+    Ok((cli, matches))
+}
+
+fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, clap::Error> {
+    parse_with_matches(words).map(|(cli, _)| cli)
 }
 
 /// Removes internal commands from the suggestions of an error.

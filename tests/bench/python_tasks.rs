@@ -49,7 +49,57 @@ pub(crate) async fn cost(scale: Scale) -> Result<Vec<Figure>> {
         let figure = Figure::new("W15", 1, &measure, median(&mut tasks), "ms");
         figures.push(figure.against("python -c pass", Some(median(&mut bare))).aiming(GOAL));
     }
+    figures.push(many_workflows(servers.folder(), &python, scale)?);
+    figures.extend(large_frame(servers.folder(), scale)?);
     Ok(figures)
+}
+
+fn seconds(binary: &Path, arguments: &[&str], folder: &Path, python: &Path) -> Result<f64> {
+    let (begun, mut command) = (Instant::now(), Command::new(binary));
+    command.args(arguments).current_dir(folder).env("QUORATE_PYTHON", python).env("HOME", folder);
+    execute(command.env("QUORATE_ADDR", "127.0.0.1:0"))?;
+    Ok(begun.elapsed().as_secs_f64())
+}
+
+/// Validates one file with many workflows, against a file for each in the baseline's release.
+fn many_workflows(folder: &Path, python: &Path, scale: Scale) -> Result<Figure> {
+    let count = if scale.is_smoke { 4 } else { 200 };
+    let source = |numbers: &str| {
+        format!(
+            "from quorate import task, workflow\n@task\ndef copy(n: int): pass\n\
+             for n in {numbers}:\n    @workflow(name=f'w{{n}}')\n    def flow(): copy(n)\n"
+        )
+    };
+    fs::create_dir(folder.join("many")).map_err(text)?;
+    for number in 0..count {
+        let file = folder.join(format!("many/{number}.quorate.py"));
+        fs::write(file, source(&format!("[{number}]"))).map_err(text)?;
+    }
+    fs::write(folder.join("one.quorate.py"), source(&format!("range({count})"))).map_err(text)?;
+    let one = seconds(&compare::subject(), &["validate", "one.quorate.py"], folder, python)?;
+    let older = compare::baseline().unwrap_or_else(compare::subject);
+    let many = seconds(&older, &["validate", "many"], folder, python)?;
+    let figure = Figure::new("W15", 1, &format!("validate a file of {count} workflows"), one, "s");
+    Ok(figure.against("a file for each", Some(many)).aiming(GOAL))
+}
+
+/// Times a local run that passes a pandas frame from one task to another.
+fn large_frame(folder: &Path, scale: Scale) -> Result<Option<Figure>> {
+    let Some(python) = std::env::var_os("QUORATE_TEST_DATA_PYTHON") else {
+        println!("W15 passes no data frame, because QUORATE_TEST_DATA_PYTHON is not set");
+        return Ok(None);
+    };
+    let megabytes = if scale.is_smoke { 1 } else { 500 };
+    let source = format!(
+        "import numpy as np, pandas as pd\nfrom quorate import task, workflow\n\
+         @task\ndef make() -> pd.DataFrame: return pd.DataFrame(np.ones(({megabytes} * 12_500, 10)))\n\
+         @task\ndef take(frame: pd.DataFrame): assert frame.sum().sum() == {megabytes} * 125_000\n\
+         @workflow\ndef frames(): take(make())\n"
+    );
+    fs::write(folder.join("frames.quorate.py"), source).map_err(text)?;
+    let arguments = ["run", "--no-cache", "frames.quorate.py"];
+    let took = seconds(&compare::subject(), &arguments, folder, python.as_ref())?;
+    Ok(Some(Figure::new("W15", 1, &format!("pass a frame of {megabytes} MB"), took, "s")))
 }
 
 fn source([_, kind, first, next]: [&str; 4], venv: &Path, length: usize) -> String {

@@ -8,7 +8,7 @@ from typing_extensions import Concatenate, ParamSpec, Unpack
 
 from ._schema import FunctionKeys, StepKeys, WorkflowKeys
 
-__all__ = ["Step", "Task", "Workflow", "expr", "step", "task", "workflow"]
+__all__ = ["Step", "Task", "Workflow", "at_deploy", "expr", "step", "task", "workflow"]
 
 _P = ParamSpec("_P")
 _Rest = ParamSpec("_Rest")
@@ -71,22 +71,28 @@ class _TaskDecorator:
 def task(function: Callable[_P, Coroutine[Any, Any, _R]], /) -> Task[_P, _R]: ...
 @overload
 def task(function: Callable[_P, _R], /) -> Task[_P, _R]:
-    """Make a top-level function a task."""
+    """Make a function a task."""
 
 @overload
 def task(**keys: Unpack[_FunctionKeys]) -> _TaskDecorator:
-    """Make a top-level function a task, with the keys of a task in YAML."""
+    """Make a function a task, with the keys of a task in YAML."""
 
 @overload
 def workflow(function: Callable[_P, _R], /) -> Workflow[_P, _R]:
-    """Make a function the workflow of this file."""
+    """Make a function a workflow."""
 
 @overload
 def workflow(**keys: Unpack[WorkflowKeys]) -> Callable[[Callable[_P, _R]], Workflow[_P, _R]]:
-    """Make a function the workflow of this file, with the top-level keys of a YAML file."""
+    """Make a function a workflow, with the top-level keys of a YAML file."""
 
 def step(id: str, **keys: Unpack[_StepKeys]) -> Step:
     """Add a task of any kind, such as `run`, `sql` or `wait`, with the keys of a task in YAML."""
 
 def expr(text: str) -> Any:
     """Stand for an expression that the cluster evaluates, such as `vars.region`."""
+
+@overload
+def at_deploy(value: Callable[[], _R]) -> _R: ...
+@overload
+def at_deploy(value: _R) -> _R:
+    """Let a value from the clock, from chance or from the environment into the stored workflow."""

@@ -11,6 +11,12 @@ if TYPE_CHECKING:
 # Set only in the process that compiles a workflow file.
 graph: Graph | None = None
 
+# On a worker, the values that the top level has passed to `at_deploy` on the client.
+fixed: list[Any] = []
+
+# Every task and workflow that a decorator has made, in order.
+created: list[Decorated] = []
+
 
 class Decorated:
     def __init__(self, function: Any, keys: dict[str, Any], lines: dict[str, int]) -> None:
@@ -21,6 +27,22 @@ class Decorated:
         self.__doc__ = function.__doc__
         self.__module__ = function.__module__
         self.settings, self.lines = keys, lines
+
+    def register(self) -> Decorated:
+        """Note the function's variables as they are now, because a loop will change them."""
+        inner = self.__wrapped__
+        while hasattr(inner, "__wrapped__"):
+            inner = inner.__wrapped__
+        self.inner, self.scope = inner, dict(getattr(inner, "__globals__", ()))
+        for cell in getattr(inner, "__closure__", None) or ():
+            try:
+                self.scope[id(cell)] = cell.cell_contents
+            except ValueError:
+                continue
+        created.append(self)
+        if graph:
+            graph.source.declare(self)
+        return self
 
     def __reduce__(self) -> str:
         # Lets `multiprocessing` pass the function by name.
@@ -72,7 +94,11 @@ def lines_of(keys: dict[str, Any]) -> dict[str, int]:
 
 def decorate(cls: type[Decorated], function: Any, keys: dict[str, Any]) -> Any:
     lines = lines_of(keys)
-    return (lambda it: cls(it, keys, lines)) if function is None else cls(function, keys, lines)
+
+    def apply(function: Any) -> Decorated:
+        return cls(function, keys, lines).register()
+
+    return apply if function is None else apply(function)
 
 
 def task(function: Any = None, /, **keys: Any) -> Any:
@@ -92,3 +118,13 @@ def step(id: str, **keys: Any) -> Step:
 def expr(text: str) -> Any:
     # A worker evaluates decorators and defaults too, but never uses them.
     return graph.expression(text) if graph else Unevaluated()
+
+
+def at_deploy(value: Any) -> Any:
+    if graph:
+        return graph.source.fix(value)
+    if fixed:
+        from ._values import decode
+
+        return decode(fixed.pop(0), "")
+    return value() if callable(value) else value

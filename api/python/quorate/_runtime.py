@@ -164,15 +164,60 @@ def cache_bytecode(cache: str) -> None:
         import py_compile
 
         mode = py_compile.PycInvalidationMode.CHECKED_HASH
-        for name in ("context", "_values", "_types", "_runtime", "_api", "__init__"):
+        for name in ("context", "_values", "_types", "_scopes", "_runtime", "_api", "__init__"):
             source, target = f"{folder}/{name}.py", f"{cache}/{name}{suffix}"
             py_compile.compile(source, target, optimize=0, invalidation_mode=mode)
     except OSError:
         return
 
 
-def start(file: str, roots: list[str]) -> None:
+class Finder:
+    """Lets `logging` show INFO messages, and `importlib.metadata` find the shipped packages."""
+
+    def __init__(self, versions: dict[str, str]) -> None:
+        self.versions, self.is_waiting = versions, True
+
+    def find_spec(self, name: str, *_: Any) -> Any:
+        # Importing `logging` in advance would slow every task.
+        if name != "logging" or not self.is_waiting:
+            return None
+        self.is_waiting = False
+        spec = __import__("importlib.util").util.find_spec(name)
+        execute = spec.loader.exec_module
+
+        def exec_module(module: Any) -> None:
+            execute(module)
+            show_info(module)
+
+        spec.loader.exec_module = exec_module
+        return spec
+
+    def find_distributions(self, context: Any = None) -> Any:
+        from ._support import distributions
+
+        return distributions(self.versions, getattr(context, "name", None))
+
+
+def show_info(logging: Any) -> None:
+    """Adds no handler, so that the task's own `basicConfig` still applies."""
+    if logging.root.level == logging.WARNING and not logging.root.handlers and logging.lastResort:
+        logging.root.setLevel(logging.INFO)
+        logging.lastResort.setLevel(logging.INFO)
+
+
+def _support(name: str) -> Any:
+    return lambda *args, **kwargs: getattr(__import__("quorate._support")._support, name)(*args)
+
+
+def start(file: str, roots: list[str], versions: Any = None, fixed: Any = ()) -> None:
     """Import the workflow file from the project files."""
+    sys.modules["quorate._api"].fixed.extend(fixed)
+    sys.meta_path.insert(0, Finder(versions or {}))
+    if "logging" in sys.modules:
+        show_info(sys.modules["logging"])
+    sys.excepthook = _support("report")
+    if "PYTHONBREAKPOINT" not in os.environ:
+        sys.breakpointhook = _support("debug")
     project = os.environ["QUORATE_PROJECT_DIR"]
     # Python then skips its own objects when it collects garbage at exit, which saves 1.5 ms.
     # PyPy has no such function.
@@ -184,13 +229,24 @@ def start(file: str, roots: list[str]) -> None:
 
 
 def run(name: str, read: Any, returns: Any = None, **storage: Any) -> None:
-    """Call the task `MODULE:NAME`. Without `returns`, its result is dropped."""
-    module, name = name.split(":")
+    """Call the task `MODULE:NAME`, or `MODULE:NAME#KEY`. Without `returns`, its result is dropped."""
+    path, _, key = name.partition("#")
+    module, name = path.split(":")
     __import__(module)
     try:
+        if key:
+            from ._scopes import find
+
+            function = find(path, key)
+        else:
+            function = getattr(sys.modules[module], name)
+        # These copies of the globals would keep a task's open files from being flushed at exit.
+        created = sys.modules["quorate._api"].created
+        while created:
+            created.pop().scope = {}
         args, kwargs = read()
         try:
-            value = getattr(sys.modules[module], name)(*args, **kwargs)
+            value = function(*args, **kwargs)
         except SystemExit as stop:
             if stop.code not in (0, None):
                 raise

@@ -9,7 +9,8 @@ The compiler turns each annotation into a literal, called a kind, so that tasks 
     ("union", KIND, ...)
     ("literal", VALUE, ...)
     ("enum", "MODULE:NAME")
-    ("class", "MODULE:NAME", {FIELD: KIND})    a dataclass or a named tuple
+    ("class", "MODULE:NAME", {FIELD: KIND})    a dataclass, a named tuple or a pydantic model
+    ("library", "PACKAGE.NAME")                a key of LIBRARIES, and one of its classes
     ("record", NAME, {KEY: KIND}, [REQUIRED])  a TypedDict
 """
 
@@ -35,6 +36,30 @@ SCALARS = {
     "Path": "pathlib",
 }
 COLLECTIONS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
+
+# The classes that `_foreign` stores, by package.
+LIBRARIES = {
+    "pandas": ("DataFrame", "Series", "Timestamp", "Timedelta", "NaTType"),
+    "polars": ("DataFrame", "Series"),
+    "pyarrow": ("Table", "RecordBatch"),
+    "numpy": ("ndarray",),
+}
+
+
+def library_class(module: str, name: str) -> str | None:
+    package = module.partition(".")[0]
+    return f"{package}.{name}" if name in LIBRARIES.get(package, ()) else None
+
+
+def builtin(value: Any) -> Any:
+    """Convert a scalar of NumPy to the built-in type that holds it exactly."""
+    numpy = sys.modules.get("numpy")
+    if numpy is None or not isinstance(value, numpy.generic):
+        return value
+    if value.dtype.kind in "Mm" and type(value.item()) is int:
+        coarse = value.astype(f"{value.dtype.kind}8[us]")
+        return coarse.item() if coarse == value else value
+    return value.item()
 
 
 def scalar_class(name: str) -> Any:
@@ -63,7 +88,7 @@ def describe(kind: Any) -> str:
     if isinstance(kind, str):
         return {"NoneType": "None", "any": "Any"}.get(kind, kind)
     head, *rest = kind
-    if head in ("enum", "class", "record"):
+    if head in ("enum", "class", "record", "library"):
         return str(rest[0].split(":")[-1])
     if head in ("union", "literal"):
         return " | ".join(map(describe if head == "union" else repr, rest))
@@ -71,7 +96,14 @@ def describe(kind: Any) -> str:
 
 
 def conform(value: Any, kind: Any, label: str, is_text: bool = False) -> Any:
+    value = builtin(value)
     try:
+        if kind[0] == "library":
+            name = library_class(type(value).__module__, type(value).__name__)
+            is_no_time = name == "pandas.NaTType" and kind[1].startswith("pandas.Time")
+            if name != kind[1] and not is_no_time:
+                raise TypeError
+            return value
         if isinstance(kind, str):
             return _scalar(value, kind, is_text)
         if kind[0] in ("union", "literal", "enum"):
@@ -93,6 +125,9 @@ def _scalar(value: Any, kind: str, is_text: bool) -> Any:
         return value
     found, cls = scalar_name(value), scalar_class(kind)
     if found == kind:
+        # The receiver may not have pandas.
+        if getattr(value, "nanosecond", None) == 0:
+            return value.to_pydatetime()
         return str.__str__(value) if cls is str else cls(value) if cls in (int, float) else value
     if (found, kind) == ("int", "float") and float(value) == value:
         return float(value)

@@ -10,7 +10,15 @@ from __future__ import annotations
 import os
 
 from ._runtime import DEPTH_MAX, INPUTS, RESULT, START, Refused, dumps, is_plain
-from ._types import COLLECTIONS, find_class, parse, scalar_class, scalar_name
+from ._types import (
+    COLLECTIONS,
+    builtin,
+    find_class,
+    library_class,
+    parse,
+    scalar_class,
+    scalar_name,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -43,6 +51,7 @@ def encode(value: Any, files: _Files | None = None, depth: int = 0) -> tuple[Any
 
     if depth > DEPTH_MAX:
         raise Refused(f"the value contains itself, or nests more than {DEPTH_MAX} levels")
+    value = builtin(value)
     cls = type(value)
     if cls in COLLECTIONS.values():
         return _collection(cls, [inner(part) for part in value])
@@ -53,6 +62,14 @@ def encode(value: Any, files: _Files | None = None, depth: int = 0) -> tuple[Any
     if is_plain(value):
         return value, value
     name, fields = f"{cls.__module__}:{cls.__qualname__}", field_names(cls)
+    if foreign := library_class(cls.__module__, cls.__name__):
+        from . import _foreign
+
+        return _foreign.encode(value, foreign, files, inner)
+    if is_model(cls) and find_class(name):
+        from . import _foreign
+
+        return _foreign.encode_model(value, name, inner)
     if hasattr(cls, "__members__") and find_class(name):
         exact, plain = inner(value.value)
         return {"enum": [name, exact]}, plain
@@ -81,6 +98,10 @@ def _attributes(value: Any) -> dict[str, Any]:
     return getattr(value, "__dict__", {})
 
 
+def is_model(cls: Any) -> bool:
+    return hasattr(cls, "__pydantic_fields_set__")
+
+
 def field_names(cls: Any) -> list[str] | None:
     """List the fields of a dataclass or a named tuple."""
     if hasattr(cls, "__dataclass_fields__"):
@@ -102,6 +123,12 @@ def decode(data: Any, folder: str) -> Any:
         return COLLECTIONS.get(kind, dict)(body)
     if kind in ("enum", "class"):
         return _instance(kind, find_class(body[0]), body)
+    if kind in ("library", "model"):
+        from . import _foreign
+
+        if kind == "model":
+            return _foreign.decode_model(find_class(body[0]), body)
+        return _foreign.decode(body[0], body[1], body[2], folder)
     if kind == "files":
         path, folders, programs, files = body
         if not all(os.path.exists(f"{folder}/{name}") for name in files):
@@ -141,20 +168,27 @@ class _Files:
     def __init__(self, folder: str, destination: str) -> None:
         self.folder, self.destination = folder, destination
 
-    def save(self, source: str) -> tuple[Any, Any]:
-        name = os.path.basename(source)
+    def locate(self, path: str) -> str:
+        return f"{START}/{path}"
+
+    def reserve(self, name: str) -> tuple[str, str]:
+        """Return an unused path for a file, and that path as later tasks see it."""
         path, number = f"{self.folder}/{name}", 0
         if os.path.exists(f"{START}/{path}"):
             while os.path.exists(f"{START}/{self.folder}/{number}"):
                 number += 1
             path = f"{self.folder}/{number}/{name}"
-        names: list[list[str]] = [[], [], []]
         os.makedirs(os.path.dirname(f"{START}/{path}"), exist_ok=True)
+        return path, os.path.join(self.destination, path)
+
+    def save(self, source: str) -> tuple[Any, Any]:
+        path, shown = self.reserve(os.path.basename(source))
+        names: list[list[str]] = [[], [], []]
         try:
             _copy(source, path, *names)
         except OSError as error:
             raise Refused(f"cannot save the returned path: {error}") from None
-        return {"files": [path, *names]}, os.path.join(self.destination, path)
+        return {"files": [path, *names]}, shown
 
 
 def _copy(

@@ -1,21 +1,26 @@
-"""Support for unit tests of tasks."""
+"""Support for tests of tasks and workflows."""
 
 from __future__ import annotations
 
 import contextlib
 import datetime
+import json
 import os
+import subprocess
 import sys
+import tempfile
 import zoneinfo
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from unittest import mock
 from urllib.parse import unquote, urlsplit
 
 from . import _runtime, context
 from ._compiler import imports
 from ._types import ZONE, parse
+from ._values import encode
+from .client._deploy import find_binary
 
 _PORTS = {"postgres": 5432, "postgresql": 5432, "mysql": 3306, "http": 80, "https": 443, "ssh": 22}
 
@@ -26,6 +31,56 @@ def load(path: str | os.PathLike[str]) -> Any:
     roots = map(str, imports.default_roots(file.parent.resolve()))
     sys.path[:0] = [root for root in roots if root not in sys.path]
     return _runtime.load(str(file))
+
+
+class Result(NamedTuple):
+    """The end of a run. `log` has the progress and the output of the tasks."""
+
+    state: str
+    outputs: dict[str, str]
+    failed_tasks: list[str]
+    log: str
+
+
+def run(
+    path: str | os.PathLike[str],
+    params: Mapping[str, Any] | None = None,
+    *,
+    workflow: str | None = None,
+    date: datetime.date | str | None = None,
+    secrets: Mapping[str, str] | None = None,
+    check: bool = True,
+) -> Result:
+    """Run a workflow file on a temporary node, with its order, conditions, retries and hooks.
+
+    With `check`, a run that does not succeed raises `AssertionError`.
+    """
+    binary = find_binary()
+    if binary is None:
+        raise RuntimeError("testing.run needs the quorate binary, which runs on Linux; install it")
+    command = [binary, "run", os.fspath(path) + (f":{workflow}" if workflow else "")]
+    command += ["--output=json", "--color=never", *([f"--logical-time={date}"] if date else [])]
+    plain = {name: "" if it is None else encode(it)[1] for name, it in (params or {}).items()}
+    texts = {name: it if isinstance(it, str) else json.dumps(it) for name, it in plain.items()}
+    # On the command line, `@` would name a file.
+    command += [f"--param={it}={texts.pop(it)}" for it in plain if not texts[it].startswith("@")]
+    with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
+        print(json.dumps(texts), file=file, flush=True)
+        done = subprocess.run(
+            [*command, f"--params-file={file.name}"],
+            env={"QUORATE_PYTHON": sys.executable, **os.environ, **(secrets or {})},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            check=False,
+        )
+    if not done.stdout.strip():
+        raise RuntimeError(done.stderr.strip())
+    ended = json.loads(done.stdout)
+    if check and ended["state"] != "succeeded":
+        raise AssertionError(f"the run ended as {ended['state']}:\n{done.stderr}")
+    return Result(ended["state"], ended["outputs"], ended.get("failed_tasks", []), done.stderr)
 
 
 @contextlib.contextmanager

@@ -37,6 +37,7 @@ class Project:
             "PATH": f"{Path(sys.executable).parent}:{os.defpath}",
             "HOME": str(folder),
             "QUORATE_ADDR": address,
+            "QUORATE_PYTHON_SOURCE": os.environ.get("QUORATE_PYTHON_SOURCE", ""),
         }
 
     def add(self, path: str, text: str) -> None:
@@ -46,7 +47,7 @@ class Project:
     def write(self, source: str, path: str = FILE) -> None:
         self.add(path, HEADER.format(folder=str(self.folder)) + dedent(source))
 
-    def execute(self, *args: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+    def execute(self, *args: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
             [BINARY, *args],
             cwd=self.folder,
@@ -57,17 +58,17 @@ class Project:
             timeout=180,
             check=False,
         )
-        assert done.returncode == code, done.stdout + done.stderr
+        assert code in (None, done.returncode), done.stdout + done.stderr
         return done
 
-    def cli(self, *args: str, code: int = 0) -> str:
+    def cli(self, *args: str, code: int | None = 0) -> str:
         done = self.execute(*args, code=code)
         return done.stdout + done.stderr
 
-    def json(self, *args: str, code: int = 0) -> Any:
+    def json(self, *args: str, code: int | None = 0) -> Any:
         return json.loads(self.execute(*args, "-o", "json", code=code).stdout)
 
-    def run(self, source: str, *args: str, code: int = 0) -> str:
+    def run(self, source: str, *args: str, code: int | None = 0) -> str:
         self.write(source)
         return self.cli("run", FILE, *args, code=code)
 

@@ -13,6 +13,8 @@ import pytest
 from cluster import started, until
 from project import EXAMPLE, FILE, Project
 
+from quorate.client import Client
+
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
@@ -74,7 +76,8 @@ def test_prune_keeps_a_workflow_whose_file_was_skipped(project: Project) -> None
     project.add("repo/other.quorate.yaml", "run: 'true'")
     project.cli("apply", f"repo/.old/{FILE}")
     assert "may define it" in project.cli("apply", "-R", "repo", "--prune", "--yes", code=2)
-    assert project.notes() == ["1"]
+    # One compilation executes a file twice.
+    assert project.notes() == ["1", "1"]
 
 
 def test_large_values_and_files_cross_nodes(project: Project) -> None:
@@ -156,3 +159,23 @@ def test_grouped_functions_skip_and_reschedule(project: Project) -> None:
     """)
     project.cli("submit", FILE, "--wait")
     assert project.notes() == [ascii("a\nb")]
+
+
+def test_a_target_and_optional_parameters_reach_the_workflow(
+    project: Project, address: str
+) -> None:
+    project.add("quorate.project.yaml", "targets: {prod: {namespace: live}}")
+    project.write("""
+        @task
+        def show(n: int | None): note(n)
+        @workflow
+        def optional(n: int | None = 1): show(n)
+    """)
+    project.cli("namespace", "create", "live")
+    project.cli("apply", ".", "--target=prod")
+    client = Client(address, namespace="live")
+    for value in (5, None):
+        client.wait(client.submit("optional", {"n": value}))
+    assert project.notes() == ["5", "None"]
+    assert len(project.json("ls", "runs", "--target=prod")["items"]) == 2
+    assert "has no target test" in project.cli("ls", "runs", "--target=test", code=2)

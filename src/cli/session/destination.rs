@@ -19,7 +19,7 @@ use super::document::{self, Document, ENDINGS};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::GIT;
 use super::namespace::{self, Selected};
-use super::options::Global;
+use super::options::{Global, TARGET};
 use crate::render::stdio::eprint_line;
 
 /// The mode bit of directories such as `/tmp`, in which any user may have left a project file.
@@ -29,8 +29,29 @@ pub(super) const STICKY: u32 = 0o1000;
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct TargetArgs {
     /// Target of the project file, such as dev or prod
-    #[arg(long, value_name = "NAME")]
+    #[arg(id = TARGET, long = "target", value_name = "NAME")]
     pub(crate) target: Option<Name>,
+}
+
+/// Selects the namespace of `--target`, for a command that does not resolve the target by its files.
+///
+/// # Errors
+///
+/// Fails if the project of the current directory has no such target.
+pub fn select_target(
+    global: &mut Global,
+    mut command: &clap::Command,
+    mut matches: &clap::ArgMatches,
+) -> anyhow::Result<()> {
+    while let Some((name, rest)) = matches.subcommand() {
+        (command, matches) = (command.find_subcommand(name).unwrap_or(command), rest);
+    }
+    let has_files = command.get_arguments().any(|it| it.get_id() == TARGET && !it.is_global_set());
+    if global.target.is_some() && !has_files {
+        let args = TargetArgs { target: global.target.clone() };
+        *global = Destination::of_dir(global, &args, ".".as_ref())?.options(global);
+    }
+    Ok(())
 }
 
 /// A project file that has `namespace` or `targets`.

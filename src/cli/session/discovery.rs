@@ -55,6 +55,8 @@ pub(crate) struct Found {
     foreign: Option<(PathBuf, Format)>,
     /// The files and directories that were read, with links resolved.
     seen: BTreeSet<PathBuf>,
+    /// The workflows of Python files that were added, each with its file.
+    generated: BTreeSet<(PathBuf, String)>,
     /// Whether Python workflows are left out, and not executed.
     skips_python: bool,
 }
@@ -70,8 +72,10 @@ pub(crate) fn find(paths: &[String], recursion: Recursion) -> anyhow::Result<Fou
 
 /// Like [`find`], but without Python workflows.
 pub(crate) fn find_yaml(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
-    let (python, others): (Vec<_>, Vec<_>) =
-        paths.iter().cloned().partition(|path| python_file::is_workflow(Path::new(path)));
+    let (python, others): (Vec<_>, Vec<_>) = paths
+        .iter()
+        .cloned()
+        .partition(|path| python_file::is_workflow(Path::new(python_file::split_name(path).0)));
     for path in python {
         eprint_line(format_args!("note: skipped {path}: not YAML or JSON"));
     }
@@ -81,10 +85,10 @@ pub(crate) fn find_yaml(paths: &[String], recursion: Recursion) -> anyhow::Resul
 fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
     let mut empty = None;
     let read =
-        |path: &String| (!Path::new(path).is_dir()).then(|| document::read(path).map(parsed));
+        |path: &String| (!Path::new(path).is_dir()).then(|| document::read_all(path).map(parsed));
     for (path, document) in paths.iter().zip(parallel::map(paths, read)) {
-        if let Some(document) = document {
-            found.add(document?);
+        if let Some(documents) = document {
+            documents?.into_iter().for_each(|document| found.add(document));
             continue;
         }
         let dir = Path::new(path);
@@ -107,8 +111,11 @@ fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow
 impl Found {
     fn add(&mut self, document: Document) {
         let path = Path::new(&document.file);
-        if !document.is_stdin && path.canonicalize().is_ok_and(|real| !self.seen.insert(real)) {
-            return;
+        if let Some(real) = path.canonicalize().ok().filter(|_| !document.is_stdin) {
+            let is_new = self.seen.insert(real.clone());
+            if !document.name.clone().map_or(is_new, |name| self.generated.insert((real, name))) {
+                return;
+            }
         }
         match kind(&document) {
             FileKind::Project => self.projects.push(document),
@@ -167,15 +174,16 @@ impl Found {
         let documents = transfer::items("reading", paths.len()).wrap_iter(documents);
         for (path, document) in paths.iter().cloned().zip(documents) {
             let name = path.file_name().unwrap_or_default();
-            if let Some(document) = document {
-                let document = document.with_context(|| unreadable(&path))?;
-                if self.kind_in_dir(&document) == FileKind::Unrelated {
-                    let detect = || Some((path.clone(), Format::detect(&document.source)?));
-                    self.foreign = self.foreign.take().or_else(detect);
-                    self.unrelated.push(path);
-                } else {
-                    self.add(document);
-                    count += 1;
+            if let Some(documents) = document {
+                for document in documents.with_context(|| unreadable(&path))? {
+                    if self.kind_in_dir(&document) == FileKind::Unrelated {
+                        let detect = || Some((path.clone(), Format::detect(&document.source)?));
+                        self.foreign = self.foreign.take().or_else(detect);
+                        self.unrelated.push(path.clone());
+                    } else {
+                        self.add(document);
+                        count += 1;
+                    }
                 }
             } else if !path.is_dir() || is_excluded(&real.join(name), rules) {
                 self.excluded.push(path);
@@ -352,10 +360,12 @@ fn first_unreadable(dir: &Path, real: &Path, rules: &IgnoreRules) -> Option<Path
     None
 }
 
-/// Parses a file on the current thread. The document keeps the result.
-fn parsed(document: Document) -> Document {
-    document.inspection();
-    document
+/// Parses the workflows of a file on the current thread. Each document keeps its result.
+fn parsed(documents: Vec<Document>) -> Vec<Document> {
+    for document in &documents {
+        document.inspection();
+    }
+    documents
 }
 
 fn open(path: &Path) -> io::Result<Document> {

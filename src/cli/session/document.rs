@@ -11,7 +11,7 @@ use quorate_spec::project::{self, Inspection};
 use quorate_spec::{self as spec, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Severity, text};
 
 use super::exit::{Exit, Failure};
-use super::python_file::{self, PythonFile};
+use super::python_file::{self, Generated, PythonFile};
 use crate::render::stdio::eprint_text;
 
 /// The file name that means standard input.
@@ -33,6 +33,10 @@ pub struct Document {
     pub source: String,
     /// The Python file that generated `source`.
     python: Option<PythonFile>,
+    /// The name of the workflow among those of that file.
+    pub(super) name: Option<String>,
+    /// The warnings and notes about that file's code.
+    pub(super) findings: Vec<Diagnostic>,
     /// Whether it came from standard input.
     pub(crate) is_stdin: bool,
     /// Why `source` is not the exact text of the file.
@@ -42,7 +46,9 @@ pub struct Document {
 
 /// Returns whether a command-line argument names a file rather than a workflow.
 pub(crate) fn is_file(word: &str) -> bool {
-    [STDIN, ".", ".."].contains(&word) || word.contains('/') || has_ending(Path::new(word))
+    [STDIN, ".", ".."].contains(&word)
+        || word.contains('/')
+        || has_ending(Path::new(python_file::split_name(word).0))
 }
 
 /// Returns whether a path has the extension of a workflow file.
@@ -57,11 +63,30 @@ pub(crate) fn has_ending(path: &Path) -> bool {
 ///
 /// # Errors
 ///
-/// Fails if the input cannot be read. A wrong encoding is reported when the file is parsed.
+/// Fails if the input cannot be read, or has several workflows and `FILE:NAME` selects none. A wrong
+/// encoding is reported when the file is parsed.
 pub fn read(file: &str) -> anyhow::Result<Document> {
+    let mut all = read_all(file)?;
+    if all.len() > 1 {
+        let message = format!("{file} has {} workflows: {}", all.len(), names(&all));
+        return Err(Failure::new(Exit::Usage, message)
+            .hint(format!("select one as {file}:NAME"))
+            .into());
+    }
+    all.pop().context("the file has no workflow")
+}
+
+fn names(all: &[Document]) -> String {
+    let names: Vec<&str> = all.iter().filter_map(|it| it.name.as_deref()).collect();
+    format!("{:.300}", names.join(", "))
+}
+
+/// Like [`read`], but returns every workflow of a Python file unless `FILE:NAME` selects one.
+pub(crate) fn read_all(word: &str) -> anyhow::Result<Vec<Document>> {
+    let (file, name) = python_file::split_name(word);
     if file == STDIN {
         let read = Document::read("stdin", io::stdin()).context("could not read standard input")?;
-        return Ok(Document { is_stdin: true, ..read });
+        return Ok(vec![Document { is_stdin: true, ..read }]);
     }
     if Path::new(file).is_dir() {
         let failure = Failure::new(Exit::Error, format!("{file} is a directory"));
@@ -73,7 +98,14 @@ pub fn read(file: &str) -> anyhow::Result<Document> {
         return Err(failure.hint("name a Python workflow NAME.quorate.py").into());
     }
     let read = File::open(file).and_then(|opened| Document::read(file, opened));
-    read.map(Document::executed).with_context(|| format!("could not read {file}"))
+    let mut all = read.with_context(|| format!("could not read {file}"))?.executed();
+    let known = names(&all);
+    all.retain(|it| name.is_none() || it.name.is_none() || it.name.as_deref() == name);
+    if all.is_empty() {
+        let message = format!("{file} has no workflow {}", name.unwrap_or_default());
+        return Err(Failure::new(Exit::Usage, message).hint(format!("it has {known}")).into());
+    }
+    Ok(all)
 }
 
 /// Opens a file whose path may not be UTF-8.
@@ -101,27 +133,33 @@ impl Document {
         let defect = decoded.as_ref().err().cloned();
         let source = decoded.map_or_else(|_| lossy(), String::from);
         let (file, inspection) = (file.to_owned(), OnceLock::new());
-        Ok(Self { file, source, python: None, is_stdin: false, defect, inspection })
+        let (python, name, findings) = (None, None, Vec::new());
+        Ok(Self { file, source, python, name, findings, is_stdin: false, defect, inspection })
     }
 
-    /// Executes a Python workflow, and takes the YAML that it generates. Other files are unchanged.
-    pub(super) fn executed(mut self) -> Self {
+    /// Executes a Python file, and returns the workflows that it generates. Other files are unchanged.
+    pub(super) fn executed(mut self) -> Vec<Self> {
         let path = Path::new(&self.file);
-        if python_file::is_workflow(path) && self.defect.is_none() {
-            let (python, yaml) = PythonFile::compile(path, std::mem::take(&mut self.source));
-            self.python = Some(python);
-            match yaml {
-                Ok(yaml) => self.source = yaml,
-                Err(error) => self.defect = Some(*error),
-            }
+        if !python_file::is_workflow(path) || self.defect.is_some() {
+            return vec![self];
         }
-        self
+        let python = PythonFile::of(std::mem::take(&mut self.source));
+        let document = |Generated { name, yaml, python, findings }| Self {
+            name: Some(name),
+            findings,
+            ..Self::generated(self.file.clone(), yaml, python)
+        };
+        match python.compile(path) {
+            Ok(all) => all.into_iter().map(document).collect(),
+            Err(error) => vec![Self { python: Some(python), defect: Some(*error), ..self }],
+        }
     }
 
     /// Returns the workflow `source`, which was generated from the Python in `file`.
     pub(crate) fn generated(file: String, source: String, python: PythonFile) -> Self {
         let (python, inspection) = (Some(python), OnceLock::new());
-        Self { file, source, python, is_stdin: false, defect: None, inspection }
+        let (name, findings) = (None, Vec::new());
+        Self { file, source, python, name, findings, is_stdin: false, defect: None, inspection }
     }
 
     /// Returns the runtime of Python tasks, if the bundle must include it.

@@ -8,6 +8,9 @@ use quorate_client::Fingerprint;
 
 use crate::render::duration;
 
+/// The id of `--target`. Commands that read files declare it again, and resolve it by their files.
+pub(super) const TARGET: &str = "project_target";
+
 /// Options that every command accepts.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
@@ -21,6 +24,9 @@ pub struct Global {
     /// Namespace to work in, or '*' to list all [env: QUORATE_NAMESPACE]
     #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
     pub namespace: Vec<String>,
+    /// Target of the project file whose namespace to work in, such as prod
+    #[arg(id = TARGET, long = "target", global = true, value_name = "NAME")]
+    pub target: Option<quorate_model::Name>,
     /// Whether the command accepts `*` as its namespace.
     #[arg(skip)]
     pub is_listing: bool,

@@ -136,6 +136,7 @@ pub(crate) fn check(
     };
     let compiler_warnings = parsed.warnings.clone();
     found.append(&mut parsed.warnings);
+    found.extend_from_slice(&document.findings);
     if !is_complete {
         return Err(in_order(found));
     }

@@ -33,8 +33,17 @@ const ADVICE: &str = "set QUORATE_PYTHON to Python 3.9 or newer";
 const SOURCE_VARIABLE: &str = "QUORATE_PYTHON_SOURCE";
 
 /// The modules that the tasks of a Python workflow import.
-const TASK_MODULES: [&str; 6] =
-    ["__init__.py", "_api.py", "_runtime.py", "_types.py", "_values.py", "context.py"];
+const TASK_MODULES: [&str; 9] = [
+    "__init__.py",
+    "_api.py",
+    "_foreign.py",
+    "_runtime.py",
+    "_scopes.py",
+    "_support.py",
+    "_types.py",
+    "_values.py",
+    "context.py",
+];
 
 /// The contents of a generated workflow's bundle, as changes to the files that it selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

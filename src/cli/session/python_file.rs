@@ -12,6 +12,12 @@ pub(crate) fn is_workflow(path: &Path) -> bool {
     path.as_os_str().as_encoded_bytes().ends_with(b".quorate.py")
 }
 
+/// Splits `FILE.quorate.py:NAME`, which selects one of the file's workflows.
+pub(super) fn split_name(word: &str) -> (&str, Option<&str>) {
+    let parts = word.rsplit_once(".quorate.py:").filter(|(_, name)| !name.contains('/'));
+    parts.map_or((word, None), |(_, name)| (&word[..word.len() - name.len() - 1], Some(name)))
+}
+
 /// The Python file from which a workflow was generated.
 #[derive(Clone, Debug)]
 pub(crate) struct PythonFile {
@@ -26,9 +32,28 @@ pub(crate) struct PythonFile {
 
 #[derive(Deserialize)]
 struct Compiled {
+    name: String,
     yaml: String,
     lines: Vec<u32>,
     needs_runtime: bool,
+    findings: Vec<Finding>,
+}
+
+#[derive(Deserialize)]
+struct Finding {
+    severity: String,
+    message: String,
+    help: String,
+    line: u32,
+}
+
+/// A workflow of a Python file.
+pub(super) struct Generated {
+    pub(super) name: String,
+    pub(super) yaml: String,
+    pub(super) python: PythonFile,
+    /// The compiler's warnings and notes, at lines that [`PythonFile::relocate`] converts.
+    pub(super) findings: Vec<Diagnostic>,
 }
 
 #[derive(Deserialize)]
@@ -39,23 +64,37 @@ struct Mistake {
 }
 
 impl PythonFile {
-    /// Executes the file at `path`, whose contents are `text`. Also returns the YAML or the error.
-    pub(super) fn compile(path: &Path, text: String) -> (Self, Result<String, Box<Diagnostic>>) {
-        let mut file = Self { text, runtime: None, dir: None, lines: Vec::new() };
-        let result = python::run("quorate._compiler", path).unwrap_or_else(|error| {
-            Err(Mistake { message: format!("{error:#}"), help: None, line: None })
-        });
-        match result {
-            Ok(Compiled { yaml, lines, needs_runtime }) => {
-                (file.lines, file.runtime) = (lines, needs_runtime.then(Runtime::default));
-                (file, Ok(yaml))
-            }
-            Err(Mistake { message, help, line }) => {
-                let mut error = Diagnostic::new(Severity::Error, Code::Syntax, message);
-                (error.help, error.span) = (help, line.map(|line| span_of(&file.text, line)));
-                (file, Err(Box::new(error)))
-            }
-        }
+    pub(super) fn of(text: String) -> Self {
+        Self { text, runtime: None, dir: None, lines: Vec::new() }
+    }
+
+    /// Executes this file, which is at `path`. Returns its workflows, of which there is at least one.
+    pub(super) fn compile(&self, path: &Path) -> Result<Vec<Generated>, Box<Diagnostic>> {
+        let result: Result<Vec<Compiled>, Mistake> = python::run("quorate._compiler", path)
+            .unwrap_or_else(|error| {
+                Err(Mistake { message: format!("{error:#}"), help: None, line: None })
+            });
+        let all = result.map_err(|Mistake { message, help, line }| {
+            let mut error = Diagnostic::new(Severity::Error, Code::Syntax, message);
+            (error.help, error.span) = (help, line.map(|line| span_of(&self.text, line)));
+            error
+        })?;
+        Ok(all.into_iter().map(|compiled| self.generated(compiled)).collect())
+    }
+
+    fn generated(&self, compiled: Compiled) -> Generated {
+        let Compiled { name, yaml, mut lines, needs_runtime, findings } = compiled;
+        // Each finding gets a line of its own after the end of the YAML.
+        let diagnostic = |Finding { severity, message, help, line }| {
+            lines.push(line);
+            let severity = if severity == "note" { Severity::Note } else { Severity::Warning };
+            let mut found = Diagnostic::new(severity, Code::Conflict, message).with_help(help);
+            found.span = Some(span_of("", u32::try_from(lines.len()).unwrap_or(u32::MAX)));
+            found
+        };
+        let findings = findings.into_iter().map(diagnostic).collect();
+        let python = Self { lines, runtime: needs_runtime.then(Runtime::default), ..self.clone() };
+        Generated { name, yaml, python, findings }
     }
 
     /// Converts positions in the YAML to positions in this file. A diagnostic that several tasks

@@ -1,15 +1,19 @@
 """Compiles a `NAME.quorate.py` file to YAML. Only the CLI runs this package, on the client.
 
-`source` imports the file. `graph` calls its workflow function with placeholders (`refs`) and
-records the tasks. `document` turns them into keys, with `templates` for the values that the cluster
-evaluates and `script` for the arguments of Python tasks. `emit` writes the YAML. The CLI validates
-that YAML like any other, so this package does not know the rules of most keys.
+`source` imports the file. `graph` calls each workflow function with placeholders (`refs`) and
+records the tasks, while `control` and `variables` look for code that a run would not follow.
+`stability` repeats all this to find what depends on the machine.
+
+`document` turns the tasks into keys, with `templates` for the values that the cluster evaluates and
+`script` for the arguments of Python tasks. `emit` writes the YAML. The CLI validates that YAML like
+any other, so this package does not know the rules of most keys.
 """
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from .._runtime import Refused
 
@@ -20,6 +24,15 @@ class Mistake(BaseException):
     def __init__(self, message: str, help: str | None = None, line: int | None = None) -> None:
         super().__init__(message)
         self.help, self.line = help, line
+
+
+class Finding(NamedTuple):
+    """A `warning` or a `note` about a line of the workflow file."""
+
+    severity: str
+    message: str
+    help: str
+    line: int
 
 
 @contextlib.contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import signal
@@ -10,24 +11,73 @@ import traceback
 from pathlib import Path
 from typing import Any
 
-from .. import _api, _runtime
-from . import Mistake, document, emit, imports
-from .graph import Graph
+from .. import _api, _runtime, _scopes
+from . import Finding, Mistake, control, document, emit, imports, stability, variables
+from .graph import Graph, made_tasks, top_level
 from .source import Source
 
 SECONDS_MAX = 120
 
 
-def compile_file(path: Path) -> dict[str, Any]:
+def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
     _runtime.extend_package()
-    sys.path[:0] = map(str, imports.default_roots(path.parent))
+    roots = imports.default_roots(path.parent)
+    sys.path[:0] = map(str, roots)
+    finder = _runtime.Finder(imports.versions(roots))
+    finder.is_waiting = False
+    sys.meta_path.insert(0, finder)
     os.chdir(path.parent)
-    source = Source(path)
-    graph = _api.graph = Graph(source)
-    graph.record()
-    keys = document.build(graph, imports.Imports(path))
-    text, lines = emit.write(f"Generated from {path.name}. Do not edit.", keys, graph.first_line)
-    return {"yaml": text, "lines": lines, "needs_runtime": any(it.function for it in graph.nodes)}
+    source = Source(path, trial.fix)
+    _api.graph = Graph(source)
+    source.run()
+    graphs = record_all(source)
+    shipped, compiled = imports.Imports(path), {}
+    for graph in graphs:
+        _api.graph = graph
+        keys = document.build(graph, shipped)
+        comment = f"Generated from {path.name}. Do not edit."
+        text, lines = emit.write(comment, keys, graph.first_line)
+        findings = [*graph.findings, *control.check_order(keys, graph.nodes)]
+        needs_runtime = any(it.function for it in graph.nodes)
+        if needs_runtime:
+            findings += shipped.check(source.read, keys["files"])
+        if (name := str(keys["name"])) in compiled:
+            advice = 'give each its own name, as in @workflow(name=f"sync-{table}")'
+            raise Mistake(f"the file has two workflows named {name}", advice, graph.first_line)
+        compiled[name] = {
+            "name": name,
+            "yaml": text,
+            "lines": lines,
+            "needs_runtime": needs_runtime,
+            "findings": list(dict.fromkeys(findings)),
+        }
+    return list(compiled.values())
+
+
+def record_all(source: Source) -> list[Graph]:
+    workflows, graphs = source.workflows(), []
+    # These describe the end of the top level, which is what a worker has.
+    made_tasks(source)
+    top_level(source.module.__name__)
+    seen, slots = variables.of_tasks(), _scopes.varying(workflows)
+    for workflow in workflows:
+        graph = _api.graph = Graph(source)
+        _scopes.restore(workflow, slots)
+        line = source.origins[workflow][0]
+        shared = list(variables.check_shared(workflow, source, line)) if workflows[1:] else []
+        graph.record(workflow)
+        graph.findings += [*shared, *variables.check(seen, graph.nodes, slots, source)]
+        graphs.append(graph)
+    return graphs
+
+
+def attempt(path: Path, trial: stability.Trial) -> dict[str, Any]:
+    signal.signal(signal.SIGALRM, time_out)
+    signal.alarm(SECONDS_MAX)
+    try:
+        return {"Ok": compile_file(path, trial)}
+    except BaseException as error:  # noqa: BLE001 - the file may raise anything
+        return {"Err": explain(error, path)}
 
 
 def explain(error: BaseException, path: Path) -> dict[str, Any]:
@@ -60,15 +110,18 @@ def main() -> None:
     given, output = (Path(argument).absolute() for argument in sys.argv[1:])
     path = given.parent.resolve() / given.name
     sys.argv = [str(path)]
-    signal.signal(signal.SIGALRM, time_out)
-    signal.alarm(SECONDS_MAX)
+    work = functools.partial(attempt, path)
+    first = stability.Trial(imports.project_root(path.parent), is_quiet=False).run(work)
+    result = first.result
     try:
-        result = {"Ok": compile_file(path)}
-    except BaseException as error:  # noqa: BLE001 - the file may raise anything
-        result = {"Err": explain(error, path)}
+        found: list[Finding] = list(stability.check(first, work)) if "Ok" in result else []
+    except Mistake as mistake:
+        result, found = {"Err": explain(mistake, path)}, []
+    # The findings about the whole file are shown once.
+    for compiled in result.get("Ok", []):
+        compiled["findings"] = [it._asdict() for it in [*compiled["findings"], *found]]
+        found = []
     output.write_text(json.dumps(result))
-    # Threads that the file has started must not keep the CLI waiting.
-    os._exit(0)
 
 
 if __name__ == "__main__":

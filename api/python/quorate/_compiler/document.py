@@ -85,7 +85,7 @@ class Document:
         outputs = as_dict(top, "outputs") | self.outputs(templates)
         for keys, script in self.scripts:
             secrets = secret_variables(top) + secret_variables(keys)
-            keys["run"] = script.text(graph.source.path.name, self.imports.roots, secrets)
+            keys["run"] = script.text(graph.source, self.imports, secrets)
             if script.node.has_file:
                 keys["artifacts"] = [*as_list(keys.get("artifacts")), script.node.artifact]
         parts = {"params": params, "hooks": self.hooks, "tasks": self.tasks, "outputs": outputs}

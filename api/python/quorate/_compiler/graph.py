@@ -8,14 +8,14 @@ import hashlib
 import inspect
 import re
 import sys
-import traceback
 from collections import Counter
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, NoReturn
 
+from .. import _api, _scopes
 from .._api import Task, Workflow
 from .._values import encode
-from . import Mistake, at_line, kinds, params, refs
+from . import Finding, Mistake, at_line, control, kinds, params, refs
 from .node import Argument, Node
 from .refs import Ref
 from .source import Source
@@ -44,14 +44,13 @@ class Graph:
         self.nodes: list[Node] = []
         self.params: dict[str, dict[str, Any]] = {}
         self.method_calls: list[tuple[Ref, int]] = []
+        self.findings: list[Finding] = []
         self.is_recording = False
 
-    def record(self) -> None:
-        self.source.run()
-        self.workflow = self.find_workflow()
-        function = inspect.unwrap(self.workflow)
-        self.first_line = self.line_of(function) or 1
-        self.source.check_stable(function.__name__)
+    def record(self, workflow: Workflow) -> None:
+        self.workflow = workflow
+        function = inspect.unwrap(workflow)
+        self.first_line = self.line_of(function) or self.source.origins[workflow][0]
         args, kwargs = [], {}
         with at_line(self.first_line):
             if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
@@ -69,20 +68,10 @@ class Graph:
         self.check_method_calls()
         self.name_nodes()
 
-    def find_workflow(self) -> Workflow:
-        values = vars(self.source.module).values()
-        found = list(dict.fromkeys(it for it in values if isinstance(it, Workflow)))
-        if not found:
-            raise Mistake("the file has no workflow", "decorate a function with @workflow")
-        if len(found) > 1:
-            advice = "give each workflow its own file, and import shared tasks from a module"
-            raise Mistake("the file has a second workflow", advice, self.line_of(found[1]))
-        return found[0]
-
     def line(self) -> int:
-        """Return the line of the workflow file that is being executed."""
-        frames, path = traceback.walk_stack(sys._getframe()), str(self.source.path)
-        return next((line for frame, line in frames if frame.f_code.co_filename == path), 1)
+        line = self.source.line()
+        # A workflow from another module has only the line that made it.
+        return self.first_line if line == 1 and self.is_recording else line
 
     def line_of(self, function: Any) -> int | None:
         code = getattr(inspect.unwrap(function), "__code__", None)
@@ -114,6 +103,7 @@ class Graph:
                 node.keys[key.removesuffix("_")] = snapshot(value)
                 line = self.source.line_of(key, lines.get(key, node.line))
                 node.lines[key.removesuffix("_")] = line
+        self.findings += control.check_call(node, not self.nodes, self.source)
         self.nodes.append(node)
         return node
 
@@ -122,7 +112,8 @@ class Graph:
 
     def call(self, task: Task, args: tuple[Any, ...], kwargs: dict[str, Any], is_map: bool) -> Ref:
         with at_line(self.line_of(task) or self.line()):
-            module, name = self.locate(task)
+            path, declared = self.locate(task)
+            name = task.__name__ if "#" in path else path.split(":")[1]
             function = inspect.unwrap(task)
             if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
                 raise Mistake(f"task {name} is a generator", "return a list")
@@ -134,8 +125,7 @@ class Graph:
         node = self.add(task.settings.get("id", name), task.settings, task.lines)
         if re.search(r"\.\d+$", node.id):
             raise Mistake(f"the id {node.id} looks like an item of a map", "end it with a word")
-        node.function, node.is_map = f"{module}:{name}", is_map
-        declared = getattr(sys.modules[module], name).settings
+        node.function, node.is_map, node.inner = path, is_map, task.__wrapped__
         node.overrides = {it for it in node.keys if task.settings.get(it) is not declared.get(it)}
         node.digest = digest(function)
         node.returns = None if signature.return_annotation is signature.empty else returns
@@ -155,17 +145,22 @@ class Graph:
         kind = ("list", returns) if is_map else returns
         return Ref("result", (node,), kind, f"the result of {name}")
 
-    def locate(self, task: Task) -> tuple[str, str]:
-        """Find the module and the name under which a worker can import a task."""
+    def locate(self, task: Task) -> tuple[str, dict[str, Any]]:
+        """Find the name under which a worker can import a task, and its keys without `options`."""
+        made, key, has_peers = made_tasks(self.source).get(id(task.__wrapped__), (task, "", False))
         for module in (task.__module__, self.source.module.__name__):
-            members = vars(sys.modules[module])
+            members = top_level(module)
             for name in (task.__name__, *members):
                 found = members.get(name)
-                if isinstance(found, Task) and found.__wrapped__ is task.__wrapped__:
-                    return module, name
+                # A loop leaves only its last task under the common name.
+                is_own = not has_peers or name != task.__name__
+                if is_own and isinstance(found, Task) and found.__wrapped__ is task.__wrapped__:
+                    return f"{module}:{name}", found.settings
+        if key:
+            return f"{_scopes.path_of(made)}#{key}", made.settings
         raise Mistake(
             f"a worker cannot import task {task.__name__}",
-            "define it at the top level, under a name of its own, with @task above other decorators",
+            "define it outside the workflow function, with @task above other decorators",
         )
 
     def check_method_calls(self) -> None:
@@ -202,6 +197,25 @@ class Graph:
             name = f"{wanted}_{number}"
         self.taken.add(name)
         return name
+
+
+@functools.cache
+def made_tasks(source: Source) -> dict[int, tuple[_api.Decorated, str, bool]]:
+    """Index the tasks that the top level makes, each with its key and whether a loop made it."""
+    groups: dict[str, list[_api.Decorated]] = {}
+    for made in _api.created:
+        groups.setdefault(_scopes.path_of(made), []).append(made)
+    return {
+        id(made.__wrapped__): (made, key, len(peers) > 1 or bool(source.loops.get(made)))
+        for peers in groups.values()
+        for made, key in zip(peers, _scopes.keys(peers, source.loops.get(peers[0], set())))
+    }
+
+
+@functools.cache
+def top_level(module: str) -> dict[str, Any]:
+    """Return a module's names as a worker finds them."""
+    return dict(vars(sys.modules[module]))
 
 
 @functools.cache

@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import ast
+import functools
 import importlib.util
 import os
+import re
 import sys
+from collections.abc import Iterator
+from fnmatch import fnmatch
 from pathlib import Path
+from typing import Any
+
+from . import Finding
 
 PROJECT_FILES = [f"quorate.project.{ending}" for ending in ("yaml", "yml", "json")]
 
@@ -37,6 +44,35 @@ def is_project_file(path: Path, root: Path) -> bool:
     return not {"site-packages", "dist-packages"} & set(path.relative_to(root).parts)
 
 
+@functools.cache
+def is_own(file: str, root: Path) -> bool:
+    """Whether the file name of a piece of code is in the project."""
+    return not file.startswith("<") and is_project_file(Path(os.path.abspath(file)), root)
+
+
+def versions(folders: list[Path]) -> dict[str, str]:
+    """Read the name and the version of the project in each folder, or above a folder `src`."""
+    found = {}
+    for folder in folders:
+        file = (folder.parent if folder.name == "src" else folder) / "pyproject.toml"
+        text = file.read_text(encoding="utf-8", errors="replace") if file.is_file() else ""
+        # Python 3.9 has no reader for TOML.
+        tables = "".join(re.findall(r"(?ms)^\[(?:project|tool\.poetry)\](.*?)(?=^\[|\Z)", text))
+        keys = dict(re.findall(r"""(?m)^(name|version)\s*=\s*["']([\w.!+-]+)["']""", tables))
+        if "name" in keys and (version := keys.get("version") or _installed(keys["name"])):
+            found[keys["name"]] = version
+    return found
+
+
+def _installed(name: str) -> str | None:
+    from importlib import metadata
+
+    try:
+        return metadata.version(name)
+    except metadata.PackageNotFoundError:
+        return None
+
+
 class Imports:
     """The entries for `files` and for a task's `sys.path`, relative to the workflow file."""
 
@@ -53,9 +89,27 @@ class Imports:
             self.scan(self.pending.pop())
         order = [*(Path(os.path.abspath(entry)) for entry in sys.path), *sorted(self.used)]
         self.roots = [self.relative(it) for it in dict.fromkeys(order) if it in self.used]
+        self.versions = versions(sorted(self.used)) if len(self.files) > 1 else {}
 
     def relative(self, path: Path) -> str:
         return os.path.relpath(path, self.folder)
+
+    def check(self, read: dict[Path, int], entries: list[Any]) -> Iterator[Finding]:
+        """Find the files that the top level reads, and that a worker would lack."""
+
+        def is_shipped(file: Path) -> bool:
+            names = [self.relative(it) for it in (file, *file.parents)]
+            patterns = [os.path.normpath(str(it)).replace("**/", "*") for it in entries]
+            return any(fnmatch(name, pattern) for name in names for pattern in patterns)
+
+        for path, line in read.items():
+            files = list(path.iterdir()) if path.is_dir() else [path]
+            # A hidden file, such as `.env`, is meant for this machine.
+            files = [it for it in files if it.is_file() and not it.name.startswith(".")]
+            files = [it for it in files if it.suffix != ".py" and is_project_file(it, self.root)]
+            if files and not any(map(is_shipped, files)):
+                message = f"the top level reads {self.relative(path)}, which workers will not have"
+                yield Finding("warning", message, "list it in @workflow(files=[...])", line)
 
     def scan(self, file: Path) -> None:
         try:
@@ -87,6 +141,6 @@ class Imports:
             if not is_project_file(path.parent, self.root):
                 continue
             if files := sorted(path.rglob("*.py")) if path.is_dir() else [path]:
-                self.files.add(self.relative(path / "**/*.py" if path.is_dir() else path))
+                self.files.add(self.relative(path))
                 self.used.add(path.parent)
                 self.pending.extend(files)

@@ -11,8 +11,8 @@ import typing
 from collections import abc
 from typing import Any
 
-from .._types import COLLECTIONS, SCALARS, find_class, scalar_class
-from .._values import field_names
+from .._types import COLLECTIONS, SCALARS, find_class, library_class, scalar_class
+from .._values import field_names, is_model
 from . import Mistake
 
 LISTS = ("list", "tuple", "fixed", "sequence")
@@ -53,6 +53,13 @@ def of(hint: Any, module: str, outer: tuple[Any, ...] = ()) -> Any:
         return ("dict", *map(inner, args or (Any, Any)))
     if isinstance(base, type):
         path, fields = f"{base.__module__}:{base.__qualname__}", field_names(base)
+        if foreign := library_class(base.__module__, name):
+            return ("library", foreign)
+        if base.__module__ == "numpy" and (scalar := _numpy_scalar(base)):
+            return scalar
+        if is_model(base) and find_class(path):
+            # A model checks its own fields, and has types of its own.
+            return ("class", path, _model_fields(base))
         hints = {
             key: (part, cls.__module__)
             for cls in reversed(base.__mro__)
@@ -70,6 +77,18 @@ def of(hint: Any, module: str, outer: tuple[Any, ...] = ()) -> Any:
         f"a value of type {name or hint} cannot travel between tasks",
         "use built-in types or a dataclass, or write a file and return its Path",
     )
+
+
+def _numpy_scalar(cls: type) -> str | None:
+    kinds = {"integer": "int", "floating": "float", "bool_": "bool", "str_": "str"}
+    numpy = sys.modules["numpy"]
+    return next((it for name, it in kinds.items() if issubclass(cls, getattr(numpy, name))), None)
+
+
+def _model_fields(model: Any) -> dict[str, str]:
+    hints = {name: field.annotation for name, field in model.model_fields.items()}
+    simple = (bool, int, float, str)
+    return {name: it.__name__ if it in simple else "any" for name, it in hints.items()}
 
 
 class _Unions(ast.NodeTransformer):
@@ -111,8 +130,10 @@ def is_small(kind: Any) -> bool:
 def contains(kind: Any, name: str) -> bool:
     if isinstance(kind, dict):
         return any(contains(it, name) for it in kind.values())
+    if head(kind) == name:
+        return True
     is_nested = isinstance(kind, tuple) and kind[0] != "literal"
-    return any(contains(it, name) for it in kind[1:]) if is_nested else bool(kind == name)
+    return is_nested and any(contains(it, name) for it in kind[1:] if not isinstance(it, list))
 
 
 def part(kind: Any, key: Any = None) -> Any:
@@ -132,6 +153,8 @@ def may_fit(given: Any, wanted: Any) -> bool:
         return any(may_fit(one, other) for one in options(given) for other in options(wanted))
     if heads & {"any", "literal", "enum"} or (given, wanted) == ("int", "float"):
         return True
+    if "library" in heads:
+        return bool(given == wanted or given == ("library", "pandas.Timestamp"))
     if len(heads) == 1 or "sequence" in heads and heads <= {*LISTS, *COLLECTIONS}:
         return may_fit(part(given), part(wanted))
     return heads <= {"tuple", "fixed", "class"} or heads <= {"dict", "record"}

@@ -34,6 +34,8 @@ class Node:
     # None drops the result: it has no annotation, and nothing uses it.
     returns: Any = None
     is_map: bool = False
+    # The function's code, for finding the variables that it reads.
+    inner: Any = None
     # Whether an expression reads the result, which must then be an output at any size.
     needs_output: bool = False
     # The dependencies and inputs that follow from the values that the task uses.
@@ -53,7 +55,7 @@ class Node:
     @property
     def artifact(self) -> str:
         """The entry for `artifacts`. A single file is faster to store and fetch than a folder."""
-        may_have_files = any(kinds.contains(self.returns, name) for name in ("Path", "any"))
+        may_have_files = any(kinds.contains(self.returns, it) for it in ("Path", "any", "library"))
         return RESULT if may_have_files else f"{RESULT}/{VALUE}"
 
     @property

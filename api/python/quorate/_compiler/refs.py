@@ -13,6 +13,7 @@ A placeholder is an expression tree. Its operations and their operands are:
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
@@ -40,6 +41,16 @@ class Ref(_api.Step):
     def _mistake(self, action: str, advice: str = IN_TASK) -> Mistake:
         return Mistake(f"cannot {action} {self._label}: its value exists only in a run", advice)
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        """`isinstance` asks this before it answers no, also in libraries."""
+        frame: Any = sys._getframe(1)
+        while frame.f_globals.get("__name__") in ("abc", "typing"):
+            frame = frame.f_back
+        if not frame.f_globals.get("__name__", "").startswith("quorate."):
+            raise self._mistake("test the type of")
+        return Ref
+
     def __setattr__(self, name: str, value: Any) -> None:
         if not name.startswith("_"):
             raise self._mistake("change")
@@ -60,9 +71,7 @@ class Ref(_api.Step):
         return (self[index] for index in range(len(self._kind) - 1))
 
     def __repr__(self) -> NoReturn:
-        raise self._mistake(
-            "make a string of", "use an f-string in the workflow file, or " + IN_TASK
-        )
+        raise self._mistake("make a string of", "use an f-string, or " + IN_TASK)
 
     def __format__(self, spec: str) -> str:
         return repr(self)
@@ -183,7 +192,7 @@ def member(owner: str, key: str) -> str:
     return f"{owner}.{key}" if key.isidentifier() else f"{owner}[{quote(key)}]"
 
 
-# The rewritten workflow file calls the following functions.
+# The rewritten files of the project call the following functions.
 
 
 def discard(value: Any) -> None:

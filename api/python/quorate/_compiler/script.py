@@ -18,8 +18,10 @@ from .._types import ZONE, conform, describe
 from .._values import encode
 from ..context import _TIMES
 from . import Mistake, kinds, refs
+from .imports import Imports
 from .node import Argument, Node
 from .refs import Ref, member
+from .source import Source
 from .templates import Templates, escape, template
 
 # A result up to this size is also an output. 10,000 items share 1 MiB of outputs.
@@ -90,18 +92,20 @@ class Script:
         self.items: Any = None
         self.arguments = [self.argument(argument) for argument in self.node.arguments]
 
-    def text(self, file: str, roots: list[str], secrets: list[str]) -> str:
+    def text(self, source: Source, imports: Imports, secrets: list[str]) -> str:
         """Call this after all tasks are converted, because they decide how the result is used."""
         node = self.node
         options = {"returns": node.returns}
         if node.has_file:
             limit = ITEM_OUTPUT_BYTES if node.is_map else OUTPUT_BYTES
             options |= {"file": True, "limit": not node.needs_output and limit, "secrets": secrets}
+        extras = {"versions": imports.versions, "fixed": source.fixed}
         return SCRIPT.format(
             comment=node.digest and f"# Function {node.digest}\n",
             runtime=runtime_digest(),
-            file=literal(file),
-            roots=literal(roots),
+            file=literal(source.path.name),
+            roots=literal(imports.roots)
+            + "".join(f", {key}={literal(it)}" for key, it in extras.items() if it),
             arguments=",".join(f"\n    {argument}" for argument in self.arguments),
             function=literal(node.function),
             options="".join(f", {key}={literal(it)}" for key, it in options.items() if it),

@@ -39,6 +39,11 @@ def may_look_typed(text: Any) -> bool:
     return text.strip().lower() in ("true", "false") or any(map(str.isdigit, text))
 
 
+def is_from_python(value: Any) -> bool:
+    """Whether a value has the type that Python gave it, unlike the output of a step."""
+    return not any(it._operation == "expression" and it._kind == "any" for it in refs.inside(value))
+
+
 def unsupported(ref: Ref) -> NoReturn:
     raise Mistake(
         f"a key cannot compute this from {ref._label}",
@@ -99,7 +104,8 @@ class Templates:
         root = ref
         while root._operation in ("item", "attribute"):
             root = root._operands[0]
-        if root._operation == "result" and kinds.contains(ref._kind, "Path"):
+        has_files = any(kinds.contains(ref._kind, it) for it in ("Path", "library"))
+        if root._operation == "result" and has_files:
             producer = self.producer(root)
             self.node.take(producer, RESULT, f"{INPUTS}/{producer.id}")
         return self.file(ref) if ref._operation == "file" else template(self.expression(ref))
@@ -189,6 +195,11 @@ class Templates:
         left, right = map(self.expression, pair)
         if symbol in refs.LOGIC.values():
             return f"({left} == true {'and' if symbol == '&' else 'or'} {right} == true)"
+        if symbol in ("==", "!=") and "any" in found and all(map(is_from_python, pair)):
+            # Python's "9" differs from 9, but the cluster would convert the text.
+            as_text = f"({right} is string and {left} | string == {right} | string)"
+            as_others = f"({right} is not string and {left} == {right})"
+            return f"(({as_text} if {left} is string else {as_others}) {symbol} true)"
         if symbol in refs.COMPARISONS.values():
             if found == ["any", "any"] and symbol not in ("==", "!="):
                 advice = "they may be strings; compare them in a @task with annotated arguments"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import math
 import os
@@ -96,16 +97,45 @@ class Client:
 
         For 24 hours, a call with the same key and arguments returns the same run.
         """
+        if params and None in params.values():
+            params = self._as_declared(workflow, params)
         # The server compares the bytes of requests with the same key, so the names are sorted.
-        maps = {"params": params, "vars": variables, "labels": labels}
+        maps = {
+            "params": params,
+            "vars": variables,
+            "labels": labels,
+        }
         body: Json = {key: dict(sorted(value.items())) for key, value in maps.items() if value}
         body |= _given(logical_time=logical_time, priority=priority, version=version, note=note)
         body |= _given(replace=replace or None, ignore_upstream=ignore_upstream or None)
         path = route("workflows", workflow, "runs")
-        started = self.request("POST", path, body, idempotency_key=idempotency_key)
+        try:
+            started = self.request("POST", path, body, idempotency_key=idempotency_key)
+        except ApiError as error:
+            given = body.get("params", {})
+            if error.status != 422 or (texts := self._as_declared(workflow, given)) == given:
+                raise
+            body["params"] = texts
+            started = self.request("POST", path, body, idempotency_key=idempotency_key)
         for warning in started.get("warnings", []):
             _log.warning("%s: %s", workflow, warning["message"])
         return str(started["id"])
+
+    def _as_declared(self, workflow: str, params: Mapping[str, object]) -> Mapping[str, object]:
+        """A Python workflow declares `int | None` as a string, in which the empty one is None."""
+        if all(isinstance(value, (str, date)) for value in params.values()):
+            return params
+        try:
+            declared = self.request("GET", route("workflows", workflow)).get("params", {})
+        except ApiError:
+            # The request that starts the run reports a missing workflow or permission.
+            return params
+        texts = dict(params)
+        for name, value in params.items():
+            is_text = declared.get(name, {}).get("type") in ("string", "enum")
+            if is_text and (value is None or isinstance(value, (int, float, list, dict))):
+                texts[name] = "" if value is None else json.dumps(value, default=str)
+        return texts
 
     def get_run(self, run: str) -> Run:
         """Return the current state of a run."""

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
 
-use super::{Spec, lock, source};
+use super::{Spec, lock, pip_settings, source};
 
 /// Maximum size of a requirements file. Files with hashes for every wheel stay far below it.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -40,9 +40,12 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
     add(interpreter.as_bytes());
     // An environment holds its own path, so it does not survive a move of the worker directory.
     add(spec.venvs.as_os_str().as_encoded_bytes());
-    let env = std::env::vars_os()
-        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    source::describe(spec, &env.collect(), &mut add);
+    let env = pip_settings::environment();
+    source::describe(spec, &env, &mut add);
+    // Before 0.4.0, uv built such an environment without these settings.
+    if !spec.is_locked() && pip_settings::for_uv(spec, &env) != pip_settings::ForUv::default() {
+        add(b"pip's settings");
+    }
     let (mut pending, mut seen) = (vec![spec.root.join(&spec.requirements)], BTreeSet::new());
     if spec.is_locked() {
         lock::describe(spec, &mut add)?;

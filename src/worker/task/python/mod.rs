@@ -13,6 +13,7 @@
 mod inline;
 mod key;
 mod lock;
+mod pip_settings;
 mod source;
 
 use std::ffi::OsStr;
@@ -155,7 +156,15 @@ impl Tools {
                 )))
             }
             (Ok(uv), python) => Ok((Self::Uv { uv, python }, identity)),
-            (Err(_), Some(python)) => Ok((Self::Pip { python }, identity)),
+            (Err(_), Some(python)) => {
+                match pip_settings::ignored_by_pip(spec, &pip_settings::environment()) {
+                    None => Ok((Self::Pip { python }, identity)),
+                    Some(name) => Err(io::Error::other(format!(
+                        "{name} names an index, but this worker has no uv; install uv, or set \
+                     PIP_INDEX_URL too"
+                    ))),
+                }
+            }
             (Err(_), None) => Err(io::Error::other(
                 "neither python3 nor uv is in PATH on this worker; install one of them, or add \
                  its folder to `path`",
@@ -164,7 +173,8 @@ impl Tools {
     }
 
     /// Returns the commands that create `venv` and install the requirements, each with its name.
-    fn commands(&self, venv: &Path, requirements: &str) -> Vec<(&'static str, Command)> {
+    fn commands(&self, venv: &Path, spec: &Spec) -> Vec<(&'static str, Command)> {
+        let requirements = spec.requirements.as_str();
         let command = |program: &OsStr, arguments: &[&str]| {
             let mut command = Command::new(program);
             command.args(arguments);
@@ -179,6 +189,8 @@ impl Tools {
                 create.arg(venv);
                 let mut install = command(uv.as_ref(), &["pip", "install", "--python"]);
                 install.arg(own_python).args(["-r", requirements]);
+                let sources = pip_settings::for_uv(spec, &pip_settings::environment());
+                install.envs(sources.env).args(sources.has_no_index.then_some("--no-index"));
                 vec![("uv venv", create), ("uv pip install", install)]
             }
             // `-I` keeps project files and PYTHONPATH from shadowing modules or packages.
@@ -261,7 +273,7 @@ impl Entry {
         let Spec { root, requirements, .. } = spec;
         log_line(format_args!("quorate: building the Python environment for {requirements}"));
         remove_all(&self.venv())?;
-        for (name, mut command) in tools.commands(&self.venv(), requirements) {
+        for (name, mut command) in tools.commands(&self.venv(), spec) {
             // As stdin, the lock stays held by a child that outlives this process. Stdout is
             // reserved for the task's outputs.
             command.current_dir(root).stdin(lock.try_clone()?).stdout(io::stderr());

@@ -72,7 +72,7 @@ pub(super) fn describe_packages(text: &str, root: &Path, add: &mut impl FnMut(&[
     }
 }
 
-fn configuration_files(root: &Path, env: &BTreeMap<String, String>) -> Vec<PathBuf> {
+pub(super) fn configuration_files(root: &Path, env: &BTreeMap<String, String>) -> Vec<PathBuf> {
     let home = Path::new(env.get("HOME").map_or("/", String::as_str));
     let own = env.get("XDG_CONFIG_HOME").map_or_else(|| home.join(".config"), PathBuf::from);
     let system = env.get("XDG_CONFIG_DIRS").map_or("/etc/xdg", String::as_str);

@@ -73,13 +73,15 @@ fn read_if_named(path: &Path, name: &str) -> Option<Document> {
     let is_namesake = path.file_name()?.to_str()?.split('.').next() == Some(name);
     let mentions = || {
         let text = crate::session::text_file::read_lossy(path);
-        text.is_ok_and(|text| text.contains(name) || text.contains(&name.replace('-', "_")))
+        text.is_ok_and(|text| {
+            // An f-string can make any name.
+            [name, &name.replace('-', "_"), "name=f"].iter().any(|word| text.contains(word))
+        })
     };
     // Reading a Python file executes it, so most files must be ruled out first.
-    let document = (is_namesake || mentions()).then(|| document::read(path.to_str()?).ok())??;
-    let is_named = match &document.inspection().compiled {
+    let all = (is_namesake || mentions()).then(|| document::read_all(path.to_str()?).ok())??;
+    all.into_iter().find(|document| match &document.inspection().compiled {
         Ok(parsed) => parsed.name.local_str() == name,
         Err(_) => is_namesake && document.inspection().kind == FileKind::Workflow,
-    };
-    is_named.then_some(document)
+    })
 }

@@ -1,0 +1,257 @@
+"""Finds what a workflow takes from the machine that stores it.
+
+Names would miss a helper or a library. So the file is compiled again, each time in a new process,
+with another clock or with other environment values, and the results are compared.
+"""
+
+from __future__ import annotations
+
+import datetime
+import gc
+import os
+import pickle
+import random
+import re
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from itertools import zip_longest
+from pathlib import Path
+from typing import Any
+
+from .._values import encode
+from . import Finding, Mistake, imports
+
+DAY = 86_400
+
+# This changes every unit of a time, and the weekday.
+SHIFT = 402 * DAY + 13 * 3600 + 17 * 60 + 23.5
+
+# The value that an unset variable gets. It can be read as a number.
+UNSET = "73914"
+
+SECRET_NAME = re.compile(
+    r"(TOKEN|SECRET|PASSWORD|PASSWD|CREDENTIALS?|_PASS|_PWD|_PAT|(API|SECRET|ACCESS|PRIVATE)_?KEY)$"
+)
+URL_WITH_PASSWORD = re.compile(r"://[^/@\s:]*:[^/@\s]+@")
+KEY_CHARS_MIN = 16
+
+EXPLICIT = "to store the present value on purpose, wrap it in at_deploy()"
+
+
+@dataclass
+class Trial:
+    """One compilation: its conditions, and then its results."""
+
+    root: Path
+    shift: float = 0
+    altered: frozenset[str] = frozenset()
+    is_quiet: bool = True
+    # The arguments of `at_deploy`, by the place and the number of the call.
+    fixed: dict[Any, Any] = field(default_factory=dict)
+    result: dict[str, Any] = field(default_factory=dict)
+    # The variables that the project's code has read, with whether it has named them itself.
+    read: dict[str, tuple[str | None, bool]] = field(default_factory=dict)
+    has_used_clock_or_chance: bool = False
+    calls: Counter[Any] = field(default_factory=Counter)
+
+    def run(self, work: Callable[[Trial], dict[str, Any]]) -> Trial:
+        reader, writer = os.pipe()
+        if (child := os.fork()) == 0:
+            try:
+                self._watch()
+                state = random.getstate()
+                self.result = work(self)
+                self.has_used_clock_or_chance |= random.getstate() != state
+                with open(writer, "wb") as out:
+                    pickle.dump(self, out)
+            finally:
+                # Threads that the file has started must not keep the CLI waiting.
+                os._exit(0)
+        os.close(writer)
+        with open(reader, "rb") as answer:
+            done = pickle.load(answer) if answer.peek(1) else None
+        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        if not isinstance(done, Trial):
+            sys.exit(status or 1)
+        return done
+
+    def fix(self, value: Any) -> Any:
+        """Return the exact form of the value that the first compilation had."""
+        frame = sys._getframe(3)
+        place = frame.f_code.co_filename, frame.f_lineno
+        self.calls[place] += 1
+        key = (*place, self.calls[place])
+        if key not in self.fixed:
+            self.fixed[key] = encode(value() if callable(value) else value)[0]
+        return self.fixed[key]
+
+    def _caller(self) -> str | None:
+        """Return the module that reads something for the project, unless a library is loading."""
+        frame: Any = sys._getframe(2)
+        module = None
+        while frame and "importlib" not in frame.f_code.co_filename:
+            name = frame.f_globals.get("__name__", "")
+            if imports.is_own(frame.f_code.co_filename, self.root):
+                return module or "project"
+            if name.startswith("quorate.") and name != __name__:
+                break
+            module = module or (None if name in ("os", "collections.abc", __name__) else name)
+            frame = frame.f_back
+        return None
+
+    def _watch(self) -> None:
+        if self.is_quiet:
+            for stream in (1, 2):
+                os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
+        if self.shift == SHIFT:
+            # Other programs, and libraries that read the clock in C, then see another date too.
+            west = -time.localtime().tm_gmtoff // 3600
+            os.environ["TZ"] = f"ELSEWHERE{west + (24 if west <= 0 else -24)}"
+            time.tzset()
+        self._watch_clock()
+        environ: Any = type(os.environ)
+        get = environ.__getitem__
+
+        def read(mapping: Any, name: Any) -> Any:
+            if not isinstance(name, str) or (caller := self._caller()) is None:
+                return get(mapping, name)
+            value = get(mapping, name) if os.fsencode(name) in mapping._data else None
+            self.read.setdefault(name, (value, caller == "project"))
+            return _other(value) if name in self.altered else get(mapping, name)
+
+        environ.__getitem__ = read
+
+    def _watch_clock(self) -> None:
+        real = time.time
+
+        def now() -> float:
+            self.has_used_clock_or_chance |= self._caller() not in (None, "logging")
+            return real() + self.shift
+
+        def with_now(function: Any, count: int, convert: Any) -> Any:
+            return lambda *args: function(*args, *[convert(now())][: count - len(args)])
+
+        local, clock = time.localtime, vars(time)
+        clock.update(time=now, time_ns=lambda: int(now() * 1e9))
+        clock.update({it: with_now(clock[it], 1, float) for it in ("localtime", "gmtime", "ctime")})
+        clock.update(strftime=with_now(time.strftime, 2, local))
+        # `logging` makes these the methods of a class, where a function would get `self`.
+        for name in ("localtime", "gmtime", "ctime", "strftime", "time", "time_ns"):
+            clock[name] = _Unbound(clock[name])
+        # A subclass would fail the type checks of libraries, so the methods are replaced in place.
+        replaced: dict[type, dict[str, Any]] = {
+            datetime.date: {"today": lambda cls: cls.fromtimestamp(now())},
+            datetime.datetime: {
+                "now": lambda cls, tz=None: cls.fromtimestamp(now(), tz),
+                "utcnow": lambda cls: cls.fromtimestamp(now(), UTC).replace(tzinfo=None),
+            },
+        }
+        for cls, methods in replaced.items():
+            if sys.implementation.name == "cpython":
+                members = gc.get_referents(vars(cls))[0]
+                members.update({name: classmethod(it) for name, it in methods.items()})
+        getattr(sys, "_clear_internal_caches", getattr(sys, "_clear_type_cache", int))()
+
+
+UTC = datetime.timezone.utc
+
+
+class _Unbound:
+    def __init__(self, function: Any) -> None:
+        self.function = function
+
+    def __call__(self, *args: Any) -> Any:
+        return self.function(*args)
+
+
+def _other(value: str | None) -> str:
+    """Change a value, but keep its shape, so that the file can still parse it."""
+    if not value:
+        return UNSET
+    words = {"true": "false", "false": "true", "0": "1", "1": "0", "yes": "no", "no": "yes"}
+    swapped = str.maketrans(
+        "0123456789abcdefghijklmnopqrstuvwxyz", "1234567898bcdefghijklmnopqrstuvwxyza"
+    )
+    head, scheme, rest = value.rpartition("://")
+    changed = words.get(value.lower()) or head + scheme + rest.translate(swapped)
+    return changed if changed != value else value + "x"
+
+
+def _difference(first: Trial, other: Trial) -> int | None:
+    """Return the line of the first key that differs."""
+
+    def rows(trial: Trial) -> list[tuple[str, int]]:
+        found = trial.result["Ok"]
+        return [row for it in found for row in zip(it["yaml"].split("\n"), it["lines"])]
+
+    pairs = zip_longest(rows(first), rows(other), fillvalue=("", 0))
+    return next((one[1] or two[1] for one, two in pairs if one[0] != two[0]), None)
+
+
+def _looks_secret(name: str, value: str) -> bool:
+    is_key = name.upper().endswith("KEY") and len(value) >= KEY_CHARS_MIN
+    return bool(is_key or SECRET_NAME.search(name.upper()) or URL_WITH_PASSWORD.search(value))
+
+
+def check(first: Trial, work: Callable[[Trial], dict[str, Any]]) -> Iterator[Finding]:
+    """Refuse a definition that depends on the clock, on chance or on a secret."""
+
+    def again(shift: float = 0, altered: frozenset[str] = frozenset()) -> Trial:
+        return Trial(first.root, shift, altered, fixed=first.fixed).run(work)
+
+    shifts = [SHIFT]
+    if first.has_used_clock_or_chance:
+        # A branch may depend on the weekday or on the ends of a month, or be a coin toss.
+        today = datetime.datetime.now(UTC).date()
+        days = [
+            *range(1, 7),
+            *((today.replace(today.year + 1, 1, 1) - today).days + it for it in (0, 1, 30)),
+        ]
+        shifts += [number * DAY + at * 9000 * (at < 6) for at, number in enumerate(days)]
+    for shift in shifts:
+        other = again(shift)
+        if "Err" in other.result:
+            error = other.result["Err"]
+            message = f"cannot tell whether the workflow depends on the clock: {error['message']}"
+            advice = "the file is executed several times, so move its effects into tasks"
+            yield Finding("note", message, advice, error["line"] or 1)
+            return
+        if line := _difference(first, other):
+            raise Mistake(
+                "this depends on the clock or on chance, and would be computed once, when the "
+                "workflow is stored",
+                f"use context.date(), or compute it in a @task; {EXPLICIT}",
+                line,
+            )
+    pending = [sorted(first.read)] if first.read else []
+    while pending:
+        names = pending.pop()
+        other = again(altered=frozenset(names))
+        is_failed = "Err" in other.result
+        line = other.result["Err"]["line"] or 1 if is_failed else _difference(first, other)
+        if line and len(names) > 1:
+            pending += [names[len(names) // 2 :], names[: len(names) // 2]]
+        elif line:
+            yield from _judge(names[0], first, other, line)
+
+
+def _judge(name: str, first: Trial, other: Trial, line: int) -> Iterator[Finding]:
+    def has(trial: Trial, text: str) -> bool:
+        return any(text in it["yaml"] for it in trial.result.get("Ok", []))
+
+    value, is_named = first.read[name]
+    is_stored = has(first, value) if value else has(other, UNSET)
+    is_certain = "Ok" in other.result or is_stored and len(value or "") >= 4
+    if is_certain and (value or is_stored) and _looks_secret(name, value or ""):
+        raise Mistake(
+            f"the environment variable {name} looks like a secret, and would be stored as plain text",
+            f'declare @task(secrets=["{name}"]) and call context.secret() in the task; {EXPLICIT}',
+            line,
+        )
+    if is_certain or is_named:
+        message = f"the stored workflow {'depends' if is_certain else 'may depend'} on the"
+        advice = f'use expr("vars.NAME") for a value of the cluster; {EXPLICIT}'
+        yield Finding("note", f"{message} variable {name} of this machine", advice, line)

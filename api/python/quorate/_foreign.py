@@ -1,0 +1,146 @@
+"""Stores the values of pandas, Polars, Arrow, NumPy and pydantic, without pickle.
+
+A library is imported only for a value that comes from it. Tables are Arrow IPC files, and arrays
+are `.npy` files.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable
+from typing import Any
+
+from ._runtime import Refused, dumps, loads
+from ._types import library_class
+
+# The key in a table's metadata for the positions of the columns that hold Python objects.
+OBJECTS = b"quorate.objects"
+
+Encode = Callable[[Any], tuple[Any, Any]]
+
+
+def encode(value: Any, name: str, files: Any, inner: Encode) -> tuple[Any, Any]:
+    """Return the exact and the plain form of a value of the class `name`."""
+    if name in ("pandas.Timestamp", "pandas.NaTType", "pandas.Timedelta"):
+        zone = getattr(value, "tzinfo", None)
+        key = getattr(zone, "key", None) or getattr(zone, "zone", None)
+        text = value.isoformat()
+        return {"library": [name, text, key]}, None if text == "NaT" else text
+    if files is None:
+        raise Refused(f"a {name} cannot be a constant; make it in a @task, and return it")
+    path, shown = files.reserve("array.npy" if name == "numpy.ndarray" else "table.arrow")
+    try:
+        _write(value, name, files.locate(path))
+    except ImportError:
+        raise Refused(f"a {name} needs the package pyarrow to travel between tasks") from None
+    except (ValueError, TypeError, NotImplementedError, OverflowError) as error:
+        advice = "give each column one type and a string as its name"
+        raise Refused(f"cannot store the {name}: {error}; {advice}") from None
+    label = inner(value.name)[0] if name == "pandas.Series" else None
+    return {"library": [name, path, label]}, shown
+
+
+def _write(value: Any, name: str, path: str) -> None:
+    library = importlib.import_module(name.split(".")[0])
+    if name == "numpy.ndarray":
+        library.save(path, value, allow_pickle=False)
+    elif name.startswith("polars."):
+        (value.to_frame() if name == "polars.Series" else value).write_ipc(path)
+    else:
+        arrow = importlib.import_module("pyarrow")
+        if name.startswith("pandas."):
+            value = _from_pandas(value.to_frame("v") if name == "pandas.Series" else value, arrow)
+        with arrow.ipc.new_file(path, value.schema) as file:
+            file.write(value)
+
+
+def _from_pandas(frame: Any, arrow: Any) -> Any:
+    """Arrow chooses one type for a column of objects, so check that the objects come back."""
+    if len(set(map(type, frame.columns))) > 1:
+        raise ValueError("its columns have names of several types")
+    table, objects = arrow.Table.from_pandas(frame), []
+    for at, dtype in enumerate(frame.dtypes):
+        kind = table.schema.types[at]
+        if dtype != "object" or arrow.types.is_string(kind):
+            continue
+        column = frame.iloc[:, at]
+        for given, stored, is_missing in zip(column, table[at].to_pylist(), column.isna()):
+            if not is_missing and stored != (given.tolist() if hasattr(given, "ndim") else given):
+                raise ValueError(f"the objects in column {frame.columns[at]!r} would change")
+        if not any(getattr(it, "ndim", 0) for it in column):
+            objects.append(at)
+    return table.replace_schema_metadata(table.schema.metadata | {OBJECTS: dumps(objects)})
+
+
+def decode(name: str, text: str, extra: Any, folder: str) -> Any:
+    package, cls = name.split(".")
+    if library_class(package, cls) is None:
+        raise Refused(f"this release cannot read a {name}")
+    try:
+        return _read(importlib.import_module(package), name, text, extra, f"{folder}/{text}")
+    except ImportError as error:
+        raise Refused(f"this task takes a {name}, so it needs the package {error.name}") from None
+    except FileNotFoundError:
+        raise Refused(f"{text} is missing from the inputs; rerun its task") from None
+
+
+def _read(library: Any, name: str, text: str, extra: Any, path: str) -> Any:
+    if name == "pandas.Timedelta":
+        return library.Timedelta(text)
+    if name in ("pandas.Timestamp", "pandas.NaTType"):
+        return library.Timestamp(text).tz_convert(extra) if extra else library.Timestamp(text)
+    if name == "numpy.ndarray":
+        return library.load(path, allow_pickle=False)
+    if name.startswith("polars."):
+        frame = library.read_ipc(path)
+        return frame.to_series() if name == "polars.Series" else frame
+    arrow = importlib.import_module("pyarrow")
+    file = arrow.ipc.open_file(arrow.memory_map(path))
+    if name.startswith("pyarrow."):
+        return file.get_batch(0) if name == "pyarrow.RecordBatch" else file.read_all()
+    table = file.read_all()
+    frame = table.to_pandas()
+    for at in loads(table.schema.metadata[OBJECTS]):
+        frame.isetitem(at, library.Series(table[at].to_pylist(), frame.index, dtype=object))
+    if name == "pandas.DataFrame":
+        return frame
+    series = frame["v"]
+    series.name = extra
+    return series
+
+
+def encode_model(value: Any, name: str, inner: Encode) -> tuple[Any, Any]:
+    """Store a pydantic model by its fields, so that no validator runs twice."""
+    try:
+        exact, plain = inner(dict(value))
+        private = inner(value.__pydantic_private__)[0]
+    except Refused:
+        # pydantic's own types, such as URLs, have only a JSON form.
+        try:
+            text = value.model_dump_json(by_alias=True, round_trip=True)
+            is_kept = type(value).model_validate_json(text) == value
+        except ValueError:
+            is_kept = False
+        if not is_kept:
+            raise
+        return {"model": [name, text]}, loads(value.model_dump_json().encode())
+    fields = list(type(value).model_fields)
+    return {"model": [name, fields, exact, sorted(value.model_fields_set), private]}, plain
+
+
+def decode_model(cls: Any, body: list[Any]) -> Any:
+    if len(body) == 2:
+        return cls.model_validate_json(body[1])
+    _, fields, values, given, private = body
+    if set(fields) != set(getattr(cls, "model_fields", [""])):
+        raise Refused(f"{cls.__name__} has changed since this result was stored; rerun its task")
+    extra = {key: values.pop(key) for key in list(values) if key not in fields}
+    model = cls.__new__(cls)
+    state = {
+        "__dict__": values,
+        "__pydantic_fields_set__": set(given),
+        "__pydantic_extra__": extra if cls.model_config.get("extra") == "allow" else None,
+        "__pydantic_private__": private,
+    }
+    model.__setstate__(state)
+    return model

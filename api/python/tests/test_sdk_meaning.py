@@ -1,0 +1,272 @@
+"""A Python workflow does what its code says, or the CLI says why it cannot."""
+
+from __future__ import annotations
+
+import os
+import pty
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+from cluster import BINARY
+from project import FILE, Project
+
+from quorate import testing
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Project:
+    return Project(tmp_path)
+
+
+def tool(variable: str) -> str:
+    if variable not in os.environ:
+        assert "QUORATE_TESTS_COMPULSORY" not in os.environ, f"{variable} is not set"
+        pytest.skip(f"{variable} is not set; see .ci/env.sh")
+    return os.environ[variable]
+
+
+def findings(project: Project, code: int) -> list[list[tuple[str, str]]]:
+    reports = project.json("validate", ".", code=code)["items"]
+    return [[(it["severity"], it["message"]) for it in one["diagnostics"]] for one in reports]
+
+
+def test_loops_and_factories_make_workflows_with_their_own_values(project: Project) -> None:
+    factory = """
+        def make(name):
+            @task
+            def load(): note("made", name)
+            @workflow(name=name)
+            def flow(): load()
+    """
+    project.write(factory, "factory.py")
+    project.write("""
+        import factory
+        @task
+        def copy(table: str): note("copy", table)
+        for table in {"a", "b", "c"}:
+            @task
+            def check(): note("check", table)
+            @workflow(name=f"sync-{table}", order="sequential")
+            def sync():
+                copy(table)
+                check()
+        for table in "xy":
+            factory.make(table)
+    """)
+    assert findings(project, 0) == [[]] * 5
+    assert f"select one as {FILE}:NAME" in project.cli("run", FILE, code=2)
+    for name in ("sync-a", "sync-c", "x"):
+        project.cli("run", f"{FILE}:{name}")
+    assert project.notes() == [
+        "'check' 'a'",
+        "'check' 'c'",
+        "'copy' 'a'",
+        "'copy' 'c'",
+        "'made' 'x'",
+    ]
+
+
+def test_nothing_of_this_machine_is_stored_by_accident(project: Project) -> None:
+    project.add("far.py", "import datetime as d\nread = d.datetime.now\nDAY = str(read().date())")
+    project.env |= {"API_TOKEN": "laptop", "REGION": "eu", "DB": "postgres://u:hush@h/d"}
+    clock, secret = ("error", "the clock or on chance"), ("error", "looks like a secret")
+    cases = {
+        "far.DAY": clock,
+        "time.strftime('%Y')": clock,
+        "os.popen('date +%F').read()": clock,
+        "str(date.today().weekday() == 2)": clock,
+        "random.choice('ab')": clock,
+        "os.getenv('API_TOKEN')[:4]": secret,
+        "dict(os.environ)['DB']": secret,
+        "os.environ.get('OTHER_TOKEN', '')": secret,
+        "os.environ['REGION']": ("note", "variable REGION"),
+        "at_deploy(far.DAY) + at_deploy(os.environ['API_TOKEN'])": None,
+        "str(time.time() > 0 and 'API_TOKEN' in os.environ)": None,
+    }
+    for number, value in enumerate(cases):
+        source = f"""
+            import far, random, time
+            from quorate import at_deploy
+            @task
+            def show(text: str): pass
+            @workflow
+            def flow{number}(): show({value})
+        """
+        project.write(source, f"{number:02}.quorate.py")
+    for found, (value, expected) in zip(findings(project, 1), cases.items(), strict=True):
+        assert [(it[0], expected[1] in it[1]) for it in found if expected] == [
+            (it[0], True) for it in [expected] if it
+        ], (value, found)
+        assert expected or not found, value
+
+
+def test_a_worker_has_the_values_of_the_client_or_fails(project: Project) -> None:
+    project.env["REGIONS"] = "ap"
+    source = """
+        from quorate import at_deploy
+        for region in %s.split(","):
+            @task
+            def load() -> dict: return {"zip": "007", "region": region}
+            @task
+            def say(text: str): note(text)
+            @workflow(order="dag")
+            def flow():
+                found = load()
+                say.options(id="a", when=found["zip"] != 7)(found["region"])
+                say.options(id="b", when=found["zip"] == "7")("wrong")
+    """
+    assert "with the same values" in project.run(source % "os.getenv('REGIONS', 'eu')", code=3)
+    project.run(source % "at_deploy(lambda: os.environ['REGIONS'])")
+    assert project.notes() == ["'ap'"]
+
+
+def test_a_file_that_the_top_level_reads_must_be_listed(project: Project) -> None:
+    project.add("sql/a.sql", "")
+    source = "ALL = os.listdir('sql')\n@task\ndef a(): pass\n@workflow(files=%s)\ndef flow(): a()"
+    project.write(source % "[]")
+    assert "the top level reads sql" in project.cli("validate", "--strict", FILE, code=1)
+    project.write(source % "['sql/*.sql']")
+    project.cli("validate", "--strict", FILE)
+
+
+def test_a_package_arrives_with_its_data_and_its_version(project: Project) -> None:
+    project.add("pyproject.toml", '[project]\nname = "my-shop"\nversion = "1.2"\n')
+    project.add("src/shop/__init__.py", "import importlib.metadata as m\nV = m.version('my_shop')")
+    project.add("src/shop/checks/totals.sql", "")
+    project.run("""
+        import shop
+        @task
+        def check(): note(shop.V, os.listdir(shop.__path__[0] + "/checks"))
+        @workflow
+        def flow(): check()
+    """)
+    assert project.notes() == ["'1.2' ['totals.sql']"]
+
+
+def test_the_log_and_the_error_name_the_cause(project: Project) -> None:
+    source = """
+        @task
+        def load():
+            import logging
+            logging.getLogger("shop").info("loaded 579 rows")
+            raise RuntimeError("table is missing\\n  ^")
+        @workflow
+        def flow(): load()
+    """
+    shown = project.run(source, code=3)
+    assert "loaded 579 rows" in shown and "exit code 1: RuntimeError: table is missing" in shown
+
+
+def test_breakpoint_gives_a_prompt_in_a_terminal(project: Project) -> None:
+    source = """
+        @task
+        def load(rows: int):
+            breakpoint()
+            note("after")
+        @workflow
+        def flow(): load(7)
+    """
+    assert "needs `quorate run` in a terminal" in project.run(source, code=3)
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, b"note(rows)\ncontinue\n")
+    done = subprocess.run(
+        [BINARY, "run", FILE],
+        stdin=terminal,
+        capture_output=True,
+        check=True,
+        cwd=project.folder,
+        env=project.env,
+        timeout=120,
+        text=True,
+    )
+    assert "(Pdb)" in done.stderr and project.notes() == ["'after'", "7"]
+
+
+def test_a_test_can_run_the_compiled_graph(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{Path(BINARY).parent}:{Path(sys.executable).parent}:{os.defpath}")
+    monkeypatch.setenv("HOME", str(project.folder))
+    monkeypatch.setenv("QUORATE_ADDR", "127.0.0.1:0")
+    project.write("""
+        @task
+        def half(n: int | None) -> int: return (n or 1) // 2 + 0 // (n or 0)
+        @task
+        def say(text: str): note(text, context.date().day)
+        @workflow
+        def flow(n: int | None = None, sizes: tuple[int, ...] = ()):
+            found = half(n)
+            say.options(id="big", when=found > 5)("big")
+            say.options(hook="failure")("failed")
+            return {"half": found}
+    """)
+    file = project.folder / FILE
+    assert testing.run(file, {"n": 4, "sizes": [1]}).outputs == {"half": "2"}
+    assert testing.run(file, {"n": None}, date="2026-03-09", check=False).failed_tasks == ["half"]
+    assert project.notes() == ["'failed' 9"]
+
+
+def test_values_of_data_libraries_arrive_equal(project: Project) -> None:
+    project.env["QUORATE_PYTHON"] = tool("QUORATE_TEST_DATA_PYTHON")
+    project.run("""
+        import numpy as np, pandas as pd, polars as pl, pyarrow as pa, pydantic
+        class Summary(pydantic.BaseModel):
+            rows: int = pydantic.Field(alias="Rows")
+            day: date | None = None
+        class Link(pydantic.BaseModel):
+            url: pydantic.AnyUrl
+        def table():
+            at = pd.date_range("2026-03-29", periods=2, tz="Europe/Berlin")
+            columns = {"at": at, "tags": [["a"], []], "n": pd.array([2**60, None], "Int64")}
+            return pd.DataFrame(columns).astype({"tags": object}).set_axis(["x", "y"])
+        def values():
+            return [
+                table()["n"], pl.DataFrame({"a": [1, None]}), pl.Series("s", [1.5]),
+                pa.table({"a": [b"x"]}), pa.record_batch({"a": [1]}), np.eye(2, dtype="f4"),
+                table()["at"].iloc[1] + pd.Timedelta(1), pd.NaT, pd.Timedelta(1),
+                Summary(Rows=3), Link(url="https://example.com/a"),
+            ]
+        @task
+        def frame() -> pd.DataFrame: return table()
+        @task
+        def total() -> int: return pd.Series([1, 2]).sum()
+        @task
+        def summary() -> Summary: return Summary(Rows=3)
+        @task
+        def others(): return [np.bool_(True), *values()]
+        @task
+        def check(frame: pd.DataFrame, total: int, rows: int, others: list):
+            pd.testing.assert_frame_equal(frame, table())
+            assert list(map(repr, others[1:])) == list(map(repr, values())), others
+            note(frame["tags"].tolist(), total, rows, others[0])
+        @workflow
+        def flow(): check(frame(), total(), summary().rows, others())
+    """)
+    assert project.notes() == ["[['a'], []] 3 3 True"]
+
+
+def test_uv_takes_packages_from_the_index_that_pip_was_given(project: Project) -> None:
+    for index in ("named", "default"):
+        (folder := project.folder / index / "acme").mkdir(parents=True)
+        (folder / "index.html").write_text('<a href="acme-1-py3-none-any.whl">acme</a>')
+        with zipfile.ZipFile(folder / "acme-1-py3-none-any.whl", "w") as wheel:
+            wheel.writestr("acme.py", f"print('from', {index!r})")
+            wheel.writestr(
+                "acme-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: acme\nVersion: 1"
+            )
+            wheel.writestr("acme-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
+            wheel.writestr("acme-1.dist-info/RECORD", "")
+    # This stands for the public index.
+    project.add(".config/uv/uv.toml", f'index-url = "file://{project.folder}/default"')
+    project.add("requirements.txt", "acme")
+    project.env["PATH"] += f":{Path(tool('QUORATE_TEST_UV')).parent}"
+    source = f"""
+        env: {{PIP_INDEX_URL: "file://{project.folder}/named"}}
+        python: {{requirements: requirements.txt}}
+        run: python -c "import acme"
+    """
+    project.add("w.yaml", source)
+    assert "from named" in project.cli("run", "w.yaml")

@@ -1,0 +1,117 @@
+"""Random workflow functions leave the ledger of plain Python, or get a finding with its line."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from textwrap import indent
+
+from project import ROOT, Project
+
+PROGRAMS = 60
+
+LIBRARY = """
+import contextlib, functools
+SETTINGS = {"mode": "first"}
+@task
+def put(label: str, value: object = None) -> int:
+    note(label, value, SETTINGS["mode"])
+    return len(label)
+@task
+def fail(label: str) -> int:
+    note(label)
+    raise ValueError(label)
+def is_number(value): return isinstance(value, int)
+def or_else(value): return 0 if value is None else value
+def guarded(label):
+    try: fail(label)
+    except ValueError: put(label + " caught")
+@contextlib.contextmanager
+def staging(label):
+    put(label + " open")
+    try: yield
+    finally: put(label + " close")
+def twice(function):
+    @functools.wraps(function)
+    def both(): function(); function()
+    return both
+"""
+
+# `BODY` stands for more statements, and `L` for a label that no other statement has.
+PLAIN = [
+    "put(L)",
+    "last = put(L, last)",
+    "put(L, f'{last}/{size}')",
+    "for item in range(2):\n    put(L + str(item), item)",
+    "if len(L) % 2:\nBODY\nelse:\nBODY",
+    "def inner(value=last):\n    return put(L, value)\nlast = inner()",
+    "@lib.twice\ndef again():\n    put(L)\nagain()",
+    "for call in [lambda: put(L, item) for item in 'ab']:\n    call()",
+    "with open(os.devnull):\nBODY",
+]
+DOUBTFUL = [
+    "try:\n    fail(L)\nexcept ValueError:\nBODY",
+    "try:\n    fail(L)\nexcept ValueError:\n    pass",
+    "try:\n    fail(L)\nfinally:\nBODY",
+    "with contextlib.suppress(ValueError):\n    fail(L)",
+    "with lib.staging(L):\n    fail(L)",
+    "lib.guarded(L)",
+    "lib.SETTINGS['mode'] = L\nput(L)",
+    "if last:\nBODY",
+    "put(L, lib.is_number(last))",
+    "put(L, lib.or_else(size))",
+]
+
+
+def statements(chance: random.Random, depth: int) -> str:
+    lines = []
+    for _ in range(chance.randint(1, 2)):
+        forms = DOUBTFUL if chance.random() < 0.2 else PLAIN
+        form = chance.choice([it for it in forms if depth or "BODY" not in it])
+        parts = form.split("BODY")
+        text = parts[0].replace("L", repr(f"l{chance.randrange(10**5)}"))
+        for part in parts[1:]:
+            text += indent(statements(chance, depth - 1), "    ") + part
+        lines.append(text)
+    return "\n".join(lines)
+
+
+def program(seed: int) -> str:
+    chance = random.Random(seed)
+    order = chance.choice(['order="sequential"'] * 3 + [""])
+    head = f"import contextlib, lib\nfrom lib import fail, put\n@workflow({order})\n"
+    body = "last = put('start')\n" + statements(chance, 2)
+    return f"{head}def flow(size: int | None = None):\n{indent(body, '    ')}\n"
+
+
+def is_honoured(folder: Path, seed: int) -> bool:
+    project, file = Project(folder / str(seed)), "flow.quorate.py"
+    project.write(LIBRARY, "lib.py")
+    project.write(program(seed))
+    ledger = project.folder / "ledger"
+    call = f"from quorate.testing import load; load({file!r}).flow()"
+    plain = subprocess.run(
+        [sys.executable, "-Bc", call],
+        env={"PYTHONPATH": str(ROOT / "api/python")},
+        cwd=project.folder,
+        capture_output=True,
+        check=False,
+    )
+    expected = ledger.read_text()
+    ledger.unlink()
+    [report] = project.json("validate", file, code=None)["items"]
+    if report["diagnostics"]:
+        assert all(it["line"] > 8 for it in report["diagnostics"]), (program(seed), report)
+        return False
+    project.cli("run", file, code=3 if plain.returncode else 0)
+    assert ledger.read_text() == expected, program(seed)
+    return True
+
+
+def test_programs_are_honoured_or_noted(tmp_path: Path) -> None:
+    with ThreadPoolExecutor(2) as pool:
+        honoured = list(pool.map(lambda seed: is_honoured(tmp_path, seed), range(PROGRAMS)))
+    assert PROGRAMS / 3 < sum(honoured) < PROGRAMS
