@@ -76,9 +76,9 @@ fn many_workflows(folder: &Path, python: &Path, scale: Scale) -> Result<Figure> 
         fs::write(file, source(&format!("[{number}]"))).map_err(text)?;
     }
     fs::write(folder.join("one.quorate.py"), source(&format!("range({count})"))).map_err(text)?;
-    let one = seconds(&compare::subject(), &["validate", "one.quorate.py"], folder, python)?;
+    let one = seconds(compare::subject(), &["validate", "one.quorate.py"], folder, python)?;
     let older = compare::baseline().unwrap_or_else(compare::subject);
-    let many = seconds(&older, &["validate", "many"], folder, python)?;
+    let many = seconds(older, &["validate", "many"], folder, python)?;
     let figure = Figure::new("W15", 1, &format!("validate a file of {count} workflows"), one, "s");
     Ok(figure.against("a file for each", Some(many)).aiming(GOAL))
 }
@@ -98,7 +98,7 @@ fn large_frame(folder: &Path, scale: Scale) -> Result<Option<Figure>> {
     );
     fs::write(folder.join("frames.quorate.py"), source).map_err(text)?;
     let arguments = ["run", "--no-cache", "frames.quorate.py"];
-    let took = seconds(&compare::subject(), &arguments, folder, python.as_ref())?;
+    let took = seconds(compare::subject(), &arguments, folder, python.as_ref())?;
     Ok(Some(Figure::new("W15", 1, &format!("pass a frame of {megabytes} MB"), took, "s")))
 }
 

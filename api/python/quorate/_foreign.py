@@ -10,11 +10,10 @@ import importlib
 from collections.abc import Callable
 from typing import Any
 
-from ._runtime import Refused, dumps, loads
+from ._runtime import Refused, loads
 from ._types import library_class
 
-# The key in a table's metadata for the positions of the columns that hold Python objects.
-OBJECTS = b"quorate.objects"
+PANDAS_TABLES = ("pandas.DataFrame", "pandas.Series")
 
 Encode = Callable[[Any], tuple[Any, Any]]
 
@@ -26,18 +25,24 @@ def encode(value: Any, name: str, files: Any, inner: Encode) -> tuple[Any, Any]:
         key = getattr(zone, "key", None) or getattr(zone, "zone", None)
         text = value.isoformat()
         return {"library": [name, text, key]}, None if text == "NaT" else text
+    if name == "pandas.NAType":
+        return {"library": [name, "", None]}, None
     if files is None:
         raise Refused(f"a {name} cannot be a constant; make it in a @task, and return it")
-    path, shown = files.reserve("array.npy" if name == "numpy.ndarray" else "table.arrow")
     try:
+        if name in PANDAS_TABLES:
+            from ._frames import Writer
+
+            writer = Writer(files, lambda part: inner(part)[0])
+            layout = writer.table(value)
+            return {"library": [name, "its table", layout]}, writer.shown
+        path, shown = files.reserve("array.npy" if name == "numpy.ndarray" else "table.arrow")
         _write(value, name, files.locate(path))
     except ImportError:
         raise Refused(f"a {name} needs the package pyarrow to travel between tasks") from None
     except (ValueError, TypeError, NotImplementedError, OverflowError) as error:
-        advice = "give each column one type and a string as its name"
-        raise Refused(f"cannot store the {name}: {error}; {advice}") from None
-    label = inner(value.name)[0] if name == "pandas.Series" else None
-    return {"library": [name, path, label]}, shown
+        raise Refused(f"cannot store the {name}: {error}; convert it with astype") from None
+    return {"library": [name, path, None]}, shown
 
 
 def _write(value: Any, name: str, path: str) -> None:
@@ -47,29 +52,8 @@ def _write(value: Any, name: str, path: str) -> None:
     elif name.startswith("polars."):
         (value.to_frame() if name == "polars.Series" else value).write_ipc(path)
     else:
-        arrow = importlib.import_module("pyarrow")
-        if name.startswith("pandas."):
-            value = _from_pandas(value.to_frame("v") if name == "pandas.Series" else value, arrow)
-        with arrow.ipc.new_file(path, value.schema) as file:
+        with library.ipc.new_file(path, value.schema) as file:
             file.write(value)
-
-
-def _from_pandas(frame: Any, arrow: Any) -> Any:
-    """Arrow chooses one type for a column of objects, so check that the objects come back."""
-    if len(set(map(type, frame.columns))) > 1:
-        raise ValueError("its columns have names of several types")
-    table, objects = arrow.Table.from_pandas(frame), []
-    for at, dtype in enumerate(frame.dtypes):
-        kind = table.schema.types[at]
-        if dtype != "object" or arrow.types.is_string(kind):
-            continue
-        column = frame.iloc[:, at]
-        for given, stored, is_missing in zip(column, table[at].to_pylist(), column.isna()):
-            if not is_missing and stored != (given.tolist() if hasattr(given, "ndim") else given):
-                raise ValueError(f"the objects in column {frame.columns[at]!r} would change")
-        if not any(getattr(it, "ndim", 0) for it in column):
-            objects.append(at)
-    return table.replace_schema_metadata(table.schema.metadata | {OBJECTS: dumps(objects)})
 
 
 def decode(name: str, text: str, extra: Any, folder: str) -> Any:
@@ -77,6 +61,10 @@ def decode(name: str, text: str, extra: Any, folder: str) -> Any:
     if library_class(package, cls) is None:
         raise Refused(f"this release cannot read a {name}")
     try:
+        if name in PANDAS_TABLES:
+            from ._frames import read
+
+            return read(extra, name == "pandas.Series", folder)
         return _read(importlib.import_module(package), name, text, extra, f"{folder}/{text}")
     except ImportError as error:
         raise Refused(f"this task takes a {name}, so it needs the package {error.name}") from None
@@ -85,6 +73,8 @@ def decode(name: str, text: str, extra: Any, folder: str) -> Any:
 
 
 def _read(library: Any, name: str, text: str, extra: Any, path: str) -> Any:
+    if name == "pandas.NAType":
+        return library.NA
     if name == "pandas.Timedelta":
         return library.Timedelta(text)
     if name in ("pandas.Timestamp", "pandas.NaTType"):
@@ -94,19 +84,8 @@ def _read(library: Any, name: str, text: str, extra: Any, path: str) -> Any:
     if name.startswith("polars."):
         frame = library.read_ipc(path)
         return frame.to_series() if name == "polars.Series" else frame
-    arrow = importlib.import_module("pyarrow")
-    file = arrow.ipc.open_file(arrow.memory_map(path))
-    if name.startswith("pyarrow."):
-        return file.get_batch(0) if name == "pyarrow.RecordBatch" else file.read_all()
-    table = file.read_all()
-    frame = table.to_pandas()
-    for at in loads(table.schema.metadata[OBJECTS]):
-        frame.isetitem(at, library.Series(table[at].to_pylist(), frame.index, dtype=object))
-    if name == "pandas.DataFrame":
-        return frame
-    series = frame["v"]
-    series.name = extra
-    return series
+    file = library.ipc.open_file(library.memory_map(path))
+    return file.get_batch(0) if name == "pyarrow.RecordBatch" else file.read_all()
 
 
 def encode_model(value: Any, name: str, inner: Encode) -> tuple[Any, Any]:

@@ -39,7 +39,7 @@ COLLECTIONS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "frozen
 
 # The classes that `_foreign` stores, by package.
 LIBRARIES = {
-    "pandas": ("DataFrame", "Series", "Timestamp", "Timedelta", "NaTType"),
+    "pandas": ("DataFrame", "Series", "Timestamp", "Timedelta", "NaTType", "NAType"),
     "polars": ("DataFrame", "Series"),
     "pyarrow": ("Table", "RecordBatch"),
     "numpy": ("ndarray",),

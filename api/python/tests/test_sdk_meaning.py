@@ -229,6 +229,25 @@ def test_values_of_data_libraries_arrive_equal(project: Project) -> None:
                 table()["at"].iloc[1] + pd.Timedelta(1), pd.NaT, pd.Timedelta(1),
                 Summary(Rows=3), Link(url="https://example.com/a"),
             ]
+        def awkward():
+            times = [datetime.fromisoformat(f"2026-03-30T00:30+0{it}:00") for it in (1, 2)]
+            objects = [times, ["a", None], [1, 2.5], [(1,), {"a": pd.NA}], [date.min, None]]
+            days = pd.date_range("2026-01-01", periods=2)
+            return [
+                pd.DataFrame(dict(enumerate(objects)), dtype=object),
+                pd.DataFrame([[7, 1]], columns=[False, True], index=[date.min]),
+                pd.DataFrame({("a", date.min): pd.cut([1, 5], 2), ("a", 1): [np.ones(2)] * 2}, days),
+                pd.cut(pd.Series([1, 5]), 2).value_counts().to_frame(),
+                pd.DataFrame({"p": days.to_period(), "s": ["a", None]}, days.to_period()),
+                pd.DataFrame(), pd.DataFrame(index=[3]), table().iloc[:0],
+            ]
+        @task
+        def frames() -> list[pd.DataFrame]: return awkward()
+        @task
+        def compare(frames: list[pd.DataFrame]):
+            for found, given in zip(frames, awkward(), strict=True):
+                pd.testing.assert_frame_equal(found, given, check_exact=True)
+                assert repr(found.to_dict()) == repr(given.to_dict())
         @task
         def frame() -> pd.DataFrame: return table()
         @task
@@ -243,7 +262,7 @@ def test_values_of_data_libraries_arrive_equal(project: Project) -> None:
             assert list(map(repr, others[1:])) == list(map(repr, values())), others
             note(frame["tags"].tolist(), total, rows, others[0])
         @workflow
-        def flow(): check(frame(), total(), summary().rows, others())
+        def flow(): check(frame(), total(), summary().rows, others()), compare(frames())
     """)
     assert project.notes() == ["[['a'], []] 3 3 True"]
 

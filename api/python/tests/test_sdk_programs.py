@@ -9,9 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from textwrap import indent
 
+import pytest
 from project import ROOT, Project
-
-PROGRAMS = 60
 
 LIBRARY = """
 import contextlib, functools
@@ -111,7 +110,8 @@ def is_honoured(folder: Path, seed: int) -> bool:
     return True
 
 
-def test_programs_are_honoured_or_noted(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [12, pytest.param(120, marks=pytest.mark.long)])
+def test_programs_are_honoured_or_noted(tmp_path: Path, count: int) -> None:
     with ThreadPoolExecutor(2) as pool:
-        honoured = list(pool.map(lambda seed: is_honoured(tmp_path, seed), range(PROGRAMS)))
-    assert PROGRAMS / 3 < sum(honoured) < PROGRAMS
+        honoured = list(pool.map(lambda seed: is_honoured(tmp_path, seed), range(count)))
+    assert count / 3 < sum(honoured) < count

@@ -83,8 +83,7 @@ pub(crate) fn read<'n>(
     let concurrency = fields.get("concurrency").and_then(|item| concurrency::read(reader, item));
     if !reader.templates.is_empty() {
         let ancestors = OnceCell::new();
-        let (params, positions) = (&params, &positions);
-        let timezone = timezone.as_deref();
+        let (params, positions, timezone) = (&params, &positions, timezone.as_deref());
         let scope = Scope { params, env: &env, timezone, positions, tasks: &tasks, ancestors };
         template::check(reader, &scope);
         branch::record_state_reads(&mut tasks, &reader.state_reads);

@@ -155,6 +155,18 @@ impl Found {
         }
     }
 
+    /// Adds a file that was found in a directory. Returns `false` if it is not for Quorate.
+    fn add_if_related(&mut self, document: Document, path: &Path) -> bool {
+        if self.kind_in_dir(&document) != FileKind::Unrelated {
+            self.add(document);
+            return true;
+        }
+        let detect = || Some((path.to_owned(), Format::detect(&document.source)?));
+        self.foreign = self.foreign.take().or_else(detect);
+        self.unrelated.push(path.to_owned());
+        false
+    }
+
     /// Reads a directory, and returns how many workflow and project files it has.
     fn add_dir(
         &mut self,
@@ -175,16 +187,9 @@ impl Found {
         for (path, document) in paths.iter().cloned().zip(documents) {
             let name = path.file_name().unwrap_or_default();
             if let Some(documents) = document {
-                for document in documents.with_context(|| unreadable(&path))? {
-                    if self.kind_in_dir(&document) == FileKind::Unrelated {
-                        let detect = || Some((path.clone(), Format::detect(&document.source)?));
-                        self.foreign = self.foreign.take().or_else(detect);
-                        self.unrelated.push(path.clone());
-                    } else {
-                        self.add(document);
-                        count += 1;
-                    }
-                }
+                let documents = documents.with_context(|| unreadable(&path))?.into_iter();
+                count +=
+                    documents.map(|it| usize::from(self.add_if_related(it, &path))).sum::<usize>();
             } else if !path.is_dir() || is_excluded(&real.join(name), rules) {
                 self.excluded.push(path);
             } else if !recursion.recursive {

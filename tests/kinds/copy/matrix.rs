@@ -207,9 +207,8 @@ fn assert_matrix(
             ));
         }
     }
-    println!("{} to {}: {} arrived, {refusals} refused", from.name, to.name, arrived.len());
     assert!(faults.is_empty() && stored.is_empty(), "{}\n{stored:?}", faults.join("\n"));
-    assert!(arrived.len() > pairs.len());
+    assert!(arrived.len() > pairs.len(), "{} arrived, {refusals} refused", arrived.len());
 }
 
 fn is_plausible(from: Type, to: Type) -> bool {

@@ -48,7 +48,7 @@ class Ref(_api.Step):
         while frame.f_globals.get("__name__") in ("abc", "typing"):
             frame = frame.f_back
         if not frame.f_globals.get("__name__", "").startswith("quorate."):
-            raise self._mistake("test the type of")
+            raise self._mistake("test the type of", "for text use an f-string, or " + IN_TASK)
         return Ref
 
     def __setattr__(self, name: str, value: Any) -> None:
@@ -80,7 +80,7 @@ class Ref(_api.Step):
         raise self._mistake("compute with")
 
     __len__ = __hash__ = __contains__ = __fspath__ = __setitem__ = _compute
-    __index__ = __int__ = __float__ = __round__ = __abs__ = __neg__ = __pow__ = _compute
+    __index__ = __int__ = __float__ = __round__ = __abs__ = __pow__ = _compute
 
     def __rshift__(self, other: Any) -> NoReturn:
         raise Mistake("`>>` does not order tasks", "use second.options(needs=first())()")
@@ -125,6 +125,9 @@ class Ref(_api.Step):
         assert _api.graph
         _api.graph.method_calls.append((call, _api.graph.line()))
         return call
+
+    def __neg__(self) -> Any:
+        return _operator("*", False)(self, -1)
 
     def __invert__(self) -> Ref:
         return Ref("not", (condition(self),), "bool", self._label)

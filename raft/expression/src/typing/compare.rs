@@ -358,7 +358,7 @@ pub(super) fn find(
         if found.as_typed.is_eq() && found.as_text.is_eq() {
             return Ok(Some(item));
         }
-        doubt = doubt.or(found.doubt.filter(|_| found.as_typed.is_eq()));
+        doubt = doubt.or_else(|| found.doubt.filter(|_| found.as_typed.is_eq()));
     }
     doubt.map_or(Ok(None), |pair| Err(doubtful(&pair)))
 }

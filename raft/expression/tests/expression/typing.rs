@@ -1,7 +1,5 @@
 //! Text that looks typed gives the result of its typed value, or an error.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use quorate_expression::{Context, FILTERS, render};

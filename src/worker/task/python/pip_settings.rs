@@ -94,7 +94,7 @@ pub(super) fn for_uv(spec: &Spec, env: &Env) -> ForUv {
     let is_chosen = env.contains_key(UV_INDEXES[0])
         || requirements.lines().any(|it| it.starts_with("-i") || it.starts_with("--index-url"));
     let variable = |(key, name): (&str, &'static str)| {
-        let is_free = !env.contains_key(name) && !(key == INDEX && is_chosen);
+        let is_free = !(env.contains_key(name) || key == INDEX && is_chosen);
         let words: Vec<&str> = found.get(key).filter(|_| is_free)?.split_whitespace().collect();
         Some((name, words.join(if key == "find-links" { "," } else { " " })))
     };

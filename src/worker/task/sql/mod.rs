@@ -261,7 +261,7 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
         Params::deserialize(&spec).map_err(|error| Failure::permanent(error.to_string()))?;
     params.identify(identity);
     let mut target = connection::resolve(&params.connection, |name| std::env::var(name).ok())?;
-    params.timezone = params.timezone.take().or(target.timezone.take());
+    params.timezone = params.timezone.take().or_else(|| target.timezone.take());
     target.timezone.clone_from(&params.timezone);
     if target.has_own_ca && own_ca::has_system_cas() {
         return own_ca::run(WorkKind::Sql.name(), &spec, identity).await;

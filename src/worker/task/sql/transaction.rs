@@ -4,7 +4,7 @@
 //! Both rely on the worker's commit being the first one. A `COMMIT` in the task, or DDL on MySQL,
 //! would make earlier changes permanent before the check and before the completion record.
 
-use quorate_spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Scanner, Statement};
 
 use super::super::child::Failure;
 use super::ability::Abilities;
@@ -337,6 +337,7 @@ fn early_commit<'t>(task: &'t Task<'_>, guard: &str) -> Option<(&'t Statement, S
             Effect::Commit => (has_written || has_read) && !task.is_deferred(at),
             Effect::ImplicitCommit => has_written,
             Effect::Begin => has_written && task.dialect.is_mysql(),
+            Effect::Indirect if has_written && wraps_ddl(statement, task.dialect) => true,
             Effect::Read | Effect::Write | Effect::Indirect => {
                 has_read = true;
                 has_written |= effect != Effect::Read;
@@ -362,6 +363,24 @@ fn early_commit<'t>(task: &'t Task<'_>, guard: &str) -> Option<(&'t Statement, S
         }
     }
     None
+}
+
+/// Returns whether the text of a MySQL block, or of other wrapped SQL, shows a statement that commits.
+fn wraps_ddl(statement: &Statement, dialect: Dialect) -> bool {
+    if !dialect.is_mysql() {
+        return false;
+    }
+    if (statement.word(0), statement.word(1)) == ("execute", "immediate") {
+        let code = &statement.pieces[0][statement.leading_bytes..];
+        let inner = code.split('\'').nth(1).unwrap_or_default();
+        let inner = Scanner { dialect, bound: &[] }.script(inner).unwrap_or_default().statements;
+        return inner.iter().any(|it| Effect::of(it, dialect) == Effect::ImplicitCommit);
+    }
+    let is_ddl = |pair: &[(usize, String)]| {
+        ["create", "alter", "drop", "truncate", "rename"].contains(&&*pair[0].1)
+            && ["table", "index", "view"].contains(&&*pair[1].1)
+    };
+    statement.words.windows(2).any(is_ddl)
 }
 
 /// Finds a `PRAGMA foreign_keys` that SQLite would ignore, and that later statements rely on.
@@ -434,6 +453,18 @@ mod tests {
             (MySql, "delete from a; start transaction", "expect", Some("start transaction")),
             (MySql, "truncate a; select 1", "expect", Some("truncate a")),
             (MySql, "truncate a; select 1", "once", None),
+            (
+                MySql,
+                "delete a; execute immediate 'drop b'",
+                "once",
+                Some("execute immediate 'drop b'"),
+            ),
+            (
+                MySql,
+                "delete a; begin not atomic drop table b; end",
+                "once",
+                Some("begin not atomic drop table b; end"),
+            ),
             (Sqlite, "a; pragma foreign_keys = 0; drop b", "", Some("pragma foreign_keys = 0")),
             (Sqlite, "pragma foreign_keys = 0; drop b; pragma foreign_keys = 1", "", None),
         ] {

@@ -5,13 +5,14 @@ use std::time::Duration;
 use quorate_spec::sql::{Dialect, Scanner};
 use serde_json::Value;
 
+use super::batch::Form;
 use super::driver::Driver;
 use super::fit::Type;
+use super::moment::Moment;
 use super::pipe::{Fault, prefixed};
-use super::table::{Column, Table, TableName, quoted};
+use super::table::{Column, Field, Table, TableName, quoted};
 use super::zones::Zone;
 use crate::task::child::{Failure, log_line};
-use crate::task::sql::offsets::instant;
 use crate::task::sql::session::{Session, StatementResult};
 use crate::task::sql::{Params, Query, Task, offsets};
 
@@ -71,38 +72,43 @@ pub(super) async fn delete<S: Session>(
     Ok(deleted)
 }
 
-/// Spells the bound instants as the copy stores them, if the condition names a column without a zone.
-/// Otherwise the server would drop their offsets, and delete other hours than the copy loads.
+/// Spells the bound times as the copy stores them, if the condition names a column without a zone.
+/// Otherwise the server would drop their offsets, or compare their text, and so delete other hours
+/// than the copy loads.
 pub(super) fn in_stored_form(
-    table: &Table,
+    (table, fields): (&Table, &[Field]),
     condition: &str,
     params: &Params,
     sqlite: Sqlite,
 ) -> Params {
-    let read =
-        Scanner { dialect: Dialect::Standard, bound: &[] }.script(condition).unwrap_or_default();
-    let is_named = |column: &&Column| {
+    let scanner = Scanner { dialect: Dialect::Standard, bound: &[] };
+    let statements = scanner.script(condition).unwrap_or_default().statements;
+    let is_named = |(column, _): &(&Column, &Field)| {
         let name = column.name.to_ascii_lowercase();
-        read.statements.iter().any(|it| it.has(&[&name]))
+        statements.iter().any(|it| it.has(&[&name]))
             || condition.contains(&quoted(&column.name, "\""))
     };
-    let form = table.columns.iter().filter(is_named).find_map(|column| match sqlite {
-        Sqlite::No => {
-            matches!(column.kind, Type::Timestamp(_, Zone::Dropped)).then_some((Zone::Dropped, ""))
-        }
-        Sqlite::Target => column
-            .declared
-            .to_ascii_uppercase()
-            .contains("TIME")
-            .then_some((Zone::Either, "+00:00")),
-        Sqlite::Both => None,
-    });
+    let zone =
+        table.columns.iter().zip(fields).filter(is_named).find_map(|(column, field)| {
+            let has_times =
+                column.declared.to_ascii_uppercase().contains("TIME") || field.form == Form::Time;
+            match sqlite {
+                Sqlite::No => matches!(column.kind, Type::Timestamp(_, Zone::Dropped))
+                    .then_some(Zone::Dropped),
+                Sqlite::Target => (has_times && !column.declared.eq_ignore_ascii_case("date"))
+                    .then_some(Zone::Either),
+                Sqlite::Both => None,
+            }
+        });
+    let stored = |value: &Value| {
+        let moment = Moment::parse(value.as_str().filter(|text| text.contains(':'))?)?;
+        let has_form = moment.offset.is_some() || sqlite == Sqlite::Target;
+        let moment = table.zones.convert(moment, zone.filter(|_| has_form)?).ok()?;
+        Some(moment.text()? + if moment.offset.is_some() { "+00:00" } else { "" })
+    };
     let mut values = params.params.clone();
     for value in values.values_mut() {
-        let stored = instant(value).zip(form).and_then(|(moment, (zone, suffix))| {
-            Some(table.zones.convert(moment, zone).ok()?.text()? + suffix)
-        });
-        *value = stored.map_or_else(|| value.take(), Value::from);
+        *value = stored(value).map_or_else(|| value.take(), Value::from);
     }
     table.zones.has_assumed.set(false);
     Params { params: values, facts: params.facts, ..Params::default() }

@@ -84,7 +84,12 @@ async fn load<S: Driver>(
         (false, _) => Sqlite::No,
     };
     let condition = load.replace.as_deref();
-    let params = &replace::in_stored_form(&table, condition.unwrap_or_default(), params, sqlite);
+    let params = &replace::in_stored_form(
+        (&table, &source.fields),
+        condition.unwrap_or_default(),
+        params,
+        sqlite,
+    );
     let write = async |outlet: &mut Outlet<'_>| {
         // In one SQLite file, a reader and a large transaction would wait for each other.
         if sqlite == Sqlite::Both {

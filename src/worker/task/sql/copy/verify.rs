@@ -228,7 +228,7 @@ impl Missing {
             return Fault { row: Some(self.number), column: None, failure };
         };
         let [sent, stored] =
-            [sent, stored].map(|it| it.as_deref().map_or("NULL".to_owned(), shown));
+            [sent, stored].map(|it| it.as_deref().map_or_else(|| "NULL".to_owned(), shown));
         let message =
             format!("{sent} was not stored, and the table's nearest row has {stored}; {REMEDY}");
         fault(self.number, column, message)

@@ -250,7 +250,8 @@ fn standard<'t>(text: &'t str, field: &Field) -> (Form, Cow<'t, str>) {
     let float = (field.form == Form::Float).then(|| text.parse::<f64>().ok()).flatten();
     match (field.form, float) {
         (Form::Time, _) => {
-            let time = text.strip_suffix('Z').map_or(text.to_owned(), |it| format!("{it}+00:00"));
+            let time =
+                text.strip_suffix('Z').map_or_else(|| text.to_owned(), |it| format!("{it}+00:00"));
             (Form::Time, time.replacen('T', " ", 1).into())
         }
         #[expect(clippy::cast_possible_truncation, reason = "it was a float of 32 bits")]

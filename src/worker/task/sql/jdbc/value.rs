@@ -51,7 +51,9 @@ impl Kind {
     /// Like [`Self::bound_as`], for a value whose column is known to have this kind.
     pub(super) fn inserted_as(self) -> &'static str {
         let own = [(Self::Interval, "INTERVAL"), (Self::Json, "JSON"), (Self::List, "LIST")];
-        own.into_iter().find(|(kind, _)| *kind == self).map_or(self.bound_as(), |(_, name)| name)
+        own.into_iter()
+            .find(|(kind, _)| *kind == self)
+            .map_or_else(|| self.bound_as(), |(_, name)| name)
     }
 
     /// Converts a value to an output.
