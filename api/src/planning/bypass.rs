@@ -209,26 +209,7 @@ fn check_version(
     let Some(latest) = latest.filter(|latest| !is_file && latest.source != old.source) else {
         return Ok(());
     };
-    let positions: BTreeMap<&Name, u32> = old.tasks.iter().map(|task| &task.id).zip(0..).collect();
-    let (gates, old_gates) = (analysis.gates(&latest), analysis.gates(old));
-    let is_kept = |&gate: &u32| {
-        let new = &latest.tasks[gate as usize];
-        let found = positions.get(&new.id).filter(|at| old_gates.binary_search(at).is_ok());
-        found.map(|&at| &old.tasks[at as usize]).is_some_and(|old| {
-            let approves_itself = |task: &TaskDefinition| {
-                let Action::Approval(approval) = &task.action else { return None };
-                Some(approval.on_timeout)
-            };
-            old.when == new.when && approves_itself(old) == approves_itself(new)
-        })
-    };
-    let lacking = gates.iter().copied().find(|gate| !is_kept(gate));
-    let (new, before) = (Gates::new(&latest, gates, false), Gates::new(old, old_gates, false));
-    let unguarded = (0..).zip(&latest.tasks).find_map(|(at, task)| {
-        let is_free = positions.get(&task.id).is_some_and(|&at| before.after.of(at).is_none());
-        new.after.of(at).filter(|_| is_free)
-    });
-    let Some(gate) = lacking.or(unguarded) else { return Ok(()) };
+    let Some(gate) = analysis.gate_lacking_in(old, &latest) else { return Ok(()) };
     let gate = &latest.tasks[gate as usize];
     Err(refusal(guard, gate, "this older version", "start a run of the latest version"))
 }

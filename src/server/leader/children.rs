@@ -31,8 +31,7 @@ pub(super) fn complete(state: &State, command: Command) -> Command {
                 *concurrency_key = given.concurrency_key;
             }
         }
-        Some(Err(errors)) => {
-            let reason = format!("workflow.params: {errors}");
+        Some(Err(reason)) => {
             return Command::FailTask(FailTask { task: start.task, reason });
         }
         None => {}
@@ -95,8 +94,11 @@ fn resolve_params(
     spec::coerce_passed(definition, &mut given);
     let parent = state.runs().get(&start.task.run)?;
     let is_foreign = !parent.workflow.is_in(&definition.namespace);
+    if is_foreign && let Err(reason) = foreign_call::check_version(state, call, definition) {
+        return Some(Err(format!("workflow.version: {reason}")));
+    }
     if is_foreign && let Err(reason) = foreign_call::check_params(state, definition, &given) {
-        return Some(Err(reason));
+        return Some(Err(format!("workflow.params: {reason}")));
     }
     let trigger = Trigger::Task { since: parent.data_since() };
     let facts = RunFacts {
@@ -112,6 +114,6 @@ fn resolve_params(
     let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
     Some(spec::given_to_run(&call.workflow, definition, &given, &facts, vars).map_err(|found| {
         let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();
-        errors.join("; ")
+        format!("workflow.params: {}", errors.join("; "))
     }))
 }

@@ -1,4 +1,4 @@
-//! Limits the parameters of a call from another namespace. Like an operator, the caller must not
+//! Limits the version and the parameters of a call from another namespace. Like an operator, the caller must not
 //! avoid an approval or redirect a secret. It must not select a secret or inject commands either.
 
 use std::sync::Arc;
@@ -32,6 +32,23 @@ impl Surroundings for Outsider<'_> {
     fn may_edit(&self, _: &Name) -> bool {
         false
     }
+}
+
+/// Refuses a call of a fixed version that would bypass an approval of the latest one.
+pub(super) fn check_version(state: &State, call: &Call, called: &Definition) -> Result<(), String> {
+    let outsider = Outsider(state);
+    let Some(version) = call.version else { return Ok(()) };
+    let latest = outsider.callee(&Call { version: None, ..call.clone() });
+    let Some(latest) = latest.filter(|latest| latest.source != called.source) else {
+        return Ok(());
+    };
+    Analysis::new(&outsider).gate_lacking_in(called, &latest).map_or(Ok(()), |gate| {
+        Err(format!(
+            "version {version} would bypass the approval of task {}, so another namespace may not \
+             call it; remove `version`",
+            latest.tasks[gate as usize].id
+        ))
+    })
 }
 
 /// Refuses a given parameter that the owner of the `called` workflow has not released.

@@ -74,6 +74,15 @@ fn team_uses_only_what_is_shared_or_granted() {
     for verb in ["describe", "logs", "why"] {
         team(&format!("{verb} @last")).exits(0);
     }
+    // An older version must not get past an approval that the latest has.
+    site.write(
+        "pay.yaml",
+        "tasks: [{id: ok, approval: {message: Pay}}, {id: pay, needs: ok, run: RECORD pay}]",
+    );
+    site.admin("apply pay.yaml").exits(0);
+    site.write("pinned.yaml", "tasks: [{id: call, workflow: {name: 'default::pay', version: 1}}]");
+    team("submit pinned.yaml --wait").exits(3);
+    team("why @last").prints("would bypass the approval of task ok");
     site.admin("namespace revoke default call --to sales --workflow pay").exits(0);
     assert_ne!(team("submit caller --wait").code, Some(0));
     assert_eq!(site.ledger("pay"), ["default pay"]);

@@ -8,6 +8,7 @@
 mod destination;
 mod gate;
 mod inputs;
+mod version;
 mod written;
 
 use std::cell::RefCell;
