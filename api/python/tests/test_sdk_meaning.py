@@ -115,7 +115,7 @@ def test_a_worker_has_the_values_of_the_client_or_fails(project: Project) -> Non
             @workflow(order="dag")
             def flow():
                 found = load()
-                say.options(id="a", when=found["zip"] != 7)(found["region"])
+                say.options(id="a", when=found["zip"] != "07")(found["region"])
                 say.options(id="b", when=found["zip"] == "7")("wrong")
     """
     assert "with the same values" in project.run(source % "os.getenv('REGIONS', 'eu')", code=3)
@@ -130,6 +130,19 @@ def test_a_file_that_the_top_level_reads_must_be_listed(project: Project) -> Non
     assert "the top level reads sql" in project.cli("validate", "--strict", FILE, code=1)
     project.write(source % "['sql/*.sql']")
     project.cli("validate", "--strict", FILE)
+
+
+def test_a_default_that_tasks_would_get_changed_is_refused(project: Project) -> None:
+    project.write("""
+        import dataclasses
+        @dataclasses.dataclass
+        class Price:
+            cents: int
+            def __post_init__(self): self.cents *= 100
+        @workflow
+        def flow(price: Price = Price(2)): step("a", run="true")
+    """)
+    assert "would reach tasks as Price(cents=20000)" in project.cli("validate", FILE, code=1)
 
 
 def test_a_package_arrives_with_its_data_and_its_version(project: Project) -> None:

@@ -60,6 +60,11 @@ fn replace_touches_only_its_own_rows_once() {
     [&postgres, &mariadb, &sqlite].into_iter().for_each(assert_cascades_need_consent);
     postgres.run("alter database shop set default_transaction_isolation = 'repeatable read'");
     assert_copies_take_turns(&postgres, "select 1 as n from pg_sleep(1)");
+    mariadb.run("create table codes (c text); insert into codes values ('7'), ('007')");
+    let to = json!({"connection": mariadb.url, "table": "codes", "replace": "c = :c"});
+    attempt(&User::new(), &json!({"from": literals("select '7' c"), "to": to, "params": {"c": 7}}))
+        .exits(0);
+    assert_eq!(mariadb.run("select c from codes order by c"), "007\n7");
     mariadb.run("set global tx_isolation = 'READ-COMMITTED'");
     assert_copies_take_turns(&mariadb, "select 1 + sleep(1) as n");
 }
@@ -129,6 +134,11 @@ fn replace_deletes_the_hours_that_the_query_reads() {
         }
         assert_eq!(store.run("select count(*), count(distinct at) from copied;"), "48|48");
     }
+    sqlite.run("insert into copied values ('2026-01-09T00:00:00');");
+    let from = json!({"connection": postgres.url, "query": "select * from hours"});
+    let to = json!({"connection": sqlite.url, "table": "copied", "replace": "at < :to"});
+    let task = json!({"from": from, "to": to, "params": {"to": "2026-01-09T12:00:00"}});
+    attempt(&user, &task).exits(1).prints_stderr("has times with a T");
     let to = json!({"connection": sqlite.url, "table": "copied", "replace": "at is null"});
     copy(&user, &literals("select 'a' as at"), &to)
         .exits(0)

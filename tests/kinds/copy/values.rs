@@ -42,7 +42,6 @@ const ON_POSTGRES: &[Misfit] = &[
     ("price", "1.005", "would be rounded"),
     ("numeric(5,2)[]", "{1.005}", "would be stored as \"{1.01}\""),
     ("interval day", "1 day 02:00", "would be stored as \"1 day\""),
-    ("price[]", "{1.005}", "would be stored as"),
     ("daterange", "[2026-01-01 10:00,2026-01-03)", "would be stored as"),
     ("interval", "1,5 hours", "write a point"),
     ("money", "1,50", "is not a number"),
@@ -180,21 +179,21 @@ fn sqlite_takes_all_rows_unchanged_or_none() {
 #[test]
 fn postgresql_takes_all_rows_unchanged_or_none() {
     let Some(server) = Postgres::start() else { return skipped() };
-    assert_on_postgres(&server);
+    assert_on_postgres(&server, &[("price[]", "{1.005}", "would be stored as")]);
 }
 
 #[test]
 #[ignore = "long"]
 fn postgresql_10_takes_all_rows_unchanged_or_none() {
     let Some(server) = Postgres::start_version_10() else { return skipped() };
-    assert_on_postgres(&server);
+    assert_on_postgres(&server, &[]);
 }
 
-fn assert_on_postgres(server: &Postgres) {
+fn assert_on_postgres(server: &Postgres, own: &[Misfit]) {
     let (user, database) = (User::new(), postgres(server));
     assert_values_arrive(&user, &[&database]);
     database.query("create domain price as numeric(5,2)");
-    assert_misfits_fail(&user, &database, &[EVERYWHERE, ON_SERVERS, ON_POSTGRES]);
+    assert_misfits_fail(&user, &database, &[EVERYWHERE, ON_SERVERS, ON_POSTGRES, own]);
     assert_all_or_nothing(&user, &database, "n + 0 / (n - 9999)");
 
     // The types are the same, but the precision is not.

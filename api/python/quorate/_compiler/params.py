@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import inspect
+from pathlib import Path
 from typing import Any
 
+from .. import _api
 from .._runtime import dumps
 from .._types import conform, describe, find_class
 from .._values import encode
-from . import Mistake, kinds, templates
+from . import Finding, Mistake, kinds, templates
 from .refs import Ref, member
 
 TYPES = {
@@ -33,13 +35,33 @@ PATTERNS = {
 }
 
 
+def _stored(default: Any, kind: Any, name: str) -> Any:
+    """Return a default as JSON. Tasks rebuild it from that, so check that they get the same."""
+    plain, head = encode(default)[1], kinds.head(kinds.required(kind))
+    if default is None or TYPES[head] not in ("list", "map"):
+        return plain
+    back = conform(plain, kind, f"the stored default of `{name}`", True)
+    message = f"the default of `{name}` would reach tasks as {back!r:.100}"
+    if head == "class" and (type(back), encode(back)[1]) != (type(default), plain):
+        raise Mistake(message, "take its fields as parameters, and build the object in a task")
+    assert _api.graph
+    findings, line = _api.graph.findings, _api.graph.first_line
+    if head != "class" and back != (list(default) if head == "sequence" else default):
+        findings.append(Finding("warning", message, "annotate the types of its items", line))
+    elif head == "dict" and list(plain) != sorted(plain):
+        message = f"tasks get the keys of `{name}` in alphabetical order"
+        findings.append(Finding("note", message, "if the order matters, use a list of pairs", line))
+    return plain
+
+
 def declare(parameter: inspect.Parameter, module: str) -> tuple[dict[str, Any], Ref]:
     """Return the keys of a parameter, and the placeholder for its value."""
     name, default, hint = parameter.name, parameter.default, parameter.annotation
     if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
         raise Mistake(f"a workflow cannot take *{name}", "name each parameter")
     has_value = default is not parameter.empty and not isinstance(default, Ref)
-    kind = kinds.of(type(default) if hint is parameter.empty and has_value else hint, module)
+    cls = Path if isinstance(default, Path) else type(default)
+    kind = kinds.of(cls if hint is parameter.empty and has_value else hint, module)
     base = kinds.required(kind)
     head = kinds.head(base)
     if head not in TYPES:
@@ -62,7 +84,7 @@ def declare(parameter: inspect.Parameter, module: str) -> tuple[dict[str, Any], 
     if keys["type"] == "string" and head in PATTERNS:
         keys["pattern"] = PATTERNS[head] if base == kind else f"({PATTERNS[head]})?"
     if has_value:
-        default = encode(conform(default, kind, f"the default of `{name}`"))[1]
+        default = _stored(conform(default, kind, f"the default of `{name}`"), kind, name)
         if keys["type"] in ("string", "enum") and not isinstance(default, str):
             default = "" if default is None else dumps(default).decode()
         keys["default"] = templates.escape(default)

@@ -195,11 +195,11 @@ class Templates:
         left, right = map(self.expression, pair)
         if symbol in refs.LOGIC.values():
             return f"({left} == true {'and' if symbol == '&' else 'or'} {right} == true)"
-        if symbol in ("==", "!=") and "any" in found and all(map(is_from_python, pair)):
-            # Python's "9" differs from 9, but the cluster would convert the text.
-            as_text = f"({right} is string and {left} | string == {right} | string)"
-            as_others = f"({right} is not string and {left} == {right})"
-            return f"(({as_text} if {left} is string else {as_others}) {symbol} true)"
+        is_text = sorted(map(str, found)) == ["any", "str"] and all(map(is_from_python, pair))
+        if symbol in ("==", "!=") and is_text:
+            # Python's "9" differs from 9 and from "09", but the cluster would convert the text.
+            are_text = f"{left} is string and {right} is string"
+            return f"(({left} | string == {right} | string and {are_text}) {symbol} true)"
         if symbol in refs.COMPARISONS.values():
             if found == ["any", "any"] and symbol not in ("==", "!="):
                 advice = "they may be strings; compare them in a @task with annotated arguments"

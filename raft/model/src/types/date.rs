@@ -428,10 +428,18 @@ impl<'a> Table<'a> {
             // A run is its own origin for an optional wait that it left out.
             Part::Reused(origin) => (origin != self.runs[run].run).then_some(origin),
         };
+        let parent = |run: usize| self.runs[run].sibling_call.map(|call| call.run);
+        let are_siblings = |one, other| parent(one).is_some() && parent(one) == parent(other);
         let has_missed = |reader: usize, need: usize| {
             let current = cells.get(need).filter(|cell| cell.end == Some(TaskEnd::Succeeded))?;
             Some(match source(reader, need) {
                 None => current.ended > self.runs[reader].created.index,
+                // The calls of one parent overlap, and each has run the task for itself.
+                Some(seen)
+                    if seen == self.runs[reader].run && are_siblings(reader, current.holder?) =>
+                {
+                    false
+                }
                 seen => seen != source(current.holder?, need),
             })
         };

@@ -12,6 +12,7 @@
 //! running statements. So `once`, the permit to commit, a cancel and a take-over are those of `sql`.
 
 pub(super) mod batch;
+mod condition;
 mod csv_locale;
 mod csv_records;
 mod csv_source;

@@ -2,16 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_spec::sql::{Dialect, Scanner};
 use serde_json::Value;
 
-use super::batch::Form;
 use super::driver::Driver;
-use super::fit::Type;
-use super::moment::Moment;
 use super::pipe::{Fault, prefixed};
-use super::table::{Column, Field, Table, TableName, quoted};
-use super::zones::Zone;
+use super::table::{Table, TableName};
 use crate::task::child::{Failure, log_line};
 use crate::task::sql::session::{Session, StatementResult};
 use crate::task::sql::{Params, Query, Task, offsets};
@@ -70,56 +65,6 @@ pub(super) async fn delete<S: Session>(
     let deleted = run(session, sql, params).await?.affected;
     log_line(format_args!("replacing {deleted} rows of {}", table.name));
     Ok(deleted)
-}
-
-/// Spells the bound times as the copy stores them, if the condition names a column without a zone.
-/// Otherwise the server would drop their offsets, or compare their text, and so delete other hours
-/// than the copy loads.
-pub(super) fn in_stored_form(
-    (table, fields): (&Table, &[Field]),
-    condition: &str,
-    params: &Params,
-    sqlite: Sqlite,
-) -> Params {
-    let scanner = Scanner { dialect: Dialect::Standard, bound: &[] };
-    let statements = scanner.script(condition).unwrap_or_default().statements;
-    let is_named = |(column, _): &(&Column, &Field)| {
-        let name = column.name.to_ascii_lowercase();
-        statements.iter().any(|it| it.has(&[&name]))
-            || condition.contains(&quoted(&column.name, "\""))
-    };
-    let zone =
-        table.columns.iter().zip(fields).filter(is_named).find_map(|(column, field)| {
-            let has_times =
-                column.declared.to_ascii_uppercase().contains("TIME") || field.form == Form::Time;
-            match sqlite {
-                Sqlite::No => matches!(column.kind, Type::Timestamp(_, Zone::Dropped))
-                    .then_some(Zone::Dropped),
-                Sqlite::Target => (has_times && !column.declared.eq_ignore_ascii_case("date"))
-                    .then_some(Zone::Either),
-                Sqlite::Both => None,
-            }
-        });
-    let stored = |value: &Value| {
-        let moment = Moment::parse(value.as_str().filter(|text| text.contains(':'))?)?;
-        let has_form = moment.offset.is_some() || sqlite == Sqlite::Target;
-        let moment = table.zones.convert(moment, zone.filter(|_| has_form)?).ok()?;
-        Some(moment.text()? + if moment.offset.is_some() { "+00:00" } else { "" })
-    };
-    let mut values = params.params.clone();
-    for value in values.values_mut() {
-        *value = stored(value).map_or_else(|| value.take(), Value::from);
-    }
-    table.zones.has_assumed.set(false);
-    Params { params: values, facts: params.facts, ..Params::default() }
-}
-
-/// The sides of a copy that are SQLite, which keeps a time as the text that it was given.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sqlite {
-    No,
-    Target,
-    Both,
 }
 
 /// Checks that a second copy would delete the rows that this one has `sent`, and no others.

@@ -12,7 +12,6 @@ use super::csv_target::Export;
 use super::driver::Driver;
 use super::fit::Type;
 use super::pipe::{Fault, Outlet, pipe};
-use super::replace::Sqlite;
 use super::source::Source;
 use super::table::{Column, Table, TableName};
 use super::{Job, Origin, Reading, replace};
@@ -78,21 +77,13 @@ async fn load<S: Driver>(
         let help = ". To leave out a column or a title, set `skip_columns` or `skip_lines`";
         Failure::permanent(problem + if from_csv { help } else { "" })
     })?;
-    let sqlite = match (session.dialect() == Dialect::Sqlite, source.is_sqlite) {
-        (true, true) => Sqlite::Both,
-        (true, false) => Sqlite::Target,
-        (false, _) => Sqlite::No,
-    };
+    // In one SQLite file, a reader and a large transaction would wait for each other.
+    let needs_spool = source.is_sqlite && session.dialect() == Dialect::Sqlite;
     let condition = load.replace.as_deref();
-    let params = &replace::in_stored_form(
-        (&table, &source.fields),
-        condition.unwrap_or_default(),
-        params,
-        sqlite,
-    );
+    let text = condition.unwrap_or_default();
+    let params = &super::condition::parameters(session, (&table, &source), text, params).await?;
     let write = async |outlet: &mut Outlet<'_>| {
-        // In one SQLite file, a reader and a large transaction would wait for each other.
-        if sqlite == Sqlite::Both {
+        if needs_spool {
             outlet.spool().await?;
         }
         let deleted = match condition {

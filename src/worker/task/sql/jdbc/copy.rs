@@ -283,6 +283,8 @@ fn kind(column: &super::Column) -> Type {
         (Some(column.precision as usize).filter(|&it| it > 0), column.scale as usize);
     match (column.kind, name.as_str()) {
         (Kind::Bool, _) => Type::Bool,
+        // HSQLDB would store any integer here, and then fail to open its file. SQL Server's has no sign.
+        (Kind::Integer, "tinyint") => Type::Integer(i8::MIN.into(), u8::MAX.into()),
         (Kind::Integer, "smallint") => Type::signed(16),
         (Kind::Integer, "bigint") => Type::signed(64),
         (Kind::Integer, _) => Type::Integer(i128::MIN, i128::MAX),

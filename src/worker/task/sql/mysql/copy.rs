@@ -58,7 +58,14 @@ impl Driver for MySql {
         let prepared = self.connection.prepare(query).await?;
         let fields = prepared.columns().iter().map(|column| Field {
             clock: (column.type_info().name() == "TIMESTAMP").then(|| clock.clone()),
-            ..Field::new(column.name(), Form::Text)
+            ..Field::new(
+                column.name(),
+                if ["DATETIME", "TIMESTAMP"].contains(&column.type_info().name()) {
+                    Form::Time
+                } else {
+                    Form::Text
+                },
+            )
         });
         Ok(fields.collect())
     }

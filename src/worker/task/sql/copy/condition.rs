@@ -1,0 +1,115 @@
+//! Gives the parameters of `replace` the form in which the copy stores the same values.
+//!
+//! Otherwise a server would drop an offset, compare two spellings of a time, or read text as a number,
+//! and so delete other rows than the copy loads.
+
+use quorate_spec::sql::{Dialect, Scanner, Statement};
+use serde_json::Value;
+
+use super::batch::Form;
+use super::fit::Type;
+use super::moment::Moment;
+use super::source::Source;
+use super::table::{Column, Field, Table, quoted};
+use super::zones::Zone;
+use crate::task::child::Failure;
+use crate::task::sql::Params;
+use crate::task::sql::session::{Session, Values};
+
+/// SQLite's functions that read a time in any spelling.
+const TIME_FUNCTIONS: [&str; 4] = ["datetime", "julianday", "unixepoch", "strftime"];
+
+pub(super) async fn parameters<S: Session>(
+    session: &mut S,
+    (table, source): (&Table, &Source<'_>),
+    condition: &str,
+    params: &Params,
+) -> Result<Params, Failure> {
+    let (dialect, mut values) = (session.dialect(), params.params.clone());
+    let read = Scanner { dialect, bound: &[] }.script(condition).unwrap_or_default();
+    let statement = read.statements.into_iter().next().unwrap_or_default();
+    if dialect.is_mysql() {
+        numbers_as_text(&statement, table, &mut values);
+    }
+    let is_sqlite = dialect == Dialect::Sqlite;
+    let has_times = |(column, field): &(&Column, &Field)| {
+        let is_named = statement.has(&[&column.name.to_ascii_lowercase()])
+            || condition.contains(&quoted(&column.name, "\""));
+        // SQLite keeps the text that it is given.
+        let is_spelled = is_sqlite
+            && !statement.has(&TIME_FUNCTIONS)
+            && field.form == Form::Time
+            && !column.declared.eq_ignore_ascii_case("date");
+        let is_converted = matches!(column.kind, Type::Timestamp(_, Zone::Dropped))
+            || matches!(column.kind, Type::Timestamp(_, Zone::Either))
+                && !statement.has(&TIME_FUNCTIONS);
+        is_named && (is_spelled || is_converted)
+    };
+    if let Some((column, _)) = table.columns.iter().zip(&source.fields).find(has_times) {
+        let used: Vec<&str> = statement.names().collect();
+        let has_changed = respell_times(&used, table, is_sqlite, &mut values);
+        if has_changed && is_sqlite {
+            refuse_other_spelling(session, table, column).await?;
+        }
+    }
+    Ok(Params { params: values, facts: params.facts, ..Params::default() })
+}
+
+/// MySQL would read the column's text as numbers, so that 7 equals `007` and `7b`.
+fn numbers_as_text(statement: &Statement, table: &Table, values: &mut Values) {
+    for (before, name) in statement.pieces.iter().step_by(2).zip(statement.names()) {
+        let before = before.to_lowercase().replace(['`', '('], " ").replace('=', " = ");
+        let [.., operand, "=" | "in"] = before.split_whitespace().collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let is_text =
+            |it: &Column| it.name.to_lowercase() == operand && matches!(it.kind, Type::Text { .. });
+        let Some(value) = values.get_mut(name).filter(|_| table.columns.iter().any(is_text)) else {
+            continue;
+        };
+        let items = if let Value::Array(items) = value {
+            &mut items[..]
+        } else {
+            std::slice::from_mut(value)
+        };
+        items.iter_mut().filter(|it| it.is_number()).for_each(|it| *it = it.to_string().into());
+    }
+}
+
+/// Returns whether one of the `used` values is a time.
+fn respell_times(used: &[&str], table: &Table, is_sqlite: bool, values: &mut Values) -> bool {
+    let stored = |value: &Value| {
+        let moment = Moment::parse(value.as_str().filter(|text| text.contains(':'))?)?;
+        let moment = Some(moment).filter(|moment| is_sqlite || moment.offset.is_some())?;
+        let moment = table
+            .zones
+            .convert(moment, if is_sqlite { Zone::Either } else { Zone::Dropped })
+            .ok()?;
+        Some(moment.text()? + if moment.offset.is_some() { "+00:00" } else { "" })
+    };
+    let times = used
+        .iter()
+        .filter_map(|name| Some(((*name).to_owned(), stored(values.get(*name)?)?.into())));
+    let times: Values = times.collect();
+    table.zones.has_assumed.set(false);
+    let has_times = !times.is_empty();
+    values.extend(times);
+    has_times
+}
+
+/// No parameter can be compared with two spellings.
+async fn refuse_other_spelling<S: Session>(
+    session: &mut S,
+    table: &Table,
+    column: &Column,
+) -> Result<(), Failure> {
+    let name = quoted(&column.name, "\"");
+    let query = format!("SELECT 1 FROM {} WHERE substr({name}, 11, 1) = 'T' LIMIT 1", table.name);
+    if session.run(&Statement::of(&[&query]), &Values::new(), true).await?.count() == 0 {
+        return Ok(());
+    }
+    Err(Failure::permanent(format!(
+        "column {name} has times with a T, but a copy writes a space, and SQLite compares them as \
+         text; in `replace`, write datetime({name}) and datetime(:NAME)"
+    )))
+}
