@@ -38,12 +38,15 @@ impl Tracer {
             .spawn()
             .map_err(|error| format!("strace: {error}"))?;
         let mut tracer = Self { strace, log };
-        let status = format!("/proc/{pid}/status");
+        // strace attaches to the threads one by one, and any of them may sync.
+        let is_untraced = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            status.lines().any(|line| line == "TracerPid:\t0")
+        };
         let attached = within(SOON, || {
             let ended = tracer.strace.try_wait().ok().flatten().is_some();
-            let text = fs::read_to_string(&status).unwrap_or_default();
-            let line = text.lines().find_map(|line| line.strip_prefix("TracerPid:"));
-            let is_traced = line.is_some_and(|tracer| tracer.trim() != "0");
+            let threads = fs::read_dir(format!("/proc/{pid}/task"));
+            let is_traced = threads.is_ok_and(|threads| !threads.flatten().any(is_untraced));
             (ended || is_traced).then_some(is_traced)
         });
         if attached == Some(true) { Ok(tracer) } else { Err("strace cannot trace here".into()) }
