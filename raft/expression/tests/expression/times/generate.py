@@ -4,7 +4,7 @@ Usage: python3 generate.py > expected.tsv
 """
 
 import random
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Shanghai", "Australia/Lord_Howe"]
@@ -23,8 +23,8 @@ def spell(moment: datetime, home: ZoneInfo, rng: random.Random) -> tuple[str, da
             (there.isoformat(" ", "milliseconds"), moment),
             (there.strftime("%Y-%m-%d %H:%M:%S %z"), moment),
             (moment.strftime("%Y-%m-%dT%H:%M:%SZ"), moment),
-            (local.strftime("%Y-%m-%d %H:%M"), local.replace(fold=0).astimezone(timezone.utc)),
-            (local.strftime("%Y-%m-%d"), midnight.astimezone(timezone.utc)),
+            (local.strftime("%Y-%m-%d %H:%M"), local.replace(fold=0).astimezone(UTC)),
+            (local.strftime("%Y-%m-%d"), midnight.astimezone(UTC)),
         ]
     )
 
