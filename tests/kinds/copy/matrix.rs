@@ -57,6 +57,10 @@ fn number(text: &str) -> String {
     let text = match text.to_lowercase().as_str() {
         "t" | "true" => "1".to_owned(),
         "f" | "false" => "0".to_owned(),
+        // HSQLDB writes these as divisions.
+        other if other.contains('/') => {
+            if other.starts_with('0') { "nan" } else { "inf" }.to_owned()
+        }
         other => other.replace("infinity", "inf"),
     };
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
