@@ -27,11 +27,11 @@ const CHANGES_MAX: u32 = 4;
 /// Only this many fields are candidates for a change, which bounds the search.
 const CANDIDATES_MAX: usize = 8;
 
-/// A format that probably does not say what its author meant.
+/// A likely mistake in a date format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FormatMistake {
-    /// What goes wrong, with an example.
+    /// A description of the problem, with an example.
     pub problem: String,
     /// A format without the problem.
     pub suggestion: Option<String>,

@@ -39,7 +39,7 @@ pub fn render_url(before: &str, text: &str, context: &Context) -> Result<String,
     Ok(url.split_off(before.len()))
 }
 
-/// Encodes the characters of a value that would end the part of the URL that it stands in.
+/// Percent-encodes the characters that would end the current URL component.
 fn encoded(before: &str, value: &str) -> String {
     let is_in_query = before.contains('?');
     let is_query_value = is_in_query && before.ends_with('=');

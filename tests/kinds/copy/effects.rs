@@ -98,7 +98,7 @@ fn times_follow_the_zones_that_connections_name() {
     assert_eq!(stated, ("2026-06-01 10:00:00|2026-06-01 10:00:00+08".to_owned(), false));
     assert_eq!(copied("", ""), ("2026-06-01 02:00:00|2026-06-01 18:00:00+08".to_owned(), true));
 
-    // A bound time keeps its instant in a condition and in a write, and its text in a text column.
+    // A time parameter keeps its instant, and a text column stores it unchanged.
     let tasks = Tasks::on(&from.url);
     from.run("set global sql_mode = 'STRICT_ALL_TABLES'; create table notes (t text)");
     for (query, at) in [

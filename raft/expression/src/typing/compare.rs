@@ -390,7 +390,7 @@ fn contains(state: &mut State<'_, '_>, container: &Item, wanted: &Item) -> Resul
     }
 }
 
-/// Whether a number is in a text such as `15,25`, but is none of the numbers there.
+/// Whether a number occurs only inside longer numbers, as 5 does in `15,25`.
 fn is_only_part_of_number(container: &Item, wanted: &Item) -> bool {
     let is_number = wanted.is_number() || loose(wanted).and_then(scalar).is_some();
     let Some(text) = container.as_str().filter(|_| is_number) else { return false };

@@ -118,7 +118,7 @@ fn expand<'s>(
     out.push(last);
 }
 
-/// What the right side of `or` shows about the left side.
+/// The type of the right operand of `or`, which decides how the left operand is read.
 #[derive(PartialEq, Eq)]
 enum Fallback {
     /// Text or none: the left side is a value that may be empty.

@@ -26,7 +26,7 @@ const UV_INDEXES: [&str; 3] = ["UV_DEFAULT_INDEX", "UV_INDEX_URL", "UV_INDEX"];
 
 pub(super) type Env = BTreeMap<String, String>;
 
-/// What `uv pip install` needs in order to use the sources that pip would.
+/// The settings that make `uv pip install` use pip's package sources.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ForUv {
     pub(super) env: Vec<(&'static str, String)>,

@@ -1,4 +1,4 @@
-//! Has the target show what it stores, where the rules of a column's type are not known.
+//! Verifies the stored values of columns whose conversion rules are unknown.
 //!
 //! PostgreSQL and MySQL can try values apart from the table: see [`probe`]. Other servers have the
 //! rows read back: see [`ReadBack`]. Both happen before the commit.
