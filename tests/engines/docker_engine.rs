@@ -195,6 +195,31 @@ fn job_stays_with_the_program_whose_engine_answered() {
 }
 
 #[test]
+fn container_that_a_killed_agent_is_still_creating_is_adopted() {
+    let Some(scene) = Scene::start() else { return skipped() };
+    let (docker, shared) = (which("docker").unwrap(), scene.rig.shared());
+    let (first, second) = (shared.join("first"), shared.join("second"));
+    // The first request takes the name at once, and ends well after the second one is refused.
+    let script = format!(
+        "if [ \"$1\" = create ]; then\n\
+           [ ! -e {first} ] || {{ touch {second}; echo 'the name is in use' >&2; exit 125; }}\n\
+           touch {first}; while [ ! -e {second} ]; do sleep 0.1; done; sleep 3\n\
+         fi\n\
+         exec {} \"$@\"",
+        docker.display(),
+        first = first.display(),
+        second = second.display(),
+    );
+    scene.rig.program("docker", &script);
+    let mut worker = scene.worker("w", "4", &scene.engine.host());
+    let job = scene.submit("ledger", "", json!({}));
+    scene.rig.until("the creation begins", || first.exists().then_some(()));
+    worker.kill();
+    worker.restart();
+    scene.ends(&job, "succeeded", (1, 1));
+}
+
+#[test]
 fn local_run_fails_if_no_engine_answers() {
     let rig = Rig::start();
     let program = rig.program("engine", "echo 'the engine is down' >&2; exit 1");

@@ -296,6 +296,11 @@ impl Driver {
             let is_stopped = self.is_stopped();
             if found == Ok(Found::Absent) && known.is_none() && is_stopped {
                 found = self.unless_leaving(job.await_late()).await?;
+            } else if found == Ok(Found::Absent) && self.refusal.is_some() {
+                let Some(rival) = self.unless_interrupted(job.await_rival()).await else {
+                    return Ok(());
+                };
+                found = rival;
             }
             match found {
                 Ok(Found::Present(found)) => handle = Some(found),

@@ -72,6 +72,12 @@ pub trait Job: Send {
         Ok(Found::Absent)
     }
 
+    /// Waits for the job of an earlier submission, which may have caused the refusal of this one.
+    /// The default suits engines that show a job as soon as its name is taken.
+    async fn await_rival(&mut self) -> Result<Found, String> {
+        Ok(Found::Absent)
+    }
+
     /// Creates the job. If the engine allows it, the job is created stopped and `follow` starts it,
     /// so that a worker that has lost its lease cannot start anything.
     ///

@@ -44,6 +44,10 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// not notice for hours that the engine's host has vanished.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How long, and how often, to look for a container that an earlier agent has begun to create.
+const CREATION_MAX: Duration = Duration::from_secs(60);
+const CREATION_POLL: Duration = Duration::from_secs(1);
+
 /// The shortest and the longest pause between two readings of a running container's log.
 const LOG_PAUSE_MIN: Duration = Duration::from_millis(500);
 const LOG_PAUSE_MAX: Duration = Duration::from_secs(8);
@@ -420,6 +424,18 @@ impl Job for Container {
     async fn find(&mut self, _: Option<&Handle>) -> Result<Found, String> {
         let found = self.cli.find(self.name()).await?;
         Ok(found.map_or(Found::Absent, |id| Found::Present(handle(&id))))
+    }
+
+    /// An engine reserves a container's name at once, but lists it only when its files are ready.
+    async fn await_rival(&mut self) -> Result<Found, String> {
+        let deadline = Instant::now() + CREATION_MAX;
+        loop {
+            sleep(CREATION_POLL).await;
+            let found = self.find(None).await?;
+            if found != Found::Absent || Instant::now() >= deadline {
+                return Ok(found);
+            }
+        }
     }
 
     async fn submit(&mut self) -> Result<Handle, Fault> {
