@@ -320,6 +320,16 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns the latest report of a worker that is connected to this node about its machine.
+    fn machine(&self, _worker: WorkerId) -> Option<quorate_wire::view::MachineView> {
+        None
+    }
+
+    /// Returns why this node cannot use the object store. By default, there is no store.
+    fn object_store_problem(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the address and the release of a worker that is connected to this node.
     fn worker_origin(&self, _worker: WorkerId) -> WorkerOrigin {
         WorkerOrigin::default()

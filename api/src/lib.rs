@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use axum::{Router, middleware};
 
+pub use planning::guard::{WithState, check_unattended_start};
 pub use quorate_client as client;
 pub use quorate_spec as spec;
 pub use quorate_wire::header::{

@@ -11,11 +11,11 @@ groups:
           summary: "node {{ $labels.instance }} is down"
           action: "restart it; if it is permanently lost, run quorate cluster remove ID and join a new node"
       - alert: QuorateNoLeader
-        expr: max(quorate_raft_leads) < 1 or absent(quorate_raft_leads)
+        expr: max(quorate_raft_leads * quorate_raft_quorate) < 1 or absent(quorate_raft_leads)
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "the cluster has no leader: no tasks start and no writes are accepted"
+          summary: "the cluster has no leader with a quorum: no tasks start and no writes are accepted"
           action: "restore a majority of the voters; quorate cluster status shows which are missing"
       - alert: QuorateNoFailureTolerance
         expr: max(quorate_raft_failure_tolerance) < 1 and max(quorate_raft_members) >= 3
@@ -82,7 +82,7 @@ groups:
           action: "quorate cluster status shows whether there is a leader with a quorum; check the leader's log for the cause"
       - alert: QuorateWorkersMissing
         expr: |
-          max(quorate_workers_live - quorate_workers_ineligible) < 1
+          max(quorate_workers_live) - max(quorate_workers_ineligible) < 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -116,19 +116,40 @@ groups:
         annotations:
           summary: "the worker on {{ $labels.instance }} cannot start tasks: its disk is full"
           action: "free up disk space on that machine"
+      - alert: QuorateWorkerDiskLow
+        expr: quorate_machine_disk_state > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "worker {{ $labels.worker }} is low on disk space, and starts no tasks once it is full"
+          action: "quorate cluster health names the namespaces with the most files; run quorate cluster gc"
+      - alert: QuorateWorkerMemory
+        expr: |
+          quorate_machine_memory_available_bytes / quorate_machine_memory_bytes < 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "worker {{ $labels.worker }} is nearly out of memory"
+          action: "give its tasks resources and limits, lower its slots or add memory"
+      - alert: QuorateNamespaceStorage
+        expr: max by (namespace) (quorate_namespace_storage_problem) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "namespace {{ $labels.namespace }} is at its quota of stored bytes, or fills a disk"
+          action: "quorate namespace show NAME lists its files; run quorate cluster gc or change the quota"
       - alert: QuorateResultsWait
-        expr: quorate_worker_reports_pending > 0
+        expr: quorate_worker_reports_pending > 0 or quorate_machine_reports_pending > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "task results from {{ $labels.instance }} have not been recorded"
+          summary: "task results from {{ or $labels.worker $labels.instance }} have not been recorded"
           action: "the worker cannot reach a leader; check the network between them"
       - alert: QuorateOutputNotCopied
-        expr: quorate_worker_copies_pending > 0 and quorate_raft_members > 1
+        expr: quorate_worker_copies_pending > 0 and quorate_raft_members > 1 or quorate_machine_copies_pending > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "task logs and artifacts on {{ $labels.instance }} are not replicated"
+          summary: "task logs and artifacts on {{ or $labels.worker $labels.instance }} are not replicated"
           action: "no other node accepts a copy; check their disk space"
       - alert: QuorateBackupOverdue
         expr: |
@@ -172,6 +193,13 @@ groups:
         annotations:
           summary: "{{ $value }} logs or artifacts have no intact copy"
           action: "quorate cluster health -o json lists the runs; rerun or delete them, and check the disks"
+      - alert: QuorateObjectStoreDown
+        expr: quorate_object_store_down > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the object store"
+          action: "quorate cluster health shows the cause; files that only the store has are unavailable"
       - alert: QuorateUploadsLate
         expr: quorate_object_store_lag_seconds > 1800
         labels: {severity: warning}

@@ -249,7 +249,9 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
          changed since then are valid again, so repeat those changes",
         local_time::show(Time(backup.at))
     ));
-    if !paused {
+    if paused {
+        eprint_line("all workflows are paused; resume them with `quorate resume --restored`");
+    } else {
         eprint_line(
             "runs that were active in the backup will resume; make sure the old cluster is stopped",
         );

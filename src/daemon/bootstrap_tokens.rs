@@ -224,6 +224,8 @@ async fn try_store_first(digest: TokenDigest, node: &Node) -> Result<(), Propose
         return Ok(());
     }
     let create = Command::CreateToken(CreateToken {
+        views_all: Default::default(),
+        creator: Default::default(),
         name: FIRST.parse().expect("the first token's name is valid"),
         digest,
         role: Role::Admin,

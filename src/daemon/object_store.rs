@@ -15,8 +15,8 @@ use tokio_util::task::TaskTracker;
 
 use super::{Config, StartError, backups};
 
-/// How long a new node waits for the store to accept or refuse its keys.
-const PROBE_MAX: Duration = Duration::from_secs(5);
+/// How long a new node waits for the store to accept or refuse an upload.
+const PROBE_MAX: Duration = Duration::from_secs(10);
 
 impl Config {
     pub(crate) fn s3_settings(&self) -> S3Settings {
@@ -52,8 +52,14 @@ pub(super) async fn check(config: &Config, is_known: bool) -> Result<Option<Stor
         StoreUrl::S3 { .. } => {}
     }
     let bucket = Bucket::open(url.clone(), &settings)?;
+    let is_s3 = matches!(url, StoreUrl::S3 { .. });
+    let probe = async {
+        bucket.folders("").await?;
+        // A directory is checked when the node claims it.
+        if is_s3 { Box::pin(bucket.probe()).await } else { Ok(()) }
+    };
     if !is_known
-        && let Ok(Err(failure)) = tokio::time::timeout(PROBE_MAX, bucket.folders("")).await
+        && let Ok(Err(failure)) = tokio::time::timeout(PROBE_MAX, probe).await
         && !failure.is_transient()
     {
         return Err(failure.message().to_owned());

@@ -39,6 +39,7 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use super::caps::Caps;
+use crate::safeguard;
 pub(crate) use objects::Lister;
 
 /// How often to check which triggers are due.
@@ -355,9 +356,10 @@ async fn start(
     blocked_keys: &mut BTreeSet<String>,
 ) -> bool {
     let key = Some(event.key(trigger));
-    let start = match run_of_event(trigger, RunId(Uuid::now_v7()), event, vars) {
+    let start = run_of_event(trigger, RunId(Uuid::now_v7()), event, vars).map_err(one_line);
+    let start = match start.and_then(|it| safeguard::check_triggered(node, &it).map(|()| it)) {
         Ok(start) => start,
-        Err(found) => return record_refusal(node, trigger, one_line(found), false).await,
+        Err(reason) => return record_refusal(node, trigger, reason, false).await,
     };
     let concurrency_key = start.concurrency_key.clone();
     if blocked_keys.contains(&concurrency_key) {

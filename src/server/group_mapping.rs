@@ -66,7 +66,7 @@ impl GroupMapping {
     /// team's author who may view everything would become an author of everything.
     pub(crate) fn grant(
         &self,
-        who: &str,
+        who: &quorate_model::Identity,
         groups: BTreeSet<String>,
         members: &BTreeSet<String>,
     ) -> Option<Grant> {
@@ -77,7 +77,8 @@ impl GroupMapping {
         groups.sort_by_cached_key(|group| (!is_member(group), !self.0.contains_key(group)));
         groups.truncate(GROUPS_MAX);
         let Some(role) = mapped.iter().map(|mapping| mapping.role).max() else {
-            let has_access = members.contains(who) || groups.iter().any(is_member);
+            let is_own = |member: &String| who.is_named(member);
+            let has_access = members.iter().any(is_own) || groups.iter().any(is_member);
             return has_access.then(|| Grant::without_role(groups));
         };
         let strongest = mapped.iter().filter(|mapping| mapping.role == role);

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use quorate_api::time::Span;
 use quorate_model::command::RaiseAlert;
 use quorate_model::{
-    AlertKind, Command, DurationMs, IdempotencyKey, Namespace, Notification, Request, SettingKind,
+    AlertKind, Command, DurationMs, IdempotencyKey, Notification, Request, SettingKind,
     SettingValue, State, Subject,
 };
 use quorate_raft::{CLOCK_JUMP_ACCEPTED_AFTER, ClockJump, Node, Status, StorageState};
@@ -317,6 +317,7 @@ async fn commit_or_deliver(
     loop {
         if node.status().quorate {
             let raise = RaiseAlert {
+                about: Default::default(),
                 kind,
                 node: node_id,
                 detail: notice.detail.clone(),
@@ -373,8 +374,7 @@ fn subscribed_channels(node: &Node, kind: AlertKind) -> Vec<Destination> {
             | SettingValue::Calendar(_)
             | SettingValue::Connection(_) => false,
         };
-        let subscribed =
-            Namespace::DEFAULT.entries(&channels).filter(|(_, found)| subscribes(&found.value));
+        let subscribed = channels.iter().filter(|(_, found)| subscribes(&found.value));
         subscribed.filter_map(|(name, _)| Destination::find(state, name)).collect()
     })
 }

@@ -1,12 +1,14 @@
 //! Prometheus metrics.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use quorate_model::{AlertOutbox, Containment, State, UnixMs};
+use quorate_api::backend::WorkerLiveness;
+use quorate_model::{AlertOutbox, Containment, State, UnixMs, WorkerId};
 use quorate_raft::{Node, SYNC_BOUNDS, Status, StorageState, SyncTimes};
 use quorate_runtime::protocol::status::{WorkerProbe, WorkerStatus};
 
@@ -16,6 +18,7 @@ use super::copies::CopiesReport;
 use super::leader::Sessions;
 use super::object_store::UploadReport;
 use super::run_metrics::RunMetrics;
+use super::worker_metrics::WorkerMetrics;
 
 /// Renders all metrics of a node in the OpenMetrics text format.
 #[must_use]
@@ -46,6 +49,7 @@ pub(crate) fn metrics(
     readings.extend(worker.into_iter().flat_map(|worker| read_worker(worker.read())));
     let workflows = node.with_state(|state| run_metrics.workflows.series(state));
     registry.register_collector(Box::new(workflows));
+    registry.register_collector(Box::new(WorkerMetrics::read(node, sessions)));
     registry.register_collector(Box::new(Syncs(node.status().storage.syncs)));
     registry.register_collector(Box::new(Readings(readings)));
     let mut text = String::new();
@@ -180,7 +184,8 @@ fn read(node: &Node, sessions: &Sessions) -> Vec<Reading> {
     let is_incomplete = node.history().is_missing_runs().unwrap_or(false);
     let help = "1 if this node is repairing its history, or has lost a part of it";
     readings.push(gauge("history_incomplete", help, number(u64::from(is_incomplete))));
-    readings.extend(read_work(node.with_state(count)));
+    let attendance = sessions.attendance();
+    readings.extend(read_work(node.with_state(|state| count(state, &attendance))));
     let left = sessions.lease_left().unwrap_or_default().as_secs_f64();
     let shortest = "Shortest remaining worker lease granted by this node; 0 if there is none";
     readings.extend([
@@ -341,11 +346,12 @@ fn read_backups(report: BackupReport) -> [Reading; 4] {
     ]
 }
 
-fn read_uploads(report: UploadReport) -> [Reading; 4] {
+fn read_uploads(report: UploadReport) -> [Reading; 5] {
     let pending = "Runs that may have files to upload; 0 unless this node is the leader";
     let lag = report.oldest.map_or(0.0, |since| since.elapsed().as_secs_f64());
     let uploaded = "Bytes of logs and artifacts that this node uploaded";
     [
+        gauge("object_store_down", "1 if this node cannot use the store", report.is_down.into()),
         gauge("object_store_pending_runs", pending, number(report.pending_runs)),
         gauge("object_store_lag_seconds", "Age of the oldest pending upload", lag),
         counter("object_store_uploaded_bytes", uploaded, report.bytes),
@@ -428,7 +434,9 @@ struct StateCounts {
     contained: [usize; 3],
 }
 
-fn count(state: &State) -> StateCounts {
+fn count(state: &State, attendance: &BTreeMap<WorkerId, WorkerLiveness>) -> StateCounts {
+    let is_lacking = |id| attendance.get(id).is_some_and(|it| it.is_lacking);
+    let barred = state.workers().iter().filter(|(id, it)| !it.is_eligible() || is_lacking(*id));
     let live = || state.workers().values().filter(|worker| worker.is_live());
     let mailboxes = || state.outboxes().values();
     StateCounts {
@@ -439,7 +447,7 @@ fn count(state: &State) -> StateCounts {
         overdue: overdue(state).as_secs_f64(),
         running: live().map(|worker| worker.running.len()).sum(),
         workers: live().count(),
-        ineligible: live().filter(|worker| !worker.is_eligible()).count(),
+        ineligible: barred.filter(|(_, worker)| worker.is_live()).count(),
         quarantined: live().filter(|worker| worker.quarantine.is_some()).count(),
         slots: live().map(|worker| worker.slots as usize).sum(),
         alerts_sent: mailboxes().map(|found| found.sent).sum(),

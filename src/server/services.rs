@@ -50,6 +50,9 @@ impl Services {
         let Self { node, sessions, notifier, caps, .. } = self;
         tasks.spawn(Arc::new(self.acceptor).accept(self.listener, stop.clone()));
         tasks.spawn(self.samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
+        let uploads = self.files.retainer.uploads.clone();
+        let storage = crate::storage_watch::run(node.clone(), Arc::clone(&sessions), uploads);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(storage));
         tasks.spawn(self.files.maintain(stop.clone()));
         let (keyring, allowed) = (Arc::clone(&notifier.keyring), notifier.allowed.clone());
         let lister = file_triggers::Lister { keyring, allowed };

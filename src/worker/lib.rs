@@ -58,6 +58,7 @@ mod servers;
 mod session;
 mod state_file;
 mod status;
+mod steward;
 pub mod sys;
 mod task;
 mod workspace;
@@ -91,8 +92,9 @@ use project::Stager;
 use remote::{Engine, Requests};
 use replicator::{DurableCopier, Replicator};
 use retention::{ServerAdvisor, prune_logs};
-use session::Session;
+use session::{MachineLink, Session};
 use status::Probe;
+use steward::{Steward, Sweeper};
 use workspace::Workspaces;
 use workspace::directory::ATTEMPTS;
 
@@ -266,9 +268,17 @@ impl Worker {
         let (shortage_sender, shortage) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
         platform::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
-        let slots = profile.slots;
+        let probe = Probe {
+            lease_handle: Arc::clone(&lease_handle),
+            outbox: Arc::clone(&outbox),
+            counters: Arc::clone(&counters),
+            slots: profile.slots,
+            shortage: shortage.clone(),
+            logs: Arc::clone(&logs),
+        };
+        let machine = start_steward(&dir, node, &host, probe.clone());
         let setup = Setup {
-            slots: slots as usize,
+            slots: profile.slots as usize,
             keepers: Keepers::new(keeper, dir.clone()),
             kill_after,
             host,
@@ -289,13 +299,9 @@ impl Worker {
         };
         #[rustfmt::skip]
         let session = Session {
-            servers: known, profile, identity, requests, kinds, containment, isolator,
-            lease_handle: Arc::clone(&lease_handle),
-            outbox: Arc::clone(&outbox),
-            logs: Arc::clone(&logs),
+            servers: known, profile, identity, requests, kinds, containment, isolator, machine,
+            lease_handle, outbox, logs, counters, shortage,
             commands: commands.clone(),
-            counters: Arc::clone(&counters),
-            shortage: shortage.clone(),
             leaving: is_leaving,
             release: is_released,
             is_early_report_refused: false,
@@ -303,7 +309,6 @@ impl Worker {
         let (session, replicator) =
             (platform::spawn(session.run()), platform::spawn(replicator.run()));
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
-        let probe = Probe { lease_handle, outbox, counters, slots, shortage, logs };
         #[rustfmt::skip]
         let handle = WorkerHandle {
             commands, leaving, release, session, replicator, janitor, agent, probe, kill_after,
@@ -311,6 +316,20 @@ impl Worker {
         };
         Ok(handle)
     }
+}
+
+/// Starts the steward, and returns the session's ends of its channels.
+fn start_steward(dir: &Path, node: Option<u64>, host: &Host, probe: Probe) -> MachineLink {
+    let (reports, report) = watch::channel(None);
+    let (allow, allowances) = watch::channel(None);
+    // Simulated tasks write no files.
+    if platform::simulated().is_none() {
+        let (isolator, stager) = (Arc::clone(&host.isolator), Arc::clone(&host.stager));
+        let sweeper = Sweeper::new(dir.to_owned(), isolator, Arc::clone(&host.workspaces), stager);
+        let steward = Steward { dir: dir.to_owned(), node, probe, reports, allowances };
+        platform::spawn(steward.run(sweeper));
+    }
+    MachineLink { report, allow }
 }
 
 /// Replaces the given servers with a list that grows by the members of their cluster.

@@ -61,16 +61,26 @@ impl ServerAdvisor {
 /// After a restore, or with a wrong address, an unknown run is not a deleted one. Its files get the
 /// default age limit, and the worker trusts deletions again once that much time has passed.
 fn keep_unknown_runs(verdicts: &mut [Verdict], file: &Path, cluster: ClusterId, now: Duration) {
-    let limits = FixedLimits::default();
-    let is_settled = |changed: u128| now.as_millis() > changed + u128::from(limits.age_max.0);
-    match last_change(file, cluster, now) {
-        Ok(changed) if changed.is_none_or(is_settled) => return,
-        Ok(_) => {}
-        Err(error) => tracing::warn!(file = %file.display(), %error, "cannot record the cluster"),
+    if is_settled(file, cluster, now) {
+        return;
     }
     for verdict in verdicts.iter_mut().filter(|verdict| **verdict == Verdict::Deleted) {
-        *verdict = limits.verdict();
+        *verdict = FixedLimits::default().verdict();
     }
+}
+
+/// Whether everything that `cluster` does not know was deleted there. Blocks.
+pub(crate) fn trusts_deletions(dir: &Path, cluster: ClusterId) -> bool {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    is_settled(&dir.join(CLUSTER_FILE), cluster, now)
+}
+
+fn is_settled(file: &Path, cluster: ClusterId, now: Duration) -> bool {
+    let age_max = u128::from(FixedLimits::default().age_max.0);
+    let changed = last_change(file, cluster, now).inspect_err(|error| {
+        tracing::warn!(file = %file.display(), %error, "cannot record the cluster");
+    });
+    changed.is_ok_and(|changed| changed.is_none_or(|at| now.as_millis() > at + age_max))
 }
 
 /// Records `cluster` in `file`, and returns when the worker last changed its cluster, if ever.

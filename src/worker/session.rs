@@ -14,6 +14,7 @@
 
 mod dial;
 mod handshake;
+mod machine;
 mod members;
 mod renewals;
 
@@ -45,6 +46,7 @@ use super::status::Counters;
 use super::sys;
 use crate::sys::BootNs;
 use dial::Dial;
+pub(crate) use machine::MachineLink;
 use renewals::Renewals;
 
 /// The timeout of a registration. It needs a log entry, which may wait for an election and for
@@ -107,6 +109,8 @@ pub(crate) struct Session {
     pub(crate) isolator: Arc<Isolator>,
     /// The resource shortage that blocks new tasks, if any.
     pub(crate) shortage: watch::Receiver<Option<Shortage>>,
+    /// The connection to the steward.
+    pub(crate) machine: MachineLink,
     /// Set when the worker is stopping and accepts no new tasks.
     pub(crate) leaving: watch::Receiver<bool>,
     /// Set when no task runs any more and the lease should be released.
@@ -220,6 +224,7 @@ impl Session {
         // These live across iterations, so that no message interrupts their I/O.
         let mut sending = Box::pin(self.send_reports(to_leader.clone()));
         let mut following = Box::pin(members::follow(&self.servers, address, format));
+        let mut reporting = Box::pin(self.machine.send_reports(to_leader.clone(), format));
         let (mut release, mut shortage) = (self.release.clone(), self.shortage.clone());
         let mut leaving = self.leaving.clone();
         // The queue of a new session has space for these messages.
@@ -270,11 +275,12 @@ impl Session {
                 },
                 () = &mut sending => return End::Closed,
                 () = &mut following => return End::Closed,
+                () = &mut reporting => return End::Closed,
                 // The agent has exited, so the lease must not be renewed.
                 () = self.commands.closed() => return End::Stopped,
                 () = sleep_until(lease.deadline) => {}
                 () = wait_until_set(&mut release) => {
-                    drop(sending);
+                    drop((sending, reporting));
                     self.leave(to_leader, from_leader).await;
                     return End::Stopped;
                 }
@@ -297,6 +303,7 @@ impl Session {
                 self.lease_handle.set_answered(true);
             }
             ToWorker::Members(members) => self.servers.learn(members),
+            ToWorker::Allowances(all) => drop(self.machine.allow.send_replace(Some(all))),
             ToWorker::Extended(sent_at) => self.lease_handle.extend(BootNs(sent_at)),
             ToWorker::Start(mut start) => {
                 // A remote job runs on another machine, for which this worker cannot speak.

@@ -10,7 +10,7 @@ use quorate_test_support::skip::{missing, skipped};
 
 use crate::assert_golden;
 use crate::gate::Gate;
-use crate::user::{Running, Server, User};
+use crate::user::{Running, Server, User, until};
 
 /// Fetches `/metrics`.
 pub(crate) fn metrics(server: &Server) -> String {
@@ -30,7 +30,8 @@ fn table(metrics: &str) -> String {
 
 Every node serves these metrics at `/metrics`, in the OpenMetrics text format. To query a counter,
 add `_total` to its name. `quorate_worker_start_seconds`, and the metrics from
-`quorate_worker_lease_seconds` onwards, describe the node's embedded worker.
+`quorate_worker_lease_seconds` onwards, describe the node's embedded worker. Only the leader has
+values for `quorate_machine_*`, with the labels `worker` and `id`, and for `quorate_namespace_*`.
 
 | Metric | Type | Description |
 |---|---|---|
@@ -81,7 +82,8 @@ fn example_alerts_and_dashboard_use_existing_metrics() {
     let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
-    let metrics = metrics(&server);
+    let has_report = |text: &String| text.contains("\nquorate_machine_disk_state{");
+    let metrics = until("the worker reports", || Some(metrics(&server)).filter(has_report));
     assert_golden("../../examples/monitoring/metrics.md", &table(&metrics));
     let samples = metrics.lines().filter(|line| !line.starts_with('#'));
     let exported: BTreeSet<&str> =

@@ -14,7 +14,7 @@ const HOURS_8: i64 = 8 * 3_600;
 const DAYS_2: i64 = 2 * 86_400;
 
 /// Starts servers whose clocks are right at first. Runs are kept for a day.
-fn start(count: usize) -> Result<(Cluster, Clocks), String> {
+pub(crate) fn start(count: usize) -> Result<(Cluster, Clocks), String> {
     let place = folder();
     let clocks = Clocks::create(place.path())?;
     for position in 0..count {
@@ -27,7 +27,7 @@ fn start(count: usize) -> Result<(Cluster, Clocks), String> {
     Ok((Cluster::start_in(Gate::one(), place, count, &options), clocks))
 }
 
-fn reboot(cluster: &mut Cluster, clocks: &Clocks, position: usize, ahead: i64) {
+pub(crate) fn reboot(cluster: &mut Cluster, clocks: &Clocks, position: usize, ahead: i64) {
     cluster.nodes[position].kill();
     clocks.set(&format!("node{position}"), ahead).expect("the clock can be set");
     cluster.nodes[position].restart();

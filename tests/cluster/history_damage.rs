@@ -16,7 +16,7 @@ use crate::harness::node::Process;
 use crate::harness::seed::Seed;
 use crate::harness::{Cluster, Options, Request, SOON, short_or_long, until};
 
-const SNAPSHOTS: (&str, &str) = ("QUORATE_SNAPSHOT_AFTER", "100");
+pub(crate) const SNAPSHOTS: (&str, &str) = ("QUORATE_SNAPSHOT_AFTER", "100");
 
 /// With one block for each run, these fill a segment.
 const RUNS: usize = 100;
@@ -60,7 +60,7 @@ fn archive(cluster: &Cluster) {
     }
 }
 
-fn fill(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn fill(cluster: &Cluster) -> Vec<String> {
     put(cluster, "wide", "params: {pad: ''}\ntasks: [{id: a, noop: true}]");
     let submit = |number| {
         let body = json!({"params": {"pad": padding(number)}, "logical_time": day(number)});
@@ -71,7 +71,7 @@ fn fill(cluster: &Cluster) -> Vec<String> {
     runs
 }
 
-fn flip_segment(cluster: &Cluster, node: usize, percent: u64) {
+pub(crate) fn flip_segment(cluster: &Cluster, node: usize, percent: u64) {
     let path = files(cluster, node, ".segment").remove(0);
     let file = fs::File::options().read(true).write(true).open(path).unwrap();
     let at = file.metadata().unwrap().len() * percent / 100;
@@ -85,7 +85,7 @@ fn flip_segment(cluster: &Cluster, node: usize, percent: u64) {
 
 /// Reads every run, and returns the numbers of those that are reported as lost.
 #[track_caller]
-fn read_all(cluster: &Cluster, node: usize, runs: &[String]) -> Vec<usize> {
+pub(crate) fn read_all(cluster: &Cluster, node: usize, runs: &[String]) -> Vec<usize> {
     let is_lost = |&number: &usize| {
         let request = Request::get(format!("/v1/runs/{}", runs[number]));
         let response = until(SOON, "the node answers", || {

@@ -6,6 +6,7 @@ mod harness;
 mod outages;
 mod patterns;
 mod restore;
+mod services;
 mod settings;
 
 quorate_test_support::overlap_tests!();

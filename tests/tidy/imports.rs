@@ -69,7 +69,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["attempt"],
             // The agent and its session.
             &["discovery", "status"],
-            &["agent", "credential"],
+            &["agent", "credential", "steward"],
             &["session"],
             &["handle"],
         ],

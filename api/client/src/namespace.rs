@@ -1,11 +1,12 @@
 //! Namespaces, their members and grants, and shared settings.
 
 use quorate_model::{Member, Namespace, Role, SettingKind};
+use quorate_wire::page::Page;
 use quorate_wire::request::{
-    CreateNamespaceRequest, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
-    UpdateNamespaceRequest,
+    CreateNamespaceRequest, GcRequest, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
+    UpdateNamespaceRequest, WorkerChoice,
 };
-use quorate_wire::view::{NamespaceView, ShareView};
+use quorate_wire::view::{GcView, NamespaceView, OwnedObject, ShareView};
 use reqwest::Method;
 
 use crate::Client;
@@ -59,6 +60,40 @@ impl Client {
     /// See [`Error`].
     pub async fn get_namespace(&self, name: &Namespace) -> Result<NamespaceView, Error> {
         self.view(self.read(path(name))).await
+    }
+
+    /// Lists the objects that keep a namespace from being deleted. Only a cluster admin can.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn namespace_objects(&self, name: &Namespace) -> Result<Vec<OwnedObject>, Error> {
+        let page: Page<_> = self.view(self.read(format!("{}/objects", path(name)))).await?;
+        Ok(page.items)
+    }
+
+    /// Frees the unused files of a namespace.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn gc_namespace(&self, name: &Namespace, with: &GcRequest) -> Result<GcView, Error> {
+        self.view(Request::write(Method::POST, format!("{}/gc", path(name))).json(with)).await
+    }
+
+    /// Confines a namespace to its reserved workers, or ends that.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn confine_namespace(
+        &self,
+        name: &Namespace,
+        reserved_only: bool,
+    ) -> Result<(), Error> {
+        let request = Request::write(Method::PUT, format!("{}/workers", path(name)));
+        let request = request.json(&WorkerChoice { reserved_only });
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 
     /// Creates a namespace.

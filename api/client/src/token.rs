@@ -79,6 +79,20 @@ impl Client {
         self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
     }
 
+    /// Creates a viewer token for every namespace, including future ones. Only a cluster admin can.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn create_token_in_all(
+        &self,
+        options: &CreateTokenRequest,
+        readable: &[WorkflowPattern],
+    ) -> Result<NewToken, Error> {
+        let scope = serde_json::json!({"readable": readable, "all_namespaces": true});
+        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
+    }
+
     /// Revokes a token.
     ///
     /// # Errors

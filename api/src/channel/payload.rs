@@ -364,6 +364,11 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
             set("channel", json!(channel));
             "channels".to_owned()
         }
+        Subject::Namespace(name) => {
+            set("namespace", json!(name));
+            "workers".to_owned()
+        }
+        Subject::ObjectStore(()) => "cluster".to_owned(),
     };
     if let Some(facts) = notice.facts.as_deref() {
         set("logical_time", json!(Time(facts.logical_time)));
@@ -441,7 +446,7 @@ fn labels(problem: AlertKind, alert: &Value, cluster: &str) -> Map<String, Value
     labels.insert("alertname".to_owned(), json!(format!("quorate_{}", problem.text())));
     labels.insert("cluster".to_owned(), json!(cluster));
     labels.insert("severity".to_owned(), json!(severity(problem).text()));
-    for name in ["workflow", "task", "schedule", "trigger", "worker", "channel"] {
+    for name in ["workflow", "task", "schedule", "trigger", "worker", "channel", "namespace"] {
         let value = alert.get(name).map(|value| (name.to_owned(), value.clone()));
         labels.extend(value);
     }
@@ -479,6 +484,14 @@ fn sentence(notice: &Notification) -> String {
         Subject::Worker { worker, name } => t!("worker {name} ({id})", name, worker),
         Subject::Node(node) => t!("node {id}", node),
         Subject::Channel(channel) => t!("channel {name}", channel),
+        Subject::Namespace(name) if notice.kind.is_problem() => {
+            return t!("namespace {name} stores too much", name);
+        }
+        Subject::Namespace(name) => return t!("namespace {name} is within its limits again", name),
+        Subject::ObjectStore(()) if notice.kind.is_problem() => {
+            return term("the object store is failing").to_owned();
+        }
+        Subject::ObjectStore(()) => return term("the object store works again").to_owned(),
     };
     let is_stranded = notice.reason() == quorate_model::Reason::job_stranded();
     let predicate = match notice.kind {

@@ -17,12 +17,14 @@ use quorate_spec::safeguard::{
 use quorate_wire::error::Code;
 use serde_json::Value;
 
-use super::safeguard::{Overrides, Safeguard};
+use super::guard::Guard;
+use super::overrides::Overrides;
 use crate::server::error::ApiError;
 
-fn refusal(guard: &Safeguard<'_>, gate: &TaskDefinition, what: &str, fix: &str) -> ApiError {
+fn refusal(guard: &Guard<'_>, gate: &TaskDefinition, what: &str, fix: &str) -> ApiError {
     let approvers = if let Action::Approval(approval) = &gate.action {
-        approval.approvers.join(", ")
+        let named = approval.approvers.join(", ");
+        if named.is_empty() { "an operator".to_owned() } else { named }
     } else {
         "an approver of its sub-workflow".to_owned()
     };
@@ -35,7 +37,7 @@ fn refusal(guard: &Safeguard<'_>, gate: &TaskDefinition, what: &str, fix: &str) 
 }
 
 /// Whether the success of a run starts a hook, a trigger or a waiting task.
-fn is_success_used(guard: &Safeguard<'_>, name: &Name, definition: &Definition) -> bool {
+fn is_success_used(guard: &Guard<'_>, name: &Name, definition: &Definition) -> bool {
     let follows = |other: &Definition| {
         let waits = other.tasks.iter().filter_map(|task| task.action.wait());
         let mut sources = other.triggers.iter().map(|trigger| &trigger.source);
@@ -43,7 +45,7 @@ fn is_success_used(guard: &Safeguard<'_>, name: &Name, definition: &Definition) 
             || sources.any(|one| one.upstreams().contains(name))
     };
     has_success_hook(definition)
-        || guard.app.with_state(|state| {
+        || guard.cluster.with_state(|state| {
             let mut all = state.workflows().values();
             all.any(|other| follows(state.definition(other.latest().1.definition)))
         })
@@ -74,7 +76,7 @@ fn has_passed(run: &Run, at: u32) -> bool {
 }
 
 /// Whether the success of a run starts other work, in a parent run or elsewhere.
-fn is_run_used(guard: &Safeguard<'_>, run: &Run, definition: &Definition) -> bool {
+fn is_run_used(guard: &Guard<'_>, run: &Run, definition: &Definition) -> bool {
     run.parent.as_ref().is_some_and(|parent| parent.is_awaited)
         || is_success_used(guard, &run.workflow, definition)
 }
@@ -82,7 +84,7 @@ fn is_run_used(guard: &Safeguard<'_>, run: &Run, definition: &Definition) -> boo
 /// Checks a forced result in a child run of the task at position `at`. That result can change the
 /// task's outputs and whether it succeeds, but cannot skip it or start it early.
 pub(crate) fn check_action_in_child(
-    guard: &Safeguard<'_>,
+    guard: &Guard<'_>,
     analysis: &Analysis<'_>,
     ArchivedRun { run, definition, .. }: &ArchivedRun,
     at: u32,
@@ -105,7 +107,7 @@ pub(crate) fn check_action_in_child(
 
 /// Checks a manual action on the task at position `at`.
 pub(crate) fn check_action(
-    guard: &Safeguard<'_>,
+    guard: &Guard<'_>,
     analysis: &Analysis<'_>,
     ArchivedRun { run, definition, .. }: &ArchivedRun,
     at: u32,
@@ -146,7 +148,7 @@ pub(crate) fn check_action(
 
 /// Checks a new run. `earlier` is the run that it repeats, if any.
 pub(crate) fn check_start(
-    guard: &Safeguard<'_>,
+    guard: &Guard<'_>,
     analysis: &Analysis<'_>,
     overrides: &Overrides<'_>,
     earlier: Option<&ArchivedRun>,
@@ -198,7 +200,7 @@ fn arm_of(task: &TaskDefinition, context: &Context) -> Option<u32> {
 
 /// Refuses an old version that lacks a gate of the latest version, or has a weaker one.
 fn check_version(
-    guard: &Safeguard<'_>,
+    guard: &Guard<'_>,
     analysis: &Analysis<'_>,
     source: &WorkflowSource,
     old: &Definition,
@@ -216,7 +218,7 @@ fn check_version(
 
 /// A new run, and the tasks that it does not execute.
 struct Plan<'a> {
-    guard: &'a Safeguard<'a>,
+    guard: &'a Guard<'a>,
     overrides: &'a Overrides<'a>,
     is_used: bool,
     ended: BTreeMap<u32, &'a ReusedTask>,
@@ -248,7 +250,7 @@ impl Plan<'_> {
             by_origin.entry(self.ended[gate].origin.map(|one| one.run)).or_default().push(*gate);
         }
         for (origin, gates) in by_origin {
-            let origin = origin.map(|run| self.guard.app.run(run)).transpose()?.flatten();
+            let origin = origin.map(|run| self.guard.cluster.run(run)).transpose()?.flatten();
             let (first, gates) = (gates[0], self.gates(gates));
             let is_same = |ArchivedRun { run, definition, .. }: &ArchivedRun| {
                 let outputs = |at: u32| run.tasks.get(at as usize)?.outputs.as_ref();
@@ -313,7 +315,8 @@ impl Plan<'_> {
     fn check_overrides(&self, gates: &Gates<'_>, uses: &[Sensitive]) -> Result<(), ApiError> {
         for found in uses.iter().filter(|found| self.runs(found.task)) {
             // The author asks every caller for a required parameter, so it overrides nothing.
-            if found.input.strip_prefix("params.").is_some_and(|name| self.requires(name)) {
+            let param = found.input.strip_prefix("params.").filter(|_| !self.guard.is_outsider);
+            if param.is_some_and(|name| self.requires(name)) {
                 continue;
             }
             let changed = self.overrides.changed_condition(found);
@@ -345,9 +348,8 @@ impl Plan<'_> {
             };
             let then = match origins.entry(origin.run) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    new.insert(self.guard.app.run(origin.run)?.map(|one| one.run.params.value()))
-                }
+                Entry::Vacant(new) => new
+                    .insert(self.guard.cluster.run(origin.run)?.map(|one| one.run.params.value())),
             };
             let name = found.input.strip_prefix("params.").unwrap_or_default();
             let task = &definition.tasks[found.task as usize];

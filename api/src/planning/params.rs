@@ -21,6 +21,17 @@ pub(crate) fn with_params(
     definition: &Definition,
     given: &Map<String, Value>,
 ) -> Result<StartRun, Vec<Diagnostic>> {
+    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
+    with_params_and_variables(of_all, start, definition, given)
+}
+
+/// Like [`with_params`], with the stored variables of all namespaces.
+pub(crate) fn with_params_and_variables(
+    of_all: quorate_model::Settings,
+    start: StartRun,
+    definition: &Definition,
+    given: &Map<String, Value>,
+) -> Result<StartRun, Vec<Diagnostic>> {
     let facts = RunFacts {
         id: start.run.to_string(),
         trigger: start.trigger.to_string(),
@@ -28,7 +39,6 @@ pub(crate) fn with_params(
         data_since_ms: start.trigger.since(start.logical_time).0,
         zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
     };
-    let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
     let vars = Variables::new(of_all, definition, &start.vars);
     let ResolvedParams { params, concurrency_key } =
         quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;

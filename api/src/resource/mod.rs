@@ -13,4 +13,5 @@ pub(crate) mod schedule;
 pub(crate) mod setting;
 pub(crate) mod task;
 pub(crate) mod upload;
+mod upload_limit;
 pub(crate) mod workflow;

@@ -18,6 +18,7 @@ use quorate_wire::view::BundleView;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::upload_limit::Limit;
 use crate::backend::ProposeError;
 use crate::server::bundle::find;
 use crate::server::context::AppState;
@@ -33,12 +34,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const QUEUED_CHUNKS_MAX: usize = 4;
 
 pub(crate) async fn put(id: BundleId, context: RequestContext, body: Body) -> ApiResult {
-    if let Err(error) = check_upload(&context).await {
+    let limit = Limit::of(&context, id);
+    if let Err(error) = check_upload(&context, &limit).await {
         // Many clients do not read the response until they have sent everything.
         drop(read_body_with_timeout(body).await);
         return Err(error);
     }
-    let Summary { bytes, files, .. } = store(&context.app, id, body).await?;
+    let Summary { bytes, files, .. } = store(&context.app, id, body, &limit).await?;
+    // Other uploads may have taken the room meanwhile.
+    Limit::of_quota(&context, id).map_or(Ok(()), |limit| limit.check(bytes))?;
     // The path identifies the content, so the idempotency key need not cover the body.
     let write = WriteRequest::new(context, Bytes::new()).await?;
     let owner = write.context.caller.home();
@@ -50,14 +54,11 @@ pub(crate) async fn put(id: BundleId, context: RequestContext, body: Body) -> Ap
 }
 
 /// Refuses an upload that cannot succeed, before anything is written.
-async fn check_upload(context: &RequestContext) -> Result<(), ApiError> {
+async fn check_upload(context: &RequestContext, limit: &Limit) -> Result<(), ApiError> {
     context.query(&[])?;
     let app = &context.app;
     let length = context.header(&header::CONTENT_LENGTH)?.and_then(|text| text.parse::<u64>().ok());
-    let limit = app.backend.bundle_max_size();
-    if length.is_some_and(|length| length > limit) {
-        return Err(too_large(limit));
-    }
+    limit.check(length.unwrap_or(0))?;
     if app.with_state(State::cluster_version) >= FormatVersion::V2 {
         return Ok(());
     }
@@ -72,20 +73,17 @@ async fn check_upload(context: &RequestContext) -> Result<(), ApiError> {
     Ok(result.map(drop)?)
 }
 
-fn too_large(limit: u64) -> ApiError {
-    let detail = format!(
-        "the bundle exceeds the limit of {limit} bytes; leave large files out, or raise \
-         bundle_max_size on the servers"
-    );
-    ApiError::new(Code::BodyTooLarge, detail)
-}
-
 /// Streams the body to the backend.
-async fn store(app: &AppState, id: BundleId, body: Body) -> Result<Summary, ApiError> {
+async fn store(
+    app: &AppState,
+    id: BundleId,
+    body: Body,
+    limit: &Limit,
+) -> Result<Summary, ApiError> {
     let _permit = app.open_upload()?;
     let (sender, archive) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let receive = async move {
-        let received = forward(body, &sender, app.backend.bundle_max_size()).await;
+        let received = forward(body, &sender, limit).await;
         if let Err(error) = &received {
             // The backend may have given up already.
             drop(sender.send(Err(io::Error::other(error.detail.clone()))).await);
@@ -102,7 +100,7 @@ async fn store(app: &AppState, id: BundleId, body: Body) -> Result<Summary, ApiE
 async fn forward(
     body: Body,
     sender: &mpsc::Sender<io::Result<Bytes>>,
-    limit: u64,
+    limit: &Limit,
 ) -> Result<(), ApiError> {
     let (mut chunks, mut bytes) = (body.into_data_stream(), 0);
     loop {
@@ -115,9 +113,7 @@ async fn forward(
             ApiError::new(Code::Syntax, format!("cannot read the request body: {error}"))
         })?;
         bytes += chunk.len() as u64;
-        if bytes > limit {
-            return Err(too_large(limit));
-        }
+        limit.check(bytes)?;
         drop(sender.send(Ok(chunk)).await);
     }
 }

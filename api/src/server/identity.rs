@@ -28,7 +28,8 @@ impl Caller {
         approvers.iter().any(|one| match (one.strip_prefix("group:"), &self.session) {
             (Some(group), Some(session)) => session.grant.groups.iter().any(|own| own == group),
             (Some(group), None) => who.strip_prefix(group).is_some_and(|it| it.starts_with('-')),
-            (None, _) => one == who || *one == self.asker.who,
+            (None, Some(session)) => session.identity.is_named(one),
+            (None, None) => one == who || *one == self.asker.who,
         })
     }
 

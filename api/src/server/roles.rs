@@ -16,7 +16,10 @@ pub(crate) fn of_cluster_admin() -> Roles {
     [(Namespace::DEFAULT, Role::Admin)].into()
 }
 
-pub(crate) fn of_token(token: &Token) -> Roles {
+pub(crate) fn of_token(state: &State, token: &Token) -> Roles {
+    if *token.views_all {
+        return state.namespaces().map(|(name, _)| (name.clone(), Role::Viewer)).collect();
+    }
     if token.namespaces.is_empty() {
         return [(Namespace::DEFAULT, token.role)].into();
     }

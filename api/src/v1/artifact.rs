@@ -12,7 +12,7 @@ use quorate_wire::page::Page;
 use quorate_wire::view::ArtifactView;
 
 use crate::artifact_list::{self, Stored, has_wildcard};
-use crate::backend::{READ_BYTES_MAX, ReadFrom};
+use crate::backend::{READ_BYTES_MAX, ReadError, ReadFrom};
 use crate::resource::file::{Source, send};
 use crate::resource::run;
 use crate::server::context::AppState;
@@ -72,7 +72,11 @@ pub(super) async fn get(
     let mut files = resolve(&run, &context.app, entries, usize::MAX).await;
     // If the files of an entry are gone, the file may have been one of them. Say why they are.
     let gone = files.iter().find(|file| file.is_gone).cloned();
+    let outage = files.iter().find_map(|file| file.unavailable.clone());
     files.retain(|file| file.path == path);
+    if let Some(cause) = outage.filter(|_| files.iter().all(|file| file.is_gone)) {
+        return Err(ReadError::Unavailable(cause).into());
+    }
     if let (true, Some(pattern)) = (files.is_empty(), gone) {
         pattern.source(&run).size(&context.app).await?;
     }
@@ -140,6 +144,8 @@ struct Artifact {
     is_certain: bool,
     /// Whether this is an entry whose files have expired, are lost or cannot be reached.
     is_gone: bool,
+    /// The cause, if they cannot be reached.
+    unavailable: Option<String>,
     /// The size, if resolving the entry revealed it.
     size: Option<u64>,
 }
@@ -193,6 +199,7 @@ fn declared(run: &ArchivedRun, positions: Range<usize>) -> Vec<Artifact> {
             path: path.clone(),
             is_certain,
             is_gone: false,
+            unavailable: None,
             size: None,
         };
         spec.artifacts.iter().map(artifacts)
@@ -221,7 +228,10 @@ impl Artifact {
             Ok(Stored::File(size)) => vec![Self { size: Some(size), ..self }],
             Ok(Stored::List(list)) => {
                 let paths = artifact_list::parse(&list.bytes).into_iter();
-                paths.map(|path| Self { path, ..self }).collect()
+                paths.map(|path| Self { path, ..self.clone() }).collect()
+            }
+            Err(ReadError::Unavailable(cause)) => {
+                vec![Self { is_gone: true, unavailable: Some(cause), ..self }]
             }
             Err(_) if self.is_certain => vec![Self { is_gone: true, ..self }],
             Err(_) => Vec::new(),
@@ -235,7 +245,8 @@ impl Artifact {
 
     fn view(&self, run: &ArchivedRun, size: Option<u64>) -> Option<ArtifactView> {
         let task = run.definition.tasks.get(self.position)?.id.clone();
-        Some(ArtifactView { path: self.path.clone(), task, attempt: self.attempt.0, size })
+        let (path, unavailable) = (self.path.clone(), self.unavailable.clone());
+        Some(ArtifactView { path, task, attempt: self.attempt.0, size, unavailable })
     }
 }
 

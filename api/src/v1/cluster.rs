@@ -49,6 +49,7 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
     view.log_ahead_ms = measured.log_ahead().map(|ahead| ahead.0);
     view.members.iter_mut().for_each(|it| it.measured = measured.members.get(&it.id).copied());
     view.history_damage = context.app.backend.history_damage();
+    view.object_store_problem = context.app.backend.object_store_problem();
     let key_ids = context.app.backend.key_ids();
     view.secret_key_ids = key_ids.map(|ids| ids.iter().map(ToString::to_string).collect());
     view.bundle_max_size = Some(context.app.backend.bundle_max_size());

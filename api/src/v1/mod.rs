@@ -23,6 +23,7 @@ mod listing;
 mod log;
 mod log_search;
 mod namespace;
+mod namespace_contents;
 mod pause;
 mod pool;
 mod probe;
@@ -764,6 +765,19 @@ routes! {
     "/v1/namespaces/{namespace}/schedules" Directory:
         /// Turn the schedules and file triggers of a namespace on or off
         put_namespace_schedules: put OPERATOR namespace::switch(ScheduleSwitch) => 204;
+    "/v1/namespaces/{namespace}/workers" Directory:
+        /// Confine a namespace to its reserved workers, or end that
+        ///
+        /// Only a cluster admin can.
+        put_namespace_workers: put ADMIN namespace::confine(WorkerChoice) => 204;
+    "/v1/namespaces/{namespace}/objects" Directory:
+        /// List the objects that keep a namespace from being deleted
+        ///
+        /// Only a cluster admin can. The list has one page, in an order that allows their removal.
+        list_namespace_objects: get ADMIN namespace_contents::list => 200 Page<OwnedObject>;
+    "/v1/namespaces/{namespace}/gc" Directory:
+        /// Free the unused files of a namespace on the nodes and the workers
+        post_namespace_gc: post ADMIN namespace_contents::gc(GcRequest) => 200 GcView;
     "/v1/namespaces/{namespace}/members/{who}" Directory:
         /// Set the role of a user or group
         ///
@@ -791,7 +805,7 @@ routes! {
         /// Create a token
         ///
         /// Its value is returned only in this response.
-        create_token: post ADMIN token::create(CreateTokenRequest, ReadScope, TokenNamespaces)
+        create_token: post ADMIN token::create(CreateTokenRequest, ReadScope, TokenReach)
             => 201 NewToken;
     "/v1/tokens/{name}" Namespace:
         /// Revoke a token

@@ -14,6 +14,7 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
     CreateNamespaceRequest, GrantRequest, MemberRole, ScheduleSwitch, UpdateNamespaceRequest,
+    WorkerChoice,
 };
 use quorate_wire::view::NamespaceView;
 use tokio::time::{Instant, sleep};
@@ -79,6 +80,7 @@ fn find(context: &RequestContext, name: &Namespace) -> Result<NamespaceView, Api
 pub(super) async fn get(Path(name): Path<Namespace>, context: RequestContext) -> ApiResult {
     let index = context.refresh_list(context.query(&READ_PARAMETERS)?, Topic::All).await?;
     let mut view = find(&context, &name)?;
+    view.project_bytes = context.app.with_state(|state| state.project_bytes().get(&name).copied());
     // An author can use these grants, whatever its own workflow patterns are.
     if view.role >= Role::Author || !context.caller.is_read_limited_in(name.as_str()) {
         view.received_grants = Some(context.app.with_state(|state| {
@@ -121,6 +123,13 @@ pub(super) async fn update(Path(name): Path<Namespace>, write: WriteRequest) -> 
 pub(super) async fn switch(Path(name): Path<Namespace>, write: WriteRequest) -> ApiResult {
     let ScheduleSwitch { enabled } = write.read()?;
     let done = commit(&write, &name, NamespaceChange::SwitchSchedules(enabled)).await?;
+    Ok(done.on(StatusCode::NO_CONTENT))
+}
+
+pub(super) async fn confine(Path(name): Path<Namespace>, write: WriteRequest) -> ApiResult {
+    let WorkerChoice { reserved_only } = write.read()?;
+    write.context.caller.check_cluster_admin("choose the workers of a namespace")?;
+    let done = commit(&write, &name, NamespaceChange::Confine(reserved_only)).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 

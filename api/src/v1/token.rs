@@ -9,11 +9,12 @@ use axum::response::IntoResponse;
 use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::format::Since;
 use quorate_model::{
-    Command, DurationMs, Name, Namespace, Role, SessionId, Token, TokenDigest, UnixMs,
+    Command, DurationMs, FormatVersion, Name, Namespace, Role, SessionId, State, Token,
+    TokenCreator, TokenDigest, UnixMs,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{CreateTokenRequest, ReadScope, TokenNamespaces};
+use quorate_wire::request::{CreateTokenRequest, ReadScope, TokenReach};
 use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
@@ -53,6 +54,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         read_three(write.text()?.as_bytes())?;
     check_patterns(&workflows, &readable)?;
     let name = write.context.caller.resolve(&name);
+    let views_all = Since(matches!(scope, TokenReach { all_namespaces: true, .. }));
     let namespaces = Since(namespaces(&write.context.caller, &name, role, scope)?);
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
     let expires_at: Option<UnixMs> = lifetime.map(|lifetime| now().after(lifetime));
@@ -66,6 +68,8 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         expires_at,
         readable: Since(readable),
         namespaces,
+        views_all,
+        creator: Since(creator(&write.context)),
     };
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
     if done.replayed {
@@ -79,15 +83,31 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     Ok(done.on((StatusCode::CREATED, Json(view))))
 }
 
+/// Names the caller. A token passes on the person who created it.
+fn creator(RequestContext { app, caller, .. }: &RequestContext) -> TokenCreator {
+    if app.backend.cluster_version() < FormatVersion::V4 {
+        return TokenCreator::default();
+    }
+    let who = caller.asker.who.clone();
+    let inherited = |state: &State| Some(state.tokens().get(who.as_str())?.creator.person.clone());
+    let person =
+        if caller.session.is_some() { Some(who.clone()) } else { app.with_state(inherited) };
+    TokenCreator { who, person: person.unwrap_or_default() }
+}
+
 /// Returns the namespaces of a new token. A token that a namespace owns works only there.
 fn namespaces(
     caller: &Caller,
     name: &Name,
     role: Role,
-    TokenNamespaces { namespaces }: TokenNamespaces,
+    TokenReach { namespaces, all_namespaces }: TokenReach,
 ) -> Result<BTreeSet<Namespace>, ApiError> {
     let owner = name.namespace();
     caller.check_role(owner.as_str())?;
+    if all_namespaces && (role != Role::Viewer || !owner.is_default() || !namespaces.is_empty()) {
+        let why = "is only for a viewer token; create it in default, and list no namespaces";
+        return Err(invalid("all_namespaces", why));
+    }
     if owner.is_default() {
         if role == Role::Admin && namespaces.contains(&owner) {
             let why =

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::planning::event_body;
+use crate::planning::guard::check_unattended_start;
 use crate::planning::issue::refused;
 use crate::planning::start::begin;
 use crate::server::error::{ApiError, bad_header};
@@ -101,7 +102,11 @@ pub(super) async fn fire(
     let key = event.key(&found);
     let vars = app.with_state(|state| state.settings(SettingKind::Variable));
     let start = is_accepted.and_then(|_| run_of_event(&found, RunId(Uuid::now_v7()), event, &vars));
-    let start = start.map_err(refused);
+    let start = start.map_err(refused).and_then(|start| {
+        let checked =
+            check_unattended_start(&|read| app.backend.with_state(read), &start, &found.definition);
+        checked.map(|()| start).map_err(|detail| ApiError::new(Code::Forbidden, detail))
+    });
     let mut write = write;
     write.key = Some(key);
     // The caller is identified by the name of the secret.

@@ -8,7 +8,7 @@ use quorate_model::{Command, State, WorkerId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Actor, Attribution};
-use quorate_wire::view::{WorkerAccepted, WorkerView};
+use quorate_wire::view::{NamespaceFiles, WorkerAccepted, WorkerView};
 
 use crate::server::caller::Caller;
 use crate::server::error::ApiError;
@@ -34,6 +34,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         Ok::<_, ApiError>(Page { total, ..page })
     })?;
     forward::add_liveness(&context.app, &context.headers, &mut page.items).await;
+    page.items.iter_mut().for_each(|view| hide_other_namespaces(&context.caller, view));
     Ok(found(index, &page))
 }
 
@@ -53,6 +54,7 @@ pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResu
         || context.app.with_state(|state| Ok((changed(), view(state, &context.caller, id)?)));
     let (index, mut view) = context.read(query, Topic::Workers, fetch).await?;
     forward::add_liveness(&context.app, &context.headers, std::slice::from_mut(&mut view)).await;
+    hide_other_namespaces(&context.caller, &mut view);
     Ok(found(index, &view))
 }
 
@@ -76,6 +78,19 @@ async fn set_eligibility(
     let command = SetEligibility { worker, is_eligible, reason, by };
     let done = write.commit(Ok(Command::SetEligibility(command))).await?;
     Ok(done.on(axum::Json(WorkerAccepted { id: worker })))
+}
+
+fn hide_other_namespaces(caller: &Caller, view: &mut WorkerView) {
+    if let Some(machine) = &mut view.machine {
+        machine.namespaces.retain(|files| caller.role_in(files.namespace.as_str()).is_some());
+        let is_limited =
+            |files: &&mut NamespaceFiles| caller.is_read_limited_in(files.namespace.as_str());
+        machine
+            .namespaces
+            .iter_mut()
+            .filter(is_limited)
+            .for_each(|files| files.largest_task = None);
+    }
 }
 
 fn view(state: &State, caller: &Caller, id: WorkerId) -> Result<WorkerView, ApiError> {

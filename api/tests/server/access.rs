@@ -52,6 +52,8 @@ impl Site {
     pub(crate) fn token(&self, name: &str, role: Role, pattern: Option<&str>) -> String {
         let text = token::mint();
         self.bare.commit(Command::CreateToken(CreateToken {
+            views_all: Default::default(),
+            creator: Default::default(),
             name: name.parse().unwrap(),
             digest: TokenDigest::of(&text),
             role,
@@ -178,6 +180,8 @@ async fn expired_token_is_rejected() {
     let site = site();
     let text = token::mint();
     site.bare.commit(Command::CreateToken(CreateToken {
+        views_all: Default::default(),
+        creator: Default::default(),
         name: "old".parse().unwrap(),
         digest: TokenDigest::of(&text),
         role: Role::Admin,

@@ -245,7 +245,10 @@ async fn listing_pages_through_folders_and_shows_unreachable_entries() {
     assert!(first.contains(">out/59<") && second.contains(">out/60<") && second.contains(">x/b<"));
     site.bare.workers_are_unreachable(true);
     let entry = &site.get(&base).await.is(200)["items"][1];
-    assert_eq!(*entry, json!({"path": "*", "task": "main", "attempt": 1}));
+    assert_eq!(
+        *entry,
+        json!({"path": "*", "task": "main", "attempt": 1, "unavailable": "the worker is out of reach"})
+    );
     site.get(&format!("{base}/out/10")).await.refused(503, "worker-unreachable");
 }
 

@@ -113,8 +113,8 @@ pub use types::late_result::{LateReport, LateResult};
 pub use types::namespace::{Audience, Namespace};
 pub use types::namespace_error::NamespaceError;
 pub use types::namespace_record::{
-    Access, GRANTS_MAX, MEMBERS_MAX, Member, NAMESPACES_MAX, NamespaceGrant, NamespaceRecord,
-    QuotaKind, Quotas, WEIGHT_MAX,
+    Access, Collection, GRANTS_MAX, MEMBERS_MAX, Member, NAMESPACES_MAX, NamespaceGrant,
+    NamespaceRecord, QuotaKind, Quotas, WEIGHT_MAX,
 };
 pub use types::pool::Pool;
 pub use types::reason::{Reason, ReasonArgument, ReasonCode};
@@ -140,7 +140,9 @@ pub use types::task::{
     UpstreamCounts, UpstreamResult, Usage,
 };
 pub use types::timer::Timer;
-pub use types::token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
+pub use types::token::{
+    PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenCreator, TokenDigest, WorkflowPattern,
+};
 pub use types::trigger::{CHAIN_MAX, Refusal, TriggerName, TriggerState};
 pub use types::version_tag::VersionTag;
 pub use types::wait::{

@@ -243,7 +243,8 @@ fn pauses(state: &State, by: &str) -> Vec<Request> {
         let (by, reason) = (by.to_owned(), "restored from a backup".to_owned());
         Command::PauseWorkflow(PauseWorkflow { workflow, by, reason }).into()
     };
-    state.workflows().keys().cloned().map(pause).collect()
+    let active = state.workflows().iter().filter(|(_, workflow)| workflow.pause.is_none());
+    active.map(|(name, _)| pause(name.clone())).collect()
 }
 
 /// The log position and membership that a new cluster starts with.

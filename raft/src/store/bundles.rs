@@ -39,6 +39,10 @@ const READ_BYTES: usize = 256 * 1024;
 /// listed, and takes far less than this.
 const UNLISTED_KEPT: Duration = Duration::from_secs(3600);
 
+/// How long a new archive is safe from [`BundleStore::release`]. It may be a second upload of a
+/// removed bundle, which is about to be listed again.
+const RECEIVED_KEPT: Duration = Duration::from_secs(20);
+
 /// The archives on one node. Clones refer to the same store.
 #[derive(Clone, Debug)]
 pub struct BundleStore(Arc<Shared>);
@@ -56,6 +60,8 @@ struct Shared {
 struct Marks {
     /// When each archive was first found to be unlisted.
     unlisted: BTreeMap<BundleId, Instant>,
+    /// When each archive arrived, if that was recently.
+    received: BTreeMap<BundleId, Instant>,
     /// The bundles that no member has.
     lost: BTreeSet<BundleId>,
     /// The split archives that failed verification. They stay on disk, because splitting another
@@ -239,6 +245,27 @@ impl BundleStore {
         self.0.split.sweep()?;
         Ok(deleted)
     }
+
+    /// Deletes the archives of bundles that the state has stopped listing, without the hour's wait.
+    /// Returns those that have arrived too recently.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be changed.
+    pub fn release(&self, removed: &BTreeSet<BundleId>) -> io::Result<BTreeSet<BundleId>> {
+        let (marks, mut kept) = (self.marks(), BTreeSet::new());
+        for &id in removed {
+            if marks.received.get(&id).is_some_and(|at| at.elapsed() < RECEIVED_KEPT) {
+                kept.insert(id);
+            } else {
+                if_found(fs::remove_file(self.path(id)))?;
+                self.0.split.remove(id)?;
+            }
+        }
+        drop(marks);
+        self.0.split.sweep()?;
+        Ok(kept)
+    }
 }
 
 /// Checks the hash of an archive, and leaves the file at its start.
@@ -342,6 +369,8 @@ impl IncomingBundle {
         let mut marks = self.store.marks();
         fs::rename(&self.path, self.store.path(self.id))?;
         marks.unlisted.remove(&self.id);
+        marks.received.retain(|_, at| at.elapsed() < RECEIVED_KEPT);
+        marks.received.insert(self.id, Instant::now());
         marks.lost.remove(&self.id);
         drop(marks);
         sync_directory(&self.store.0.folder)

@@ -11,6 +11,7 @@ use std::str::FromStr;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use minijinja::value::Serde;
 use quorate_runtime::escape;
+pub use quorate_wire::view::rounded_size as size;
 use serde::Serialize;
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr as _;
@@ -53,14 +54,27 @@ pub(crate) fn paint(state: &str) -> Paint {
     }
 }
 
-/// Formats a byte count in KiB, MiB or GiB, with one decimal.
-pub fn size(bytes: u64) -> String {
-    let (unit, name) = match bytes {
-        0..0x10_0000 => (1 << 10, "KiB"),
-        0x10_0000..0x4000_0000 => (1 << 20, "MiB"),
-        0x4000_0000.. => (1 << 30, "GiB"),
-    };
-    format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit)
+/// Maximum rows per table, so that the output fits on one screen.
+pub(crate) const ROWS_MAX: usize = 12;
+
+/// Prints a blank line and a table, or nothing if there are no rows.
+pub(crate) fn print_section(
+    out: &mut dyn Write,
+    headings: &[&str],
+    rows: impl Iterator<Item = Vec<Cell>>,
+) -> io::Result<()> {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return Ok(());
+    }
+    let mut table = Table::new(headings, true);
+    rows.by_ref().take(ROWS_MAX).for_each(|row| table.push(row));
+    writeln!(out)?;
+    table.print(out)?;
+    match rows.count() {
+        0 => Ok(()),
+        more => writeln!(out, "and {more} more"),
+    }
 }
 
 /// Formats a count with its noun: `1 task`, `2 tasks`.

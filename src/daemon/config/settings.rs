@@ -212,7 +212,7 @@ settings! {
     object_store: String, value_name("URL"), example("s3://quorate/prod");
     /// File with the keys for an s3:// URL
     object_store_credentials: PathBuf, example("/etc/quorate/s3.keys");
-    /// URL of the S3 service
+    /// URL of the S3 service; its host name may start with `{bucket}.`
     object_store_endpoint: String, value_name("URL"), unset("Amazon S3"),
         example("https://minio.example.com:9000");
     /// Region of the bucket

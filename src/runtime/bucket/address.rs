@@ -71,31 +71,81 @@ fn is_name(text: &str, marks: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || marks.contains(c))
 }
 
-/// An S3 service.
+/// In an endpoint, the place of the bucket's name in the host name.
+const BUCKET_HOST: &str = "://{bucket}.";
+
+/// The domains of Aliyun OSS, Tencent COS and Huawei OBS, which need the bucket in the host name.
+const VIRTUAL_HOSTS: [&str; 3] = [".aliyuncs.com", ".myqcloud.com", ".myhuaweicloud.com"];
+
+/// A bucket of an S3 service.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
+    /// The bucket's name is in the host name or in the path.
     pub(super) url: Url,
     pub(super) region: String,
 }
 
 impl Endpoint {
     /// Without a URL, the service is Amazon S3.
-    pub fn new(url: Option<&str>, region: Option<&str>) -> Result<Self, String> {
+    pub fn new(url: Option<&str>, region: Option<&str>, bucket: &str) -> Result<Self, String> {
         let region = region.unwrap_or("us-east-1").to_owned();
         // The region becomes a part of the host name.
         if !is_name(&region, "-_") {
             return Err("the region is invalid; expected a name such as eu-west-1".to_owned());
         }
-        let amazon = format!("https://s3.{region}.amazonaws.com");
-        let url = crate::http::address(url.unwrap_or(&amazon)).ok();
-        let url = url.filter(|url| url.query().is_none() && url.fragment().is_none()).ok_or(
+        let country = if region.starts_with("cn-") { ".cn" } else { "" };
+        let amazon = format!("https://s3.{region}.amazonaws.com{country}");
+        let text = url.unwrap_or(&amazon);
+        let url = crate::http::address(&text.replacen(BUCKET_HOST, "://", 1)).ok();
+        let mut url = url.filter(|url| url.query().is_none() && url.fragment().is_none()).ok_or(
             "the endpoint is invalid; expected a URL such as https://minio.example.com:9000, \
              without a password or a query",
         )?;
+        let host = url.host_str().unwrap_or_default().to_owned();
+        let needs_host = VIRTUAL_HOSTS.iter().any(|domain| host.ends_with(domain));
+        if needs_host && host.starts_with(&format!("{bucket}.")) {
+            // The consoles of these services show the bucket's own host name.
+        } else if needs_host || text.contains(BUCKET_HOST) {
+            url.set_host(Some(&format!("{bucket}.{host}")))
+                .map_err(|_| "an endpoint with {bucket} needs a host name, not an IP address")?;
+        } else {
+            url.set_path(&format!("{}/{bucket}", url.path().trim_end_matches('/')));
+        }
         Ok(Self { url, region })
     }
 
     pub(super) fn base(&self) -> &str {
         self.url.as_str().trim_end_matches('/')
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bucket_goes_where_the_service_needs_it() {
+        let base = |url, region| Endpoint::new(url, region, "lake").map(|it| it.base().to_owned());
+        assert_eq!(base(None, None).unwrap(), "https://s3.us-east-1.amazonaws.com/lake");
+        assert_eq!(
+            base(None, Some("cn-north-1")).unwrap(),
+            "https://s3.cn-north-1.amazonaws.com.cn/lake"
+        );
+        for (given, expected) in [
+            ("http://minio:9000/s3/", "http://minio:9000/s3/lake"),
+            ("http://{bucket}.minio:9000", "http://lake.minio:9000"),
+            ("https://oss-cn-beijing.aliyuncs.com", "https://lake.oss-cn-beijing.aliyuncs.com"),
+            (
+                "https://lake.cos.ap-beijing.myqcloud.com",
+                "https://lake.cos.ap-beijing.myqcloud.com",
+            ),
+            (
+                "https://obs.cn-north-4.myhuaweicloud.com",
+                "https://lake.obs.cn-north-4.myhuaweicloud.com",
+            ),
+        ] {
+            assert_eq!(base(Some(given), None).unwrap(), expected);
+        }
+        assert!(base(Some("http://{bucket}.127.0.0.1"), None).is_err());
     }
 }

@@ -14,11 +14,12 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -65,8 +66,16 @@ pub struct Bucket {
 
 #[derive(Clone, Debug)]
 enum Backend {
-    S3(Arc<dyn ObjectStore>),
+    S3(Arc<dyn ObjectStore>, Arc<Checksummed>),
     Directory(PathBuf, Option<Arc<Claim>>),
+}
+
+/// The same objects, written with a checksum header. A bucket with Object Lock needs it, and some
+/// services do not know it, so it is sent only after a refusal.
+#[derive(Debug)]
+struct Checksummed {
+    objects: Arc<dyn ObjectStore>,
+    is_needed: AtomicBool,
 }
 
 /// Access to the objects for one operation.
@@ -93,6 +102,29 @@ impl Access {
     }
 }
 
+impl Checksummed {
+    async fn put(
+        &self,
+        plain: &dyn ObjectStore,
+        key: &Path,
+        content: Bytes,
+    ) -> Result<(), Failure> {
+        let put = async |objects: &dyn ObjectStore| {
+            objects.put(key, content.clone().into()).await.map(drop).map_err(explain)
+        };
+        if self.is_needed.load(Ordering::Relaxed) {
+            return put(&*self.objects).await;
+        }
+        let refusal = match put(plain).await {
+            Err(failure) if !failure.is_transient() => failure,
+            result => return result,
+        };
+        put(&*self.objects).await.map_err(|_| refusal)?;
+        self.is_needed.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
 impl Bucket {
     /// Checks the settings, and sends no request. A directory must exist.
     pub fn open(url: StoreUrl, settings: &S3Settings) -> Result<Self, String> {
@@ -103,9 +135,16 @@ impl Bucket {
             }
             StoreUrl::S3 { bucket, prefix } => {
                 let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-                let built = builder(settings)?.with_bucket_name(bucket).build();
-                let built = built.map_err(|error| error.to_string())?;
-                Backend::S3(Arc::new(PrefixStore::new(built, prefix)))
+                let build = |builder: AmazonS3Builder| {
+                    let built = builder.build().map_err(|error| error.to_string())?;
+                    Ok::<_, String>(Arc::new(PrefixStore::new(built, prefix.clone())))
+                };
+                let plain = builder(settings, bucket)?;
+                let objects = build(plain.clone().with_checksum_algorithm(Checksum::SHA256))?;
+                Backend::S3(
+                    build(plain)?,
+                    Arc::new(Checksummed { objects, is_needed: false.into() }),
+                )
             }
         };
         Ok(Self { url, backend })
@@ -123,7 +162,7 @@ impl Bucket {
 
     async fn access(&self, writes: bool) -> Result<Access, Failure> {
         let (path, claim) = match self.backend.clone() {
-            Backend::S3(objects) => return Ok(Access { objects, root: None, marker: None }),
+            Backend::S3(objects, _) => return Ok(Access { objects, root: None, marker: None }),
             Backend::Directory(path, claim) => (path, claim),
         };
         let open = move || {
@@ -143,14 +182,33 @@ impl Bucket {
 
     /// Writes an object atomically and durably.
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), Failure> {
-        let (access, key) = (self.access(true).await?, Path::from(key));
-        let is_local = access.root.is_some();
+        let key = Path::from(key);
+        if let Backend::S3(plain, checksummed) = &self.backend {
+            return checksummed.put(&**plain, &key, content).await;
+        }
+        let access = self.access(true).await?;
         let put = async move {
             let written = access.objects.put(&key, content.into()).await;
             written.map(drop).map_err(|error| access.explain(error))
         };
         // A write to a file cannot be cancelled, so its directory must stay open until it ends.
-        if is_local { tokio::spawn(put).await.map_err(explain)? } else { put.await }
+        tokio::spawn(put).await.map_err(explain)?
+    }
+
+    /// Uploads an object, reads it back and deletes it, to show that the store accepts the settings.
+    pub async fn probe(&self) -> Result<(), Failure> {
+        let folder = format!("probe-{}", jiff::Timestamp::now().as_nanosecond());
+        let (key, content) = (segment_key(&folder, 0), Bytes::from_static(b"probe"));
+        self.put(&key, content.clone()).await?;
+        let read = self.get(&key).await;
+        self.remove(&folder).await?;
+        if read? != Some(content) {
+            return Err(Failure::permanent(format!(
+                "{} did not return an uploaded object",
+                self.url
+            )));
+        }
+        Ok(())
     }
 
     /// Reads an object that is no larger than a segment.
@@ -239,8 +297,8 @@ impl Bucket {
     }
 }
 
-fn builder(settings: &S3Settings) -> Result<AmazonS3Builder, String> {
-    let endpoint = Endpoint::new(settings.endpoint.as_deref(), settings.region.as_deref())?;
+fn builder(settings: &S3Settings, bucket: &str) -> Result<AmazonS3Builder, String> {
+    let endpoint = Endpoint::new(settings.endpoint.as_deref(), settings.region.as_deref(), bucket)?;
     let keys = settings.credentials.clone().ok_or(
         "an s3:// URL needs keys; pass --object-store-credentials with a file that sets \
          aws_access_key_id and aws_secret_access_key (AWS_* variables and instance roles are not \
@@ -255,6 +313,9 @@ fn builder(settings: &S3Settings) -> Result<AmazonS3Builder, String> {
     Ok(AmazonS3Builder::new()
         .with_credentials(Arc::new(credentials::KeyFile(keys)))
         .with_http_connector(Transport::new(&endpoint, route))
+        .with_bucket_name(bucket)
+        // The endpoint includes the bucket's name, so the client must not add it.
+        .with_virtual_hosted_style_request(true)
         .with_endpoint(endpoint.base())
         .with_region(&endpoint.region)
         // Not every compatible service has it.

@@ -104,12 +104,12 @@ impl Access {
     }
 
     fn lister(&self, bucket: &str, pattern: &str, route: Route) -> Result<Lister, String> {
-        let endpoint = Endpoint::new(self.endpoint.as_deref(), self.region.as_deref())?;
+        let endpoint = Endpoint::new(self.endpoint.as_deref(), self.region.as_deref(), bucket)?;
         let (id, key) = (self.access_key_id.reveal(), self.secret_access_key.reveal());
         let keys = credentials::checked(id, key, self.session_token.as_ref().map(Secret::reveal))?;
         let prefix = pattern.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
         let prefix = parameter("prefix", prefix);
-        let url = format!("{}/{bucket}?list-type=2&encoding-type=url{prefix}", endpoint.base());
+        let url = format!("{}?list-type=2&encoding-type=url{prefix}", endpoint.url);
         Ok(Lister {
             transport: Transport::new(&endpoint, route),
             region: endpoint.region,

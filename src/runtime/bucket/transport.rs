@@ -111,6 +111,11 @@ impl Transport {
             "AccessDenied" => "; check the permissions of the key",
             "NoSuchBucket" => "; create the bucket, or correct its name",
             "AuthorizationHeaderMalformed" | "PermanentRedirect" => "; check the region",
+            "SecondLevelDomainForbidden"
+            | "PathStyleDomainForbidden"
+            | "VirtualHostDomainRequired" => {
+                "; put the bucket in the endpoint's host name, as in https://{bucket}.example.com"
+            }
             "RequestTimeTooSkewed" => "; correct this machine's clock",
             "" if !status.is_server_error() => "; check that the endpoint is an S3 service",
             _ => "",

@@ -53,7 +53,9 @@ pub async fn resolve_host(
     host: &str,
     port: u16,
 ) -> Result<Vec<SocketAddr>, Failure> {
-    let found = tokio::net::lookup_host((host, port)).await;
+    // RFC 6761 reserves these names for loopback, but not every resolver knows that.
+    let name = if host.ends_with(".localhost") { "localhost" } else { host };
+    let found = tokio::net::lookup_host((name, port)).await;
     let unknown = |error| Failure::transient(format!("could not resolve {host}: {error}"));
     let (reachable, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
         found.map_err(unknown)?.partition(|address| egress_policy::admits(allowed, address.ip()));

@@ -9,7 +9,7 @@ mod shares;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use quorate_model::format::Since;
 use quorate_model::plan::RetentionPolicy;
 use quorate_model::workflow::RetentionSpec;
-use quorate_model::{DurationMs, FormatVersion, Name, RunId};
+use quorate_model::{DurationMs, FormatVersion, Name, Namespace, RunId};
 use quorate_raft::{DiskUsage, platform};
 use serde::{Deserialize, Serialize};
 
@@ -164,6 +164,14 @@ impl Part {
     }
 }
 
+/// The logs and artifacts of one namespace in a store.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    pub kept_bytes: u64,
+    /// Zero unless one sweep has removed more than a tenth of a disk that is filling up.
+    pub evicted_bytes: u64,
+}
+
 /// A directory with one subdirectory per run.
 pub trait RunDirectories: Send + Sync + 'static {
     /// Returns the directory's path.
@@ -173,6 +181,10 @@ pub trait RunDirectories: Send + Sync + 'static {
     fn is_in_use(&self, _run: RunId) -> bool {
         false
     }
+
+    /// Learns from a sweep how many bytes each namespace keeps, and how many it has lost because
+    /// the disk is filling up.
+    fn note_usage(&self, _usage: BTreeMap<Namespace, Usage>) {}
 
     /// Removes the logs or the artifacts of all attempts in a run's directory.
     fn remove_part(&self, run_directory: &Path, part: Part) -> io::Result<()>;
@@ -210,9 +222,11 @@ async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result
     let answer = ask(advisor, runs.iter().map(|run| run.id).collect()).await?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
     let bytes_max = disk.map_or(answer.bytes_max, |disk| selection::fit(answer.bytes_max, disk));
-    let judged = runs.into_iter().zip(answer.runs).collect();
-    for batch in selection::select(judged, bytes_max, SystemTime::now()).chunks(CONFIRMED_RUNS_MAX)
-    {
+    let judged: Vec<_> = runs.into_iter().zip(answer.runs).collect();
+    let sizes: Vec<_> = judged.iter().filter_map(owned_size).collect();
+    let due = selection::select(judged, bytes_max, SystemTime::now());
+    store.note_usage(usage(sizes, &due, (bytes_max < answer.bytes_max).then_some(bytes_max)));
+    for batch in due.chunks(CONFIRMED_RUNS_MAX) {
         // Ask again, because a retry may have started while earlier batches were removed.
         let again = ask(advisor, batch.iter().map(|(run, _)| run.id).collect()).await?;
         let confirmed = batch.iter().zip(again.runs).filter(|((_, removal), verdict)| {
@@ -225,6 +239,30 @@ async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result
         removed.await.map_err(|error| error.to_string())?;
     }
     Ok(pause.max(Duration::from_millis(answer.interval.0)))
+}
+
+fn owned_size((run, verdict): &(Measured, Verdict)) -> Option<(RunId, Namespace, u64)> {
+    let Verdict::Finished(limits) = verdict else { return None };
+    Some((run.id, limits.quota.as_ref()?.0.namespace(), run.bytes))
+}
+
+/// Sums the sizes by namespace. `lowered` is the size limit, if the disk's state has lowered it.
+fn usage(
+    sizes: Vec<(RunId, Namespace, u64)>,
+    due: &[(Measured, Removal)],
+    lowered: Option<u64>,
+) -> BTreeMap<Namespace, Usage> {
+    let whole = due.iter().filter(|(_, removal)| removal.part().is_none());
+    let removed: BTreeSet<RunId> = whole.map(|(run, _)| run.id).collect();
+    let mut all = BTreeMap::<_, Usage>::new();
+    for (run, namespace, bytes) in sizes {
+        let Usage { kept_bytes, evicted_bytes } = all.entry(namespace).or_default();
+        *(if removed.contains(&run) { evicted_bytes } else { kept_bytes }) += bytes;
+    }
+    for usage in all.values_mut().filter(|it| lowered.is_none_or(|max| it.evicted_bytes <= max)) {
+        usage.evicted_bytes = 0;
+    }
+    all
 }
 
 /// Gets the verdicts on any number of runs.

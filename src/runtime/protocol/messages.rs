@@ -14,10 +14,11 @@ use quorate_model::{
 };
 use quorate_raft::ClusterId;
 use quorate_wire::read::{Chunk, Read, ReadError};
-use quorate_wire::view::Isolation;
+use quorate_wire::view::{Isolation, MachineView};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::allowance::Allowances;
 use super::job::{JobOrder, JobVerdict};
 use super::project::Project;
 use super::secret::Secrets;
@@ -148,6 +149,9 @@ pub enum FromWorker {
     /// [`ToWorker::Extended`].
     #[serde(with = "Added::<3>")]
     Restarting(()),
+    /// The state of the worker's machine, every few seconds. It asks for [`ToWorker::Allowances`].
+    #[serde(with = "Added::<4>")]
+    Machine(Box<MachineView>),
 }
 
 /// The timestamps of a renewal's round trip. The leader uses them to measure clock drift.
@@ -255,6 +259,9 @@ pub enum ToWorker {
     /// The advertised addresses of the members. Sent at the start of a session, and on each change.
     #[serde(with = "Added::<4>")]
     Members(Vec<String>),
+    /// The response to [`FromWorker::Machine`].
+    #[serde(with = "Added::<4>")]
+    Allowances(Allowances),
 }
 
 /// Everything that a worker needs to run an attempt.

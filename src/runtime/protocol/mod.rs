@@ -5,6 +5,7 @@
 //! are frozen, because the two ends may run different releases. This layer holds no state and makes
 //! no decisions.
 
+pub mod allowance;
 pub mod credential;
 #[cfg(test)]
 mod fuzz;

@@ -417,6 +417,14 @@ impl Backend for NodeBackend {
         self.sessions.isolation(worker)
     }
 
+    fn machine(&self, worker: WorkerId) -> Option<quorate_api::view::MachineView> {
+        self.sessions.machine(worker).as_deref().cloned()
+    }
+
+    fn object_store_problem(&self) -> Option<String> {
+        self.retainer.uploads.problem()
+    }
+
     fn worker_origin(&self, worker: WorkerId) -> quorate_api::backend::WorkerOrigin {
         self.sessions.origin(worker)
     }

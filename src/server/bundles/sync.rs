@@ -17,6 +17,9 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 /// How often to list the disk, collect unlisted archives and verify one archive.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
+/// How often to look for bundles that were removed from the state.
+const RELEASE_EVERY: Duration = Duration::from_secs(2);
+
 /// The first and the longest delay after a failed fetch. The delay doubles in between.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 
@@ -32,17 +35,23 @@ struct Progress {
     retries: BTreeMap<BundleId, (Instant, Duration)>,
     /// The archive that the last sweep verified.
     verified: Option<BundleId>,
+    /// The bundles that the state has listed, and whose archives were not released since.
+    listed: BTreeSet<BundleId>,
+    released: Option<Instant>,
 }
 
 impl Bundles {
     /// Keeps this node's archives in line with the state. Never returns.
     pub(crate) async fn synchronize(&self) {
         let stored = self.on_disk(|store| store.list()).await.unwrap_or_default();
-        let mut progress = Progress { stored, ..Progress::default() };
+        let mut progress = Progress { stored, listed: self.listed(), ..Progress::default() };
         let mut swept = Instant::now();
         loop {
             self.fetch_missing(&mut progress).await;
             tokio::time::sleep(POLL_EVERY).await;
+            if let Err(error) = self.release_removed(&mut progress).await {
+                warn!(%error, "could not delete removed bundles");
+            }
             if swept.elapsed() >= SWEEP_EVERY {
                 if let Err(error) = self.sweep(&mut progress).await {
                     warn!(%error, "could not check the stored bundles");
@@ -72,6 +81,26 @@ impl Bundles {
                 }
             }
         }
+    }
+
+    /// Frees the space of the bundles that this node has seen removed from the state.
+    async fn release_removed(&self, progress: &mut Progress) -> Result<(), BundleError> {
+        if progress.released.is_some_and(|at| at.elapsed() < RELEASE_EVERY) {
+            return Ok(());
+        }
+        progress.released = Some(Instant::now());
+        progress.listed.extend(self.listed());
+        let is_current = progress.listed.len() == self.listed().len();
+        // A node that replays its log may see a removal that a later upload has undone.
+        if is_current || self.node.catch_up(CATCH_UP_MAX).await.is_err() {
+            return Ok(());
+        }
+        let listed = self.listed();
+        let removed = &progress.listed - &listed;
+        progress.stored.retain(|id| !removed.contains(id));
+        let kept = self.on_disk(move |store| store.release(&removed)).await?;
+        progress.listed = &listed | &kept;
+        Ok(())
     }
 
     async fn sweep(&self, progress: &mut Progress) -> Result<(), BundleError> {

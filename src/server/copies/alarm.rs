@@ -39,6 +39,7 @@ impl Alarm {
         let newest = count.lost_runs.first().copied().unwrap_or_default();
         let key = format!("alert-copies-{}-{}-{newest}", count.under_replicated, count.lost);
         let raise = RaiseAlert {
+            about: Default::default(),
             kind: AlertKind::Copies,
             node: node.id(),
             detail,

@@ -13,7 +13,7 @@ use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, SearchResult,
 };
 use quorate_api::{Directory, ProviderError};
-use quorate_model::{Grant, is_valid_claim};
+use quorate_model::{Grant, Identity, is_valid_claim};
 use quorate_runtime::http::TlsOptions;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -62,6 +62,19 @@ impl LdapDirectory {
             trust,
             preferred: AtomicUsize::new(0),
             sign_ins: Semaphore::new(SIGN_INS_MAX),
+        })
+    }
+
+    /// Explains a failed sign-in with a domain, if this directory's account names have none.
+    fn explain(&self, user: &str) -> Result<(), ProviderError> {
+        let attribute = &self.config.username_attribute;
+        let has_bare_names =
+            ["sAMAccountName", "uid"].iter().any(|it| attribute.eq_ignore_ascii_case(it));
+        let bare = user.rsplit_once('\\').map(|it| it.1).or_else(|| Some(user.split_once('@')?.0));
+        bare.filter(|_| has_bare_names).map_or(Ok(()), |bare| {
+            Err(ProviderError::Invalid(format!(
+                "wrong user name or password; type the account name without its domain, as {bare:?}"
+            )))
         })
     }
 
@@ -176,9 +189,10 @@ impl Directory for LdapDirectory {
         let unavailable =
             |why| ProviderError::Unavailable(format!("cannot use the LDAP directory: {why}"));
         let found = self.ask(user, password).await.map_err(unavailable)?;
-        let Some(Person { name, groups }) = found else { return Ok(None) };
+        let Some(Person { name, groups }) = found else { return self.explain(user).map(|()| None) };
         let shown = listed(groups.iter().map(String::as_str));
-        let Some(grant) = self.config.groups.grant(&format!("ldap:{name}"), groups, members) else {
+        let Some(grant) = self.config.groups.grant(&Identity::Ldap(name.clone()), groups, members)
+        else {
             return Err(ProviderError::Denied(format!(
                 "{name:?} is in no group that has access to this cluster: the directory lists \
                  {shown}; ask an admin to add a group to a namespace or to the --ldap file"

@@ -73,7 +73,13 @@ fn expiry_alert(node: u64, channel: &Name, now: UnixMs, end: UnixMs) -> Request 
         Time(end)
     );
     let namespace = Since(channel.namespace());
-    let raise = RaiseAlert { kind: AlertKind::Certificate, node, detail, namespace };
+    let raise = RaiseAlert {
+        kind: AlertKind::Certificate,
+        node,
+        detail,
+        namespace,
+        about: Default::default(),
+    };
     Request {
         key: Some(IdempotencyKey { key, request_hash: 0 }),
         ..Command::RaiseAlert(raise).into()

@@ -5,7 +5,9 @@
 
 use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{ChildWork, FailTask, ResolvedParams, StartChild};
+use quorate_model::command::{
+    ChildWork, FailTask, ResolvedParams, StartChild, StartRun, WorkflowSource,
+};
 use quorate_model::plan::{self, PartialRun, Variables};
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, SettingKind, State, Trigger};
@@ -13,7 +15,8 @@ use quorate_raft::{Node, platform};
 use serde_json::{Map, Value};
 use tracing::warn;
 
-use super::{find_run, foreign_call};
+use super::find_run;
+use crate::safeguard::check_foreign_call;
 
 /// Completes a command for proposal. Invalid sub-workflow parameters fail the parent task instead.
 pub(super) fn complete(state: &State, command: Command) -> Command {
@@ -94,12 +97,6 @@ fn resolve_params(
     spec::coerce_passed(definition, &mut given);
     let parent = state.runs().get(&start.task.run)?;
     let is_foreign = !parent.workflow.is_in(&definition.namespace);
-    if is_foreign && let Err(reason) = foreign_call::check_version(state, call, definition) {
-        return Some(Err(format!("workflow.version: {reason}")));
-    }
-    if is_foreign && let Err(reason) = foreign_call::check_params(state, definition, &given) {
-        return Some(Err(format!("workflow.params: {reason}")));
-    }
     let trigger = Trigger::Task { since: parent.data_since() };
     let facts = RunFacts {
         id: start.run.to_string(),
@@ -112,8 +109,19 @@ fn resolve_params(
     // Use the variables that the child's tasks will see.
     let parent_vars = (call.is_awaited && !is_foreign).then(|| plan::run_overrides(state, parent));
     let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
-    Some(spec::given_to_run(&call.workflow, definition, &given, &facts, vars).map_err(|found| {
+    let resolved = spec::given_to_run(&call.workflow, definition, &given, &facts, vars);
+    let resolved = resolved.map_err(|found| {
         let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();
         format!("workflow.params: {}", errors.join("; "))
+    });
+    Some(resolved.and_then(|resolved| {
+        if is_foreign {
+            let source = WorkflowSource::Stored { name: call.workflow.clone(), version };
+            let (params, logical_time) = (resolved.params.clone(), parent.logical_time);
+            let run =
+                StartRun { params, trigger, logical_time, ..StartRun::new(start.run, source) };
+            check_foreign_call(state, &run, definition, &given)?;
+        }
+        Ok(resolved)
     }))
 }

@@ -10,7 +10,6 @@ mod child_cap;
 mod children;
 mod clock;
 mod drift;
-mod foreign_call;
 mod leases;
 mod planner;
 mod purge;

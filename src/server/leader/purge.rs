@@ -1,10 +1,11 @@
-//! Prunes the runs of deleted namespaces in batches, and then frees their names.
+//! Prunes the runs and project files of deleted namespaces in batches, and then frees their names.
 
 use std::error::Error;
 use std::time::Duration;
 
-use quorate_model::Command;
 use quorate_model::command::{ExpireRuns, ForgetNamespace};
+use quorate_model::plan::unused_bundles;
+use quorate_model::{Command, DurationMs, UnixMs};
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -41,9 +42,12 @@ async fn step(node: &Node, term: u64) -> Result<(), Box<dyn Error + Send + Sync>
     let (reader, deleted) = (node.clone(), name.clone());
     let batch = platform::blocking(move || reader.history().plan_purge(&deleted)).await??;
     if first(node).as_ref() == Some(&name) {
+        // At time zero, only the bundles of deleted namespaces are due.
+        let bundles = || node.with_state(|state| unused_bundles(state, UnixMs(0), DurationMs(0)));
         let command = match batch {
             Some(expiry) => Command::ExpireRuns(ExpireRuns { expiry }),
-            None => Command::ForgetNamespace(ForgetNamespace { name }),
+            None => bundles()
+                .map_or(Command::ForgetNamespace(ForgetNamespace { name }), Command::DeleteBundles),
         };
         node.propose_as(term, &[command.into()], DEADLINE).await?;
     }

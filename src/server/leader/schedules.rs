@@ -68,7 +68,8 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
             let history = planner.history();
             let fire = |due| {
                 let run = RunId(uuid::Uuid::now_v7());
-                quorate_api::spec::fire_trigger(&NodeDates(&planner), due, run, &vars)
+                let fired = quorate_api::spec::fire_trigger(&NodeDates(&planner), due, run, &vars);
+                crate::safeguard::refuse_unsafe(&planner, fired)
             };
             commands.extend(due.map_while(|due| history.decide(|| fire(due))));
             commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));

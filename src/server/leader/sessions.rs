@@ -10,6 +10,7 @@ mod early;
 mod expiry;
 mod imports;
 mod jobs;
+mod machines;
 mod members;
 mod orders;
 mod reads;
@@ -23,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_api::backend::{Chunk, ReadError, WorkerLiveness, WorkerOrigin};
-use quorate_api::view::Isolation;
+use quorate_api::view::{Isolation, MachineView};
 use quorate_model::command::{RegisterWorker, ReportTask};
 use quorate_model::format::Since;
 use quorate_model::plan::ParseCache;
@@ -108,6 +109,8 @@ struct Session {
     /// The release in the worker's latest renewal.
     version: Option<String>,
     address: Option<IpAddr>,
+    /// The worker's latest report about its machine.
+    machine: Option<Arc<MachineView>>,
     /// Cancelled when a newer session replaces this one.
     end: CancellationToken,
 }
@@ -316,6 +319,7 @@ impl Sessions {
             | FromWorker::Restarting(())
             | FromWorker::Release
             | FromWorker::Lacking(_)
+            | FromWorker::Machine(_)
             | FromWorker::UpdateJob { .. }
             | FromWorker::FindUnusedJobs { .. }
             | FromWorker::ReadDone { .. } => Err(ToWorker::Refused {
@@ -461,6 +465,7 @@ impl Sessions {
             isolation: None,
             version: None,
             address: link.peer,
+            machine: None,
             end,
         };
         if let Some(old) = open.sessions.insert(worker, session.clone()) {
@@ -530,6 +535,7 @@ impl Sessions {
                 platform::spawn(async move { sessions.release(term, from).await });
             }
             FromWorker::Lacking(is_lacking) => self.set_lacking(from, is_lacking),
+            FromWorker::Machine(machine) => self.note_machine(from.worker, *machine, &outgoing),
             FromWorker::ReadDone { request, result } => {
                 let waiting = self.open().reads.remove(&(from.worker, request));
                 if let Some(waiting) = waiting {
@@ -541,15 +547,6 @@ impl Sessions {
                 warn!(worker = %from.worker, "worker sent a second handshake in one session");
             }
         }
-    }
-
-    /// Records whether a worker is unable to start tasks.
-    fn set_lacking(&self, from: Admitted, is_lacking: bool) {
-        warn!(worker = %from.worker, is_lacking, "worker's ability to start tasks changed");
-        if let Some(session) = self.open().sessions.get_mut(&from.worker) {
-            session.is_lacking = is_lacking;
-        }
-        self.arrivals.send_modify(|count| *count += 1);
     }
 
     /// Returns whether the report was accepted, or `None` if the worker must send it again.

@@ -268,10 +268,11 @@ impl Mirror<'_> {
             });
             let Some(pending) = pending.map(BTreeSet::from_iter) else { continue };
             let text = serde_json::json!(Progress { through, pending }).to_string();
-            if let Err(failure) = bucket.put(&progress::key(retainer), text.into()).await {
-                retainer.uploads.fail("write the progress", failure.message());
-            }
-            sleep(progress::period(retainer).saturating_sub(PAUSE)).await;
+            let failure = bucket.put(&progress::key(retainer), text.into()).await.err();
+            retainer.uploads.note(progress::Access::Write, failure.as_ref());
+            // The next write shows the end of an outage.
+            let period = progress::period(retainer) / if failure.is_some() { 6 } else { 1 };
+            sleep(period.saturating_sub(PAUSE)).await;
         }
     }
 

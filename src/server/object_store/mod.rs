@@ -49,6 +49,7 @@ pub fn attach(bucket: Bucket, files: &FileStores) -> BoxFuture<'static, ()> {
                     }
                 }
             }
+            uploader.retainer.uploads.note(progress::Access::Write, None);
             uploader.retainer.uploads.update(|it| (it.pending_runs, it.oldest) = (0, None));
         }
     })

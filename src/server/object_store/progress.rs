@@ -3,12 +3,13 @@
 //! The leader writes its progress to the store, and all nodes read it there. During an outage
 //! their knowledge stops advancing, which is the safe direction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_model::{LogIndex, RunId};
 use quorate_runtime::bucket::{Bucket, PROGRESS};
+use quorate_runtime::http::failure::Failure;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -17,6 +18,9 @@ use crate::retention::Retainer;
 
 /// The shortest time between two warnings in the server's log.
 const WARN_EVERY: Duration = Duration::from_secs(30);
+
+/// The longest time between two reads, and so until an outage shows.
+const READ_EVERY_MAX: Duration = Duration::from_secs(10);
 
 /// All runs that last changed at or before log index `through` are uploaded, except for `pending`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +37,15 @@ pub(crate) struct UploadReport {
     pub(crate) oldest: Option<Instant>,
     pub(crate) bytes: u64,
     pub(crate) failures: u64,
+    /// Whether the last read or write of the progress has failed.
+    pub(crate) is_down: bool,
+}
+
+/// An access to the progress, which also shows whether the store works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Access {
+    Read,
+    Write,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +54,8 @@ struct Shared {
     progress: Option<Progress>,
     report: UploadReport,
     warned: Option<Instant>,
+    /// The cause, for each kind of access whose last try has failed.
+    problems: BTreeMap<Access, String>,
 }
 
 /// A node's knowledge of uploads.
@@ -58,7 +73,22 @@ impl UploadStatus {
     }
 
     pub(crate) fn report(&self) -> UploadReport {
-        lock(&self.0).report
+        let shared = lock(&self.0);
+        UploadReport { is_down: !shared.problems.is_empty(), ..shared.report }
+    }
+
+    /// Returns why this node cannot use the store.
+    pub(crate) fn problem(&self) -> Option<String> {
+        lock(&self.0).problems.values().next().cloned()
+    }
+
+    /// Records the result of an access.
+    pub(super) fn note(&self, access: Access, failure: Option<&Failure>) {
+        let Some(failure) = failure else { return drop(lock(&self.0).problems.remove(&access)) };
+        lock(&self.0).problems.insert(access, failure.message().to_owned());
+        let action =
+            if access == Access::Read { "read the progress" } else { "write the progress" };
+        self.fail(action, failure.message());
     }
 
     pub(super) fn set_progress(&self, progress: Progress) {
@@ -84,7 +114,7 @@ pub(super) fn key(retainer: &Retainer) -> String {
     format!("{}/{PROGRESS}", retainer.node().cluster())
 }
 
-/// Returns the time between two writes, and between two reads.
+/// Returns the time between two writes.
 pub(super) fn period(retainer: &Retainer) -> Duration {
     retainer.interval().clamp(Duration::from_secs(1), Duration::from_secs(60))
 }
@@ -92,13 +122,12 @@ pub(super) fn period(retainer: &Retainer) -> Duration {
 /// Reads the progress periodically. This also reveals bad keys on a follower. Never returns.
 pub(super) async fn follow(bucket: &Bucket, retainer: &Retainer) {
     loop {
-        match bucket.get(&key(retainer)).await {
-            Ok(found) => {
-                let progress = found.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-                retainer.uploads.set_progress(progress.unwrap_or_default());
-            }
-            Err(failure) => retainer.uploads.fail("read the progress", failure.message()),
+        let found = bucket.get(&key(retainer)).await;
+        retainer.uploads.note(Access::Read, found.as_ref().err());
+        if let Ok(found) = found {
+            let progress = found.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            retainer.uploads.set_progress(progress.unwrap_or_default());
         }
-        tokio::time::sleep(period(retainer)).await;
+        tokio::time::sleep(period(retainer).min(READ_EVERY_MAX)).await;
     }
 }

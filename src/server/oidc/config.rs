@@ -138,7 +138,11 @@ mod tests {
     fn grant(groups: &[&str]) -> Option<Grant> {
         let config: OidcConfig = toml::from_str(CONFIG).unwrap();
         let groups = groups.iter().map(|&group| group.to_owned()).collect();
-        config.groups.grant("oidc:a", groups, &["group:team".to_owned()].into())
+        config.groups.grant(
+            &quorate_model::Identity::Oidc("a".to_owned()),
+            groups,
+            &["group:team".to_owned()].into(),
+        )
     }
 
     #[test]

@@ -274,6 +274,8 @@ fn prepare_with(
         staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
     let namespace = workflow.namespace();
     let own = host.isolator.confine(abilities, &namespace, workspace.get(), &mut project, &mut env);
+    let number = workspace.get().number();
+    host.isolator.occupants().entry(number).and_modify(|it| it.task = Some(dispatch.task));
     let (mut settings, venvs) = host.settings(own?, project.limits, abilities)?;
     let protected = host.isolator.boundaries.closed_to_artifacts(&namespace);
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;

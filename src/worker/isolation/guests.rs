@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
-use quorate_model::Namespace;
+use quorate_model::{LogIndex, Namespace};
 use quorate_runtime::protocol::project::Project;
 
 use super::{Boundaries, Policy};
@@ -22,7 +22,18 @@ use crate::error::{Refusal, StartError};
 use crate::keeper::View;
 use crate::sys::{self, Account};
 
-const NAMESPACES: &str = "namespaces";
+pub(crate) const NAMESPACES: &str = "namespaces";
+pub(crate) const GUEST_HOME: &str = "home";
+pub(crate) const GUEST_TEMPORARY: &str = "tmp";
+
+/// A namespace, and the entry that created it.
+pub(crate) type Owner = (Namespace, LogIndex);
+
+/// Reads the name of a guest's folder.
+pub(crate) fn owner_of(folder: &str) -> Option<Owner> {
+    let mut parts = folder.split('@');
+    Some((parts.next()?.parse().ok()?, LogIndex(parts.next()?.parse().ok()?)))
+}
 
 /// Sets up the tasks of guests.
 #[derive(Debug)]
@@ -77,7 +88,7 @@ impl Guests {
     ) -> Result<(PathBuf, View), Refusal> {
         let suffix = project.user.as_ref().map(|user| format!("@{user}")).unwrap_or_default();
         let folder = self.root.join(format!("{namespace}@{}{suffix}", *project.namespace_index));
-        let (home, temporary) = (folder.join("home"), folder.join("tmp"));
+        let (home, temporary) = (folder.join(GUEST_HOME), folder.join(GUEST_TEMPORARY));
         provide(&folder, user)?;
         for (variable, path) in [("HOME", &home), ("TMPDIR", &temporary)] {
             match provide(path, user) {

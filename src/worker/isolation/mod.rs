@@ -9,9 +9,10 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
-use quorate_model::Namespace;
+use quorate_model::{LogIndex, Namespace, TaskId};
 use quorate_runtime::protocol::project::Project;
 use quorate_wire::view::Isolation;
 
@@ -22,6 +23,7 @@ use crate::workspace::{VENVS, Workspace, venvs_of};
 
 pub use boundaries::{Boundaries, EVERY_NAMESPACE};
 use guests::Guests;
+pub(crate) use guests::{GUEST_HOME, GUEST_TEMPORARY, NAMESPACES, Owner, owner_of};
 pub(crate) use protected::{CheckedPath, Protected};
 
 /// The subdirectory of the worker directory that serves as `HOME` if the real one is hidden.
@@ -101,6 +103,18 @@ pub(crate) struct Isolator {
     is_landlock_harmful: bool,
     /// The mode of new tasks, once a keeper is ready.
     in_force: Mutex<Option<Isolation>>,
+    /// The attempt that last began in each workspace.
+    occupants: Mutex<BTreeMap<u32, Occupant>>,
+}
+
+/// An attempt in a workspace.
+#[derive(Clone, Debug)]
+pub(crate) struct Occupant {
+    pub(crate) owner: Owner,
+    pub(crate) began: SystemTime,
+    pub(crate) workspace: PathBuf,
+    /// `None` for a program of a remote job.
+    pub(crate) task: Option<TaskId>,
 }
 
 impl Isolator {
@@ -145,12 +159,18 @@ impl Isolator {
             task_users: policy.users.clone(),
             boundaries,
             in_force: Mutex::default(),
+            occupants: Mutex::default(),
         })
     }
 
     /// Returns the mode of new tasks, if it is known yet.
     pub(crate) fn in_force(&self) -> Option<Isolation> {
         *self.in_force.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the attempt that last began in each workspace, by the number of the workspace.
+    pub(crate) fn occupants(&self) -> MutexGuard<'_, BTreeMap<u32, Occupant>> {
+        self.occupants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records what the keepers can do. `None` stands for a keeper of an older release.
@@ -226,6 +246,13 @@ impl Isolator {
                 env.entry(variable.to_owned()).or_insert_with(|| name.clone());
             }
         }
+        let occupant = Occupant {
+            owner: (namespace.clone(), LogIndex(*project.namespace_index)),
+            began: SystemTime::now(),
+            workspace: workspace.directory().to_owned(),
+            task: None,
+        };
+        self.occupants().insert(workspace.number(), occupant);
         let (mut shared, mut view) = (Vec::new(), View::default());
         let mut venvs = venvs_of(&self.venvs, project);
         if self.boundaries.is_guest(namespace) {

@@ -9,20 +9,20 @@ mod last_error;
 pub(crate) mod queue;
 mod seal;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use quorate_model::{Attempt, AttemptFiles, RunId, TaskId};
+use quorate_model::{Attempt, AttemptFiles, Namespace, RunId, TaskId};
 use quorate_runtime::output::local_copy::LocalCopy;
 use quorate_runtime::output::manifest::Manifest;
 use quorate_runtime::output::range;
-use quorate_runtime::output::retention::{Part, RunDirectories};
+use quorate_runtime::output::retention::{self, Part, RunDirectories};
 use quorate_wire::read::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadError, ReadFrom};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::artifacts;
 use crate::logs::queue::ReplicationQueue;
@@ -96,6 +96,8 @@ pub(crate) struct Logs {
     running: Mutex<HashMap<(TaskId, Attempt), Arc<Follow>>>,
     /// Finished attempts that are not replicated yet.
     pub(super) uncopied: ReplicationQueue,
+    /// The result of the last sweep.
+    pub(super) usage: watch::Sender<BTreeMap<Namespace, retention::Usage>>,
 }
 
 impl RunDirectories for Logs {
@@ -105,6 +107,10 @@ impl RunDirectories for Logs {
 
     fn is_in_use(&self, run: RunId) -> bool {
         self.with_running(|running| running.keys().any(|(task, _)| task.run == run))
+    }
+
+    fn note_usage(&self, usage: BTreeMap<Namespace, retention::Usage>) {
+        self.usage.send_replace(usage);
     }
 
     fn remove_part(&self, run_directory: &Path, part: Part) -> io::Result<()> {
@@ -120,6 +126,7 @@ impl Logs {
             log_bytes_max,
             running: Mutex::default(),
             uncopied: ReplicationQueue::default(),
+            usage: watch::Sender::default(),
         }
     }
 

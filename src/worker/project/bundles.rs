@@ -95,6 +95,11 @@ impl BundleCache {
         Self { shared: Arc::new(Shared { folder, limits: LIMITS, slots: Mutex::default() }) }
     }
 
+    /// Removes every archive that no attempt is reading. Blocks.
+    pub(super) fn clear(&self) {
+        self.shared.trim_to(0);
+    }
+
     /// Copies the files of a bundle into the empty directory `root`, fetching it if necessary.
     pub(super) async fn copy_to(
         &self,
@@ -205,6 +210,10 @@ impl Shared {
 
     /// Removes the least recently used archives beyond the limits, and abandoned partial files.
     fn trim(&self) {
+        self.trim_to(self.limits.bundles);
+    }
+
+    fn trim_to(&self, bundles_max: usize) {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -221,7 +230,7 @@ impl Shared {
         let mut kept = BTreeMap::<BundleId, u64>::new();
         for (id, is_partial, metadata, path) in found {
             let is_in_use = slots.by_id.get(&id).is_some_and(|(_, slot)| is_shared(slot));
-            let fits = kept.len() < self.limits.bundles
+            let fits = kept.len() < bundles_max
                 && kept.values().sum::<u64>() + metadata.len() <= self.limits.bytes;
             if is_in_use || (fits && !is_partial) {
                 *kept.entry(id).or_default() += metadata.len();

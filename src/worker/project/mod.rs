@@ -89,6 +89,11 @@ impl Stager {
         Self { servers, bundles: BundleCache::new(dir.join(BUNDLES)), attempts, boundaries }
     }
 
+    /// Frees the space of the cached project files. Blocks.
+    pub(crate) fn clear_cache(&self) {
+        self.bundles.clear();
+    }
+
     /// Fills the empty directory `root`. Nothing writes to it any more once this returns.
     ///
     /// # Errors

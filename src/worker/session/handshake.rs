@@ -77,6 +77,7 @@ impl Session {
             | ToWorker::Start(_)
             | ToWorker::Extended(_)
             | ToWorker::Members(_)
+            | ToWorker::Allowances(_)
             | ToWorker::Stop { .. }
             | ToWorker::Recorded { .. }
             | ToWorker::JobUpdated { .. }

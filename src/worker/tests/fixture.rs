@@ -135,7 +135,7 @@ impl Connection {
                 self.say(ToWorker::Refused { reason, forget_id: false }).await;
                 continue;
             }
-            if message == FromWorker::Restarting(()) {
+            if matches!(message, FromWorker::Restarting(()) | FromWorker::Machine(_)) {
                 continue;
             }
             let FromWorker::Renew { sent_at, .. } = message else { return Some(message) };
@@ -148,10 +148,13 @@ impl Connection {
 
     /// When the next renewal was sent, by the worker's clock.
     pub(super) async fn renewal(&mut self) -> u64 {
-        let message = tokio::time::timeout(PATIENCE, self.said.recv()).await;
-        let message = message.unwrap().unwrap();
-        let FromWorker::Renew { sent_at, .. } = message else { panic!("no renewal: {message:?}") };
-        sent_at
+        loop {
+            match tokio::time::timeout(PATIENCE, self.said.recv()).await.unwrap().unwrap() {
+                FromWorker::Renew { sent_at, .. } => return sent_at,
+                FromWorker::Machine(_) => {}
+                message => panic!("no renewal: {message:?}"),
+            }
+        }
     }
 
     pub(super) async fn start(&self, start: StartTask) {

@@ -138,6 +138,11 @@ impl Workspaces {
         names
     }
 
+    /// Returns the numbers of the workspaces that are in use or being cleaned.
+    pub(crate) fn taken(&self) -> BTreeSet<u32> {
+        self.lock().taken.clone()
+    }
+
     /// Returns a workspace to the pool.
     pub(crate) fn put_back(self: &Arc<Self>, workspace: Workspace) {
         if workspace.is_clean() {

@@ -1,6 +1,8 @@
 //! Namespaces and targets, judged by a ledger that the tasks write.
 
 mod accounts;
+mod people;
+mod starts;
 mod targets;
 mod tour;
 

@@ -22,7 +22,7 @@ pub(crate) use http::{NoResponse, Request, Response};
 pub(crate) use quorate_test_support::gate::Gate;
 pub(crate) use quorate_test_support::http;
 pub(crate) use quorate_test_support::skip::{skip, skipped};
-pub(crate) use wait::until;
+pub(crate) use wait::{until, within};
 
 /// If set, tests repeat their faults more often. Set by `scripts/chaos --long`.
 const LONG: &str = "QUORATE_TESTS_LONG";

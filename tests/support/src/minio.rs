@@ -54,7 +54,11 @@ impl Minio {
         command.args(["server", "objects", "--certs-dir", "certs", "--address"]);
         command.arg(self.address.to_string()).current_dir(&self.folder).stdin(Stdio::null());
         command.env_clear().env("HOME", self.folder.path());
-        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+        command.envs([
+            ("MINIO_UPDATE", "off"),
+            ("MINIO_BROWSER", "off"),
+            ("MINIO_DOMAIN", "s3.localhost"),
+        ]);
         command.envs([("MINIO_ROOT_USER", KEY_ID), ("MINIO_ROOT_PASSWORD", KEY)]);
         self.process = Some(Running::of(&mut command));
     }

@@ -3,7 +3,7 @@
 use askama::Template;
 use futures_util::future::try_join_all;
 use quorate_wire::page::Page;
-use quorate_wire::view::{RunView, WorkerState, WorkerView};
+use quorate_wire::view::{MachineView, RunView, WorkerState, WorkerView};
 
 use crate::console::actions::Action;
 use crate::console::context::PageContext;
@@ -32,6 +32,21 @@ struct Gauge {
 }
 
 impl Gauge {
+    /// Returns the use of the machine's disk, memory and CPUs.
+    fn of_machine(machine: &MachineView) -> Vec<Self> {
+        let gauge = |name, all: u64, free: u64| {
+            let used = all.saturating_sub(free);
+            let text = t!("{taken} of {total}", widgets::bytes(&used), widgets::bytes(&all));
+            Self { name, text, percent: used.saturating_mul(100) / all.max(1) }
+        };
+        let percent = machine.cpu_percent;
+        vec![
+            gauge("Disk used", machine.disk_bytes, machine.disk_free_bytes),
+            gauge("Memory used", machine.memory_bytes, machine.memory_available_bytes),
+            Self { name: "CPU used", text: format!("{percent}%"), percent },
+        ]
+    }
+
     /// Returns the gauges of CPU, memory and slots. CPU and memory count what tasks request with
     /// `resources`, not what they use.
     fn all(worker: &WorkerView) -> Vec<Self> {

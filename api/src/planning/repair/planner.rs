@@ -297,7 +297,8 @@ impl<'a> Planner<'a> {
     ) -> Result<KeptTasks, ApiError> {
         let guard = &self.guard;
         let is_admin = guard.caller.is_admin_of(start.source.name());
-        let gates = if is_admin { Vec::new() } else { Analysis::new(guard).gates(definition) };
+        let gates =
+            if is_admin { Vec::new() } else { Analysis::new(&guard.guard()).gates(definition) };
         let gates: Vec<usize> = gates.into_iter().map(|gate| gate as usize).collect();
         // Overrides that were accepted for another version may have another effect in this one.
         let earlier = earlier.filter(|earlier| earlier.definition == *definition);

@@ -56,7 +56,7 @@ impl Credential {
 
     fn roles(&self, state: &quorate_model::State) -> Roles {
         match self {
-            Self::Token(_, token) => roles::of_token(token),
+            Self::Token(_, token) => roles::of_token(state, token),
             Self::Session(session) => roles::of_session(state, session),
         }
     }

@@ -134,6 +134,7 @@ pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &
     if cluster.leader.is_none_or(|leader| leader == cluster.node) {
         let here = app.backend.attendance();
         for worker in workers {
+            worker.machine = app.backend.machine(worker.id);
             here.get(&worker.id).iter().for_each(|&&known| worker.add_liveness(known));
             worker.isolation = app.backend.isolation(worker.id);
             let origin = app.backend.worker_origin(worker.id);

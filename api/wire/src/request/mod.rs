@@ -40,8 +40,8 @@ pub use deploy::{
 };
 pub use import::{ImportDateRequest, ResumeScheduleRequest};
 pub use namespace::{
-    CreateNamespaceRequest, DefaultAccess, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
-    TokenNamespaces, UpdateNamespaceRequest,
+    CreateNamespaceRequest, DefaultAccess, GcRequest, GrantRequest, MemberRole, ScheduleSwitch,
+    ShareRequest, TokenNamespaces, TokenReach, UpdateNamespaceRequest, WorkerChoice,
 };
 pub use repair::{RepairCell, RepairRequest};
 pub use run::{

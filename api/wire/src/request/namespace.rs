@@ -84,3 +84,34 @@ pub struct ScheduleSwitch {
     /// Whether they start runs.
     pub enabled: bool,
 }
+
+/// The workers that may run the tasks of a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WorkerChoice {
+    /// Use only the workers that are reserved for the namespace.
+    pub reserved_only: bool,
+}
+
+/// The files of a namespace to free.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct GcRequest {
+    /// Keep the files that were used within this time. Default: `1d`.
+    pub older_than: Option<String>,
+    /// Also delete the old versions of workflows, with their project files.
+    pub old_versions: bool,
+}
+
+/// The namespaces in which a new token has its role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TokenReach {
+    /// Namespaces in which the token has its role. Default: the selected namespace. Only a cluster
+    /// admin can set this field.
+    pub namespaces: BTreeSet<Namespace>,
+    /// Make a viewer of every namespace, including future ones. Only a cluster admin can.
+    pub all_namespaces: bool,
+}

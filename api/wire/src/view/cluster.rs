@@ -57,6 +57,9 @@ pub struct ClusterView {
     /// The damage to this node's history, if there is any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_damage: Option<HistoryDamageView>,
+    /// Why the responding node cannot use the object store. Absent if it can, or there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_store_problem: Option<String>,
     /// The maximum size of a bundle that this node accepts, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle_max_size: Option<u64>,
@@ -107,6 +110,7 @@ impl ClusterView {
             secret_key: None,
             secret_key_ids: None,
             history_damage: None,
+            object_store_problem: None,
             bundle_max_size: None,
             log_ahead_ms: None,
             retention_waits_until: None,

@@ -22,6 +22,12 @@ pub struct NamespaceView {
     pub quotas: Quotas,
     /// Current use of the cluster.
     pub usage: NamespaceUsage,
+    /// Size of its project files on each node, in bytes. Present only when getting one namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_bytes: Option<u64>,
+    /// Whether its tasks run only on the workers that are reserved for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserved_only: bool,
     /// Role of the caller in the namespace.
     pub role: Role,
     /// Number of stored workflows.
@@ -48,6 +54,8 @@ impl NamespaceView {
             weight: record.weight,
             quotas: record.quotas,
             usage: state.namespace_usage(name),
+            project_bytes: None,
+            reserved_only: *record.is_confined,
             role,
             workflows: name.entries(state.workflows()).count(),
             schedules: record.schedules_off.is_none(),
@@ -56,6 +64,28 @@ impl NamespaceView {
             received_grants: None,
         }
     }
+}
+
+/// An object that keeps a namespace from being deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OwnedObject {
+    /// `backfill`, `run`, `workflow`, `pool`, `worker-credential`, or a kind of setting.
+    pub kind: String,
+    /// Full name or ID.
+    pub name: String,
+    /// Whether another namespace uses the object too.
+    pub shared: bool,
+}
+
+/// The result of a request to free the files of a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GcView {
+    /// Bytes of project files that each node frees.
+    pub project_bytes: u64,
+    /// Log index of the request. A worker reports it as `gc_index` once it has freed its files.
+    pub index: u64,
 }
 
 /// A setting that other namespaces may use.

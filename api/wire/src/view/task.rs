@@ -594,6 +594,10 @@ pub struct ArtifactView {
     /// Size in bytes. Absent if the worker is unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
+    /// Why the files cannot be read at the moment. `path` is then an entry of the task's
+    /// `artifacts`, which may stand for several files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
 }
 
 /// The output stream of a log line.

@@ -18,6 +18,15 @@ pub struct TokenView {
     /// Namespaces in which the token has its role. Absent means `default`, or all for an admin.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub namespaces: BTreeSet<Namespace>,
+    /// Whether the token is a viewer of every namespace, including future ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_namespaces: bool,
+    /// The person or token that created it. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub created_by: String,
+    /// The person who created it, directly or through other tokens. Absent if there is none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub person: String,
     /// Workflows that the token may change. Absent means all that it may read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<WorkflowPattern>,
@@ -46,6 +55,9 @@ impl TokenView {
             name: name.clone(),
             role: *role,
             namespaces: token.namespaces.0.clone(),
+            all_namespaces: *token.views_all,
+            created_by: token.creator.who.clone(),
+            person: token.creator.person.clone(),
             workflows: workflows.clone(),
             readable: readable.0.clone(),
             expires_at: expires_at.map(Time),

@@ -10,6 +10,7 @@ use quorate_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::{DiskState, MachineView};
 use crate::cluster::WorkerLiveness;
 use crate::time::{Span, Time};
 
@@ -88,6 +89,10 @@ pub struct WorkerView {
     /// a release that does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// Disk, memory and CPU of its machine. Absent if the worker is not connected to the leader, or
+    /// runs a release that does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineView>,
     /// Lease duration: how long the worker may go without contacting the leader.
     pub lease: String,
     /// `lease` in milliseconds.
@@ -197,6 +202,7 @@ impl WorkerView {
             isolation: None,
             address: None,
             version: None,
+            machine: None,
             lease: Span(worker.lease).to_string(),
             lease_ms: worker.lease.0,
             lease_left_ms: None,
@@ -242,7 +248,10 @@ impl WorkerView {
         self.lease_left_ms = u64::try_from(known.lease_left.as_millis()).ok();
         if known.is_lacking {
             (self.eligible, self.slots_free) = (false, 0);
-            self.ineligible.get_or_insert_with(|| LACKING.to_owned());
+            let full = self.machine.as_ref().filter(|it| it.disk == DiskState::Full);
+            let why =
+                full.and_then(MachineView::disk_problem).unwrap_or_else(|| LACKING.to_owned());
+            self.ineligible.get_or_insert(why);
         }
     }
 
@@ -251,6 +260,7 @@ impl WorkerView {
         (self.lease_left_ms, self.isolation) = (from_leader.lease_left_ms, from_leader.isolation);
         (self.eligible, self.ineligible) = (from_leader.eligible, from_leader.ineligible);
         (self.address, self.version) = (from_leader.address, from_leader.version);
+        self.machine = from_leader.machine;
         self.slots_free = self.slots_free.min(from_leader.slots_free);
     }
 }

@@ -229,11 +229,29 @@ fn for_workflow(state: &mut State, name: &Name, kind: AlertKind, about: Subject,
     }
 }
 
-/// Raises a cluster alert in `default`, or an alert about a channel in its own namespace.
+/// Raises a cluster alert, or an alert about a channel in its own namespace.
 pub(crate) fn for_cluster(state: &mut State, kind: AlertKind, about: Subject, detail: String) {
     let owner =
         if let Subject::Channel(name) = &about { name.namespace() } else { Namespace::DEFAULT };
     for_namespace(state, &owner, kind, about, detail);
+}
+
+/// Returns the namespaces that a cluster alert concerns, besides the one in which it is raised.
+fn other_audience<'s>(state: &'s State, kind: AlertKind, about: &Subject) -> Vec<&'s Namespace> {
+    let concerns = |name: &&Namespace| match about {
+        Subject::Worker { worker, .. } => {
+            state.workers.get(worker).is_some_and(|it| state.scope_of(it).includes(name))
+        }
+        Subject::Namespace(own) => own == *name,
+        // A certificate is that of a channel's server.
+        Subject::Node(_) | Subject::ObjectStore(()) => kind != AlertKind::Certificate,
+        Subject::Run { .. }
+        | Subject::Schedule { .. }
+        | Subject::Trigger { .. }
+        | Subject::Channel(_) => false,
+    };
+    let all = state.namespaces.keys().filter(|_| state.cluster_version() >= FormatVersion::V4);
+    all.filter(concerns).collect()
 }
 
 /// Raises an alert that is about no workflow. A channel is not notified about itself.
@@ -245,6 +263,9 @@ pub(crate) fn for_namespace(
     detail: String,
 ) {
     let mut to = state.recipients(namespace, None, kind, &about);
+    for other in other_audience(state, kind, &about) {
+        to.extend(state.recipients(other, None, kind, &about));
+    }
     if let Subject::Channel(name) = &about {
         to.remove(name);
     }

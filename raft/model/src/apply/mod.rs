@@ -35,6 +35,7 @@ mod late_result;
 mod namespace;
 mod output;
 mod preemption;
+mod project_files;
 mod propagate;
 mod quota;
 mod reason;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::apply::command::delete_run::{archive_now, archive_timer};
 use crate::apply::output::Output;
+use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::id::{Name, RunId};
 use crate::types::namespace::{Audience, Namespace};
@@ -26,6 +27,9 @@ pub(super) fn delete(
     let finished = name.entries(&state.runs_of).flat_map(|(_, runs)| runs);
     for run in finished.copied().collect::<Vec<_>>() {
         archive_now(state, output, run);
+    }
+    if state.cluster_version() >= FormatVersion::V4 {
+        super::project_files::pass_on(state, name);
     }
     state.deleted_namespaces.0.insert(name.clone());
     state.namespaces.0.remove(name);

@@ -13,7 +13,7 @@ use crate::apply::command::StartRun;
 use crate::format::FormatVersion;
 use crate::state::writers::values_digest;
 use crate::types::date_record::{DATE_RUNS_MAX, hash_vars};
-use crate::types::id::{Json, RunId};
+use crate::types::id::{Json, Name, RunId};
 use crate::types::run::{ArchivedRun, Trigger};
 use crate::types::workflow::Definition;
 
@@ -27,6 +27,22 @@ pub fn event_params(definition: &Definition) -> BTreeSet<String> {
         reads.names("event").next().is_some() && !reads.has("event", "params")
     };
     given.flatten().filter(is_data).map(|(name, _)| name).collect()
+}
+
+/// Returns the parameters that a trigger sets to values which only authors and their tasks choose.
+/// The others come from a webhook, the name of a file, or the parameters of an upstream run.
+#[must_use]
+pub fn authored_params(definition: &Definition, trigger: &Name) -> BTreeSet<String> {
+    let Some(trigger) = definition.triggers.iter().find(|it| it.name == *trigger) else {
+        return BTreeSet::new();
+    };
+    let is_authored = |(_, value): &(String, Value)| {
+        let reads = Reads::of_value(value);
+        let follows_runs = !trigger.source.upstreams().is_empty();
+        !reads.has("event", "params") && (follows_runs || reads.names("event").next().is_none())
+    };
+    let given = trigger.params.value().as_object().cloned().unwrap_or_default();
+    given.into_iter().filter(is_authored).map(|(name, _)| name).collect()
 }
 
 /// Splits parameters into those that are among `names`, and the rest.

@@ -55,7 +55,7 @@ pub use dates::{
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
 pub use draft::Draft;
-pub use event_params::{claim_date, event_params, newer_event_params};
+pub use event_params::{authored_params, claim_date, event_params, newer_event_params};
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use forecast::Forecast;
 pub use interval::scheduled_interval_start;

@@ -7,6 +7,7 @@ use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::bundle::{Bundle, BundleId};
 use crate::types::id::{RunId, TaskId};
+use crate::types::namespace::Namespace;
 use crate::types::rejection::Rejection;
 use crate::types::run::Run;
 use crate::types::setting::SettingKind;
@@ -40,6 +41,18 @@ impl State {
         let mut in_use = BTreeSet::new();
         in_use.extend(whole.chain(packed).flatten());
         in_use
+    }
+
+    /// Returns the total size of the bundles that each namespace has uploaded. An old version counts
+    /// at its full size, as it does in a backup.
+    #[must_use]
+    pub fn project_bytes(&self) -> BTreeMap<&Namespace, u64> {
+        let mut by_uploader = BTreeMap::<_, u64>::new();
+        for bundle in self.bundles.values() {
+            *by_uploader.entry(*bundle.uploader).or_default() += bundle.bytes;
+        }
+        let bytes = |index| by_uploader.get(&index).copied().unwrap_or(0);
+        self.namespaces().map(|(name, record)| (name, bytes(record.created.index))).collect()
     }
 
     /// Checks that the bundle of a definition, if it has one, is stored.

@@ -15,6 +15,7 @@ use crate::state::ready_queue::{ReadyQueue, is_special};
 use crate::types::id::{RunId, TaskId, WorkerId};
 use crate::types::job::SlotKind;
 use crate::types::namespace::Namespace;
+use crate::types::namespace_record::NamespaceRecord;
 use crate::types::namespace_record::Quotas;
 use crate::types::run::Run;
 use crate::types::worker::Worker;
@@ -223,6 +224,7 @@ pub(crate) struct WorkerScope<'s> {
     credential: Option<&'s WorkerCredential>,
     is_revoked: bool,
     is_outdated: bool,
+    namespaces: &'s BTreeMap<Namespace, NamespaceRecord>,
 }
 
 impl WorkerScope<'_> {
@@ -231,7 +233,10 @@ impl WorkerScope<'_> {
     }
 
     pub(crate) fn credential_allows(self, namespace: &Namespace) -> bool {
-        !self.is_revoked && self.credential.is_none_or(|found| found.serves(namespace.as_str()))
+        let is_confined = || self.namespaces.get(namespace).is_some_and(|it| *it.is_confined);
+        let reserved = self.credential.filter(|found| !found.namespaces.is_empty());
+        !self.is_revoked
+            && reserved.map_or_else(|| !is_confined(), |found| found.serves(namespace.as_str()))
     }
 }
 
@@ -282,12 +287,14 @@ impl State {
         // A newer credential only reuses the name of a revoked one.
         let credential = credential.filter(|it| it.created.index <= worker.registered.index);
         let is_revoked = name.is_some() && credential.is_none();
-        WorkerScope { credential, is_revoked, is_outdated: *worker.is_outdated }
+        let (is_outdated, namespaces) = (*worker.is_outdated, &self.namespaces.0);
+        WorkerScope { credential, is_revoked, is_outdated, namespaces }
     }
 
     /// Whether a worker may get the tasks of a run, as far as the run's namespace is concerned.
     pub(crate) fn serves(&self, worker: &Worker, run: RunId) -> bool {
-        let is_open = worker.credential.is_none() && !*worker.is_outdated;
+        let is_open =
+            worker.credential.is_none() && !*worker.is_outdated && self.namespaces.is_empty();
         is_open || self.scope_of(worker).includes(&self.share_of(run).namespace)
     }
 

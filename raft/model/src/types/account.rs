@@ -129,6 +129,19 @@ pub enum Identity {
     Ldap(String),
 }
 
+impl Identity {
+    /// Whether `text`, such as `ldap:ann`, means this person. A directory ignores letter case.
+    #[must_use]
+    pub fn is_named(&self, text: &str) -> bool {
+        match (self, text.split_once(':')) {
+            (Self::Local(own), Some(("user", name))) => own.as_str() == name,
+            (Self::Oidc(own), Some(("oidc", name))) => own == name,
+            (Self::Ldap(own), Some(("ldap", name))) => own.to_lowercase() == name.to_lowercase(),
+            (Self::Local(_) | Self::Oidc(_) | Self::Ldap(_), _) => false,
+        }
+    }
+}
+
 /// The form that `approvers` and the audit trail use. A token name cannot contain a colon, so a
 /// token, a local user and a provider's user never look alike.
 // Stored text: part of format 2, do not reword.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::format::{Since, since};
 use crate::types::failure::FailedTask;
 use crate::types::id::{MessageId, Name, RunId, UnixMs, WorkerId};
+use crate::types::namespace::Namespace;
 use crate::types::reason::ReasonCode;
 use crate::types::schedule::ScheduleId;
 
@@ -44,7 +45,7 @@ pub enum AlertKind {
     WorkerLost,
     /// A node cannot reach a quorum, so no work starts and no change is accepted.
     NoQuorum,
-    /// A node's disk is full or nearly full.
+    /// A disk is nearly full, a namespace stores too much, or the object store fails.
     Disk,
     /// A test message for a channel.
     Test,
@@ -54,7 +55,7 @@ pub enum AlertKind {
     WorkerBack,
     /// The quorum is restored.
     QuorumBack,
-    /// A node has enough disk space again.
+    /// The problem of a `disk` alert has ended.
     DiskFreed,
     /// Deliveries to a failing channel work again.
     ChannelBack,
@@ -297,6 +298,12 @@ pub enum Subject {
     Node(u64),
     /// A channel.
     Channel(Name),
+    /// The stored files of a namespace.
+    #[serde(serialize_with = "since::<4, _, _>")]
+    Namespace(Namespace),
+    /// The cluster's object store.
+    #[serde(serialize_with = "since::<4, _, _>")]
+    ObjectStore(()),
 }
 
 /// Records that an alert about a run was queued on a channel.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::types::alert::{AlertKind, Notification, Subject};
 use crate::types::id::{Name, WorkerId};
+use crate::types::namespace::Namespace;
 use crate::types::schedule::ScheduleId;
 
 /// The key shared by all alerts about one problem and its recovery, whichever node raises them.
@@ -24,6 +25,8 @@ enum KeySubject<'a> {
     Worker(WorkerId),
     Node(u64),
     Channel(&'a Name),
+    Namespace(&'a Namespace),
+    ObjectStore,
 }
 
 impl Notification {
@@ -39,6 +42,8 @@ impl Notification {
             Subject::Node(_) if kind.is_node_independent() => KeySubject::Cluster,
             Subject::Node(node) => KeySubject::Node(*node),
             Subject::Channel(channel) => KeySubject::Channel(channel),
+            Subject::Namespace(name) => KeySubject::Namespace(name),
+            Subject::ObjectStore(()) => KeySubject::ObjectStore,
         };
         AlertKey { kind, about }
     }
@@ -49,7 +54,11 @@ impl Notification {
         match &self.about {
             Subject::Run { workflow, .. } | Subject::Trigger { workflow, .. } => Some(workflow),
             Subject::Schedule { schedule, .. } => Some(&schedule.workflow),
-            Subject::Worker { .. } | Subject::Node(_) | Subject::Channel(_) => None,
+            Subject::Worker { .. }
+            | Subject::Node(_)
+            | Subject::Channel(_)
+            | Subject::Namespace(_)
+            | Subject::ObjectStore(()) => None,
         }
     }
 }
@@ -73,6 +82,8 @@ impl fmt::Display for AlertKey<'_> {
             KeySubject::Trigger(workflow, trigger) => write!(f, "{workflow}/{trigger}"),
             KeySubject::Worker(worker) => write!(f, "{worker}"),
             KeySubject::Node(node) => write!(f, "node-{node}"),
+            KeySubject::Namespace(name) => write!(f, "namespace-{name}"),
+            KeySubject::ObjectStore => f.write_str("object-store"),
         }
     }
 }

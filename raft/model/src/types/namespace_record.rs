@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::account::{Identity, is_valid_claim};
 use crate::types::id::{LogIndex, NameError, UnixMs};
 use crate::types::intervention::Pause;
@@ -46,6 +47,21 @@ pub struct NamespaceRecord {
     pub schedules_off: Option<Pause>,
     /// When the namespace was created; zero for `default`.
     pub created: LogStamp,
+    /// Whether its tasks run only on the workers that are reserved for it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_confined: Since<4, bool>,
+    /// The latest request to free its files on the workers.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub collection: Since<4, Option<Collection>>,
+}
+
+/// A request to free the unused files of a namespace. A worker that was down catches up on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Collection {
+    /// The entry that holds the request.
+    pub index: LogIndex,
+    /// Files that were used after this time stay.
+    pub unused_since: UnixMs,
 }
 
 impl NamespaceRecord {
@@ -57,13 +73,16 @@ impl NamespaceRecord {
         grants: BTreeSet::new(),
         schedules_off: None,
         created: LogStamp { index: LogIndex(0), at: UnixMs(0) },
+        is_confined: Since(false),
+        collection: Since(None),
     };
 
     /// Returns the highest role that a person has as a member, directly or through a group.
     #[must_use]
     pub fn role_of(&self, identity: &Identity, groups: &[String]) -> Option<Role> {
         let groups = groups.iter().map(|group| Member(format!("group:{group}")));
-        groups.chain([identity.into()]).filter_map(|one| self.members.get(&one).copied()).max()
+        let own = self.members.iter().filter(|(member, _)| identity.is_named(member.as_str()));
+        groups.filter_map(|one| self.members.get(&one)).chain(own.map(|it| it.1)).max().copied()
     }
 }
 

@@ -211,6 +211,21 @@ pub struct Token {
     /// The namespaces in which the role holds. Empty means `default`, or the cluster for an admin.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespaces: Since<3, BTreeSet<Namespace>>,
+    /// Whether the token is a viewer of every namespace, also of future ones.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub views_all: Since<4, bool>,
+    /// Who created the token.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub creator: Since<4, TokenCreator>,
+}
+
+/// The origin of a token. A field is empty if it is unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TokenCreator {
+    /// The person or the token that asked for it, as the audit trail names them.
+    pub who: String,
+    /// The person who created it, directly or through other tokens.
+    pub person: String,
 }
 
 impl Token {

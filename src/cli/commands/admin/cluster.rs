@@ -24,7 +24,7 @@ use crate::session::options::Global;
 pub enum ClusterVerb {
     /// Show cluster status as seen by the responding node
     Status(OutputArgs),
-    /// Check the health of every node; exit with 1 if any is unhealthy
+    /// Check the health of every node and worker; exit with 1 if any is unhealthy
     Health(health::HealthArgs),
     /// Print diagnostics from every node as JSON
     Debug,
@@ -39,6 +39,8 @@ pub enum ClusterVerb {
     Remove(NodeArgs),
     /// Show the leader, or transfer leadership
     Leader(LeaderArgs),
+    /// Free the files that nothing uses, on the nodes and the workers
+    Gc(super::gc::GcArgs),
     /// Continue without the history records that no node has
     AcceptLoss,
     /// Set the log's time back after the cluster has followed a wrong clock
@@ -127,6 +129,7 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
         ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
+        ClusterVerb::Gc(args) => super::gc::run(&mut out, global, &client, args).await?,
         ClusterVerb::AcceptLoss => accept_loss(global, &client).await?,
         ClusterVerb::ResetClock { force } => clock::reset(global, &client, force).await?,
         ClusterVerb::Debug => return health::debug(global).await,

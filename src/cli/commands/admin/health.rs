@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::clock::rounded;
+use super::worker_health::WorkerHealth;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::{self, now_ms};
@@ -73,6 +74,8 @@ struct Health {
     failure_tolerance: usize,
     /// The leader's count of files with too few copies, if it is available; equal in all rows.
     copies: Option<CopiesView>,
+    /// The problems of standalone workers; equal in all rows.
+    worker_problems: Vec<String>,
     /// The node's slowest recent fsync, in microseconds.
     sync_us: Option<u64>,
     /// The round trip to the leader, in microseconds. The leader shows that to its nearest peer.
@@ -84,6 +87,9 @@ struct Health {
     /// Whether the log's time is ahead of the clocks.
     #[serde(skip)]
     is_log_ahead: bool,
+    /// Whether the member cannot use the object store.
+    #[serde(skip)]
+    is_store_failing: bool,
     /// Whether the member can acknowledge entries.
     #[serde(skip)]
     is_available: bool,
@@ -102,11 +108,14 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
             let found = check_all(global, &client).await?;
             // A cluster without a leader, or of an earlier release, has no count.
             let has_leader = found.iter().any(|member| member.is_available);
-            let client = client.with_deadline(NODE_DEADLINE);
+            let client = client.clone().with_deadline(NODE_DEADLINE);
             (found, if has_leader { client.copies(None).await.ok() } else { None })
         }
     };
     found.iter_mut().for_each(|member| member.copies.clone_from(&copies));
+    let workers =
+        WorkerHealth::check(&client, found.iter().any(|member| member.is_available)).await;
+    found.iter_mut().for_each(|member| member.worker_problems.clone_from(&workers.problems));
     let voters = found.iter().filter(|member| member.voter).count();
     let available = found.iter().filter(|member| member.voter && member.is_available).count();
     let tolerance = available.checked_sub(voters / 2 + 1);
@@ -123,6 +132,7 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
                  not count the jump until {until}"
             ));
         }
+        workers.problems.iter().chain(&workers.notes).for_each(eprint_line);
         copies.iter().flat_map(CopiesView::problems).for_each(eprint_line);
         if found.len() > 1 && copies.as_ref().is_some_and(|count| !count.current) {
             eprint_line("the leader is still counting the copies of logs and artifacts");
@@ -134,7 +144,7 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
         let hint = "wait again before you remove or replace a node";
         return Err(Failure::new(Exit::Error, message).hint(hint).into());
     } else if unhealthy == 0 {
-        return Ok(Exit::Done);
+        return Ok(workers.verdict()?);
     }
     let failure =
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
@@ -146,6 +156,8 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
         "no quorum of clocks agrees, so any of them may be the wrong one; check them all"
     } else if found.iter().all(|node| node.healthy || is_wrong(node)) {
         "synchronize the clocks, for example with NTP"
+    } else if found.iter().all(|node| node.healthy || node.is_store_failing) {
+        "check the object store and its keys; runs continue, and uploads are retried"
     } else {
         "run `quorate help operations` to see how to replace a lost node"
     };
@@ -258,11 +270,13 @@ async fn check(
         answered_by,
         failure_tolerance: 0,
         copies: None,
+        worker_problems: Vec::new(),
         sync_us: own.and_then(|own| own.sync_us),
         round_trip_us: view.and_then(round_trip_us),
         clock_offset_ms: own.and_then(|own| own.clock_offset_ms),
         retention_waits_until: view.and_then(|view| view.retention_waits_until),
         is_log_ahead: view.is_some_and(|view| view.log_ahead_ms.is_some()),
+        is_store_failing: view.is_some_and(|view| view.object_store_problem.is_some()),
         is_available,
     })
 }
@@ -318,7 +332,9 @@ fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
     } else if behind > BEHIND_MAX {
         Some(format!("lagging by {behind} log entries"))
     } else {
-        None
+        view.object_store_problem
+            .as_ref()
+            .map(|cause| format!("cannot use the object store: {cause}"))
     }
 }
 

@@ -12,13 +12,13 @@ use quorate_model::{
 };
 use quorate_wire::page::Page;
 use quorate_wire::request::{GrantRequest, ShareRequest, UpdateNamespaceRequest};
-use quorate_wire::view::{NamespaceView, ShareView};
+use quorate_wire::view::{NamespaceView, ShareView, WorkerState, WorkerView};
 
 use crate::render::output::{
-    Cell, Item, OutputArgs, print_done, print_field, print_id, print_list, print_one, size,
+    Cell, Item, OutputArgs, print_done, print_field, print_id, print_list, print_one,
+    print_section, size,
 };
 use crate::render::stdio::{eprint_line, eprint_warning, stdout};
-use crate::session::confirm::confirm;
 use crate::session::connect::{self, now_ms};
 use crate::session::context::Contexts;
 use crate::session::exit::{Exit, Failure};
@@ -42,15 +42,21 @@ pub enum NamespaceVerb {
     Create(SetArgs),
     /// List the namespaces in which you have a role
     Ls(OutputArgs),
-    /// Show a namespace with its quotas, members, grants and shared settings
+    /// Show a namespace with its quotas, files, members, grants and shared settings
     #[command(aliases = ["get", "describe"])]
     Show(NameArgs),
     /// Save a namespace in the current context
     Use(NameArgs),
     /// Change the weight or quotas of a namespace, or turn its schedules on or off
     Set(SetArgs),
-    /// Delete an empty namespace, with its tokens and its run history
-    Rm(NameArgs),
+    /// Delete a namespace, with its tokens, files and run history
+    Rm {
+        #[command(flatten)]
+        of: NameArgs,
+        /// Also cancel its runs, and delete its workflows, settings, pools and worker credentials
+        #[arg(long)]
+        all: bool,
+    },
     /// Manage the roles of users and groups in a namespace
     #[command(subcommand, alias = "members")]
     Member(MemberVerb),
@@ -108,7 +114,8 @@ pub struct SetArgs {
     /// Quota of unfinished backfills, or none
     #[arg(long, value_name = "N", value_parser = count)]
     max_backfills: Option<Limit>,
-    /// Quota of logs and artifacts on each machine, such as 50Gi, or none
+    /// Quota on each machine, such as 50Gi, or none; applies separately to logs and artifacts, to
+    /// project files, and to its folders on a worker
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     max_stored_bytes: Option<Limit>,
     /// Turn all schedules and file triggers on or off
@@ -118,6 +125,13 @@ pub struct SetArgs {
         value_parser = PossibleValuesParser::new(["on", "off"]).map(|word| word == "on")
     )]
     schedules: Option<bool>,
+    /// Run its tasks on any worker, or only on the workers that are reserved for it
+    #[arg(
+        long = "workers",
+        value_name = "WHICH",
+        value_parser = PossibleValuesParser::new(["any", "reserved"]).map(|word| word == "reserved")
+    )]
+    reserved_only: Option<bool>,
     #[command(flatten)]
     of: NameArgs,
 }
@@ -221,11 +235,22 @@ impl SetArgs {
         request
     }
 
-    /// Switches the schedules, which takes a lower role than the other changes, and prints the result.
+    /// Makes the changes that have a request of their own, and prints the result.
     async fn finish(&self, client: &Client, out: &mut dyn Write) -> anyhow::Result<()> {
         let NameArgs { name, output } = &self.of;
         if let Some(enabled) = self.schedules {
             client.switch_schedules(name, enabled).await?;
+        }
+        if let Some(reserved_only) = self.reserved_only {
+            client.confine_namespace(name, reserved_only).await?;
+            let is_own =
+                |it: &WorkerView| it.state == WorkerState::Live && it.namespaces.contains(name);
+            if reserved_only && !client.workers().await?.iter().any(is_own) {
+                eprint_warning(format_args!(
+                    "no live worker is reserved for {name}, so its tasks wait; see `quorate worker \
+                     credential create --help`"
+                ));
+            }
         }
         Ok(print_id(out, output, "namespace", name, &client.get_namespace(name).await?)?)
     }
@@ -252,7 +277,7 @@ pub(crate) async fn namespace(global: &Global, verb: NamespaceVerb) -> anyhow::R
         NamespaceVerb::Set(args) => {
             if args.request() != UpdateNamespaceRequest::default() {
                 client.update_namespace(&args.of.name, &args.request()).await?;
-            } else if args.schedules.is_none() {
+            } else if args.schedules.or(args.reserved_only).is_none() {
                 let hint =
                     "pass --description, --weight, --schedules or a quota such as --max-slots";
                 return Err(Failure::new(Exit::Usage, "nothing to change").hint(hint).into());
@@ -266,7 +291,9 @@ pub(crate) async fn namespace(global: &Global, verb: NamespaceVerb) -> anyhow::R
         NamespaceVerb::Show(NameArgs { name, output }) => {
             let view = client.get_namespace(&name).await?;
             if output.is_human_readable() {
+                let workers = client.workers().await?;
                 print(&mut out, &view, &client.with_namespace(name).shares().await?)?;
+                print_files(&mut out, &view, &workers)?;
             } else {
                 print_one(&mut out, &output, &view, now_ms())?;
             }
@@ -276,10 +303,9 @@ pub(crate) async fn namespace(global: &Global, verb: NamespaceVerb) -> anyhow::R
             save(global, &of.name)?;
             of.print_done(&mut out)?;
         }
-        NamespaceVerb::Rm(of) => {
+        NamespaceVerb::Rm { of, all } => {
             let name = client.get_namespace(&of.name).await?.name;
-            confirm(global, &format!("delete namespace {name}, its tokens and its run history?"))?;
-            client.delete_namespace(&name).await?;
+            super::namespace_removal::remove(global, &client, &name, all).await?;
             of.print_done(&mut out)?;
         }
         NamespaceVerb::Member(MemberVerb::Set { member: MemberArgs { of, member }, role }) => {
@@ -386,6 +412,9 @@ fn print(out: &mut dyn Write, view: &NamespaceView, shares: &[ShareView]) -> io:
     field("Runs", &format!("{} live, {queued_runs} queued", view.usage.live_runs))?;
     field("Backfills", &backfills)?;
     field("Weight", &view.weight)?;
+    if view.reserved_only {
+        field("Workers", &"only those reserved for it")?;
+    }
     quotas(view).try_for_each(|quota| field("Quota", &quota))?;
     for (member, role) in &view.members {
         field("Member", &format!("{member} is {role}"))?;
@@ -403,6 +432,42 @@ fn print(out: &mut dyn Write, view: &NamespaceView, shares: &[ShareView]) -> io:
         field("Shared", &format!("{kind} {} {other}", name.local()))?;
     }
     Ok(())
+}
+
+/// Prints the size of a namespace's files on the nodes and on each worker.
+fn print_files(
+    out: &mut dyn Write,
+    view: &NamespaceView,
+    workers: &[WorkerView],
+) -> io::Result<()> {
+    let Some(project_bytes) = view.project_bytes else { return Ok(()) };
+    print_field(
+        out,
+        13,
+        "Files",
+        &format!("{} of project files on each node", size(project_bytes)),
+    )?;
+    let rows = workers.iter().flat_map(|worker| {
+        let all = worker.machine.iter().flat_map(|machine| &machine.namespaces);
+        let own =
+            all.filter(|it| it.namespace == view.name && it.total_bytes() + it.evicted_bytes > 0);
+        own.map(|it| {
+            let sizes = [
+                it.log_bytes,
+                it.task_bytes,
+                it.temporary_bytes,
+                it.home_bytes,
+                it.python_bytes,
+                it.evicted_bytes,
+            ];
+            [worker.name.to_string()].into_iter().chain(sizes.map(size)).map(Cell::from).collect()
+        })
+    });
+    print_section(
+        out,
+        &["WORKER", "LOGS", "RUNNING", "TMP", "HOME", "PYTHON", "JUST EVICTED"],
+        rows,
+    )
 }
 
 fn schedules(view: &NamespaceView) -> &'static str {

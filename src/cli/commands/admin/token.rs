@@ -50,6 +50,9 @@ pub struct CreateArgs {
     /// Restrict reading to a workflow name or prefix, plus those of --workflow (repeatable)
     #[arg(long = "read", value_name = "PATTERN")]
     readable: Vec<WorkflowPattern>,
+    /// Make a viewer of every namespace, including future ones, as monitoring needs
+    #[arg(long)]
+    all_namespaces: bool,
     /// Token lifetime, such as 90d or 12h [default: valid until revoked]
     #[arg(long, value_name = "DURATION")]
     expires: Option<String>,
@@ -76,9 +79,15 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     let client = connect::client(global);
     let mut out = stdout();
     match verb {
-        TokenVerb::Create(CreateArgs { name, role, workflows, readable, expires, output }) => {
+        TokenVerb::Create(args) => {
+            let CreateArgs { name, role, workflows, readable, expires, output, .. } = args;
             let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
             let made = match &namespace::listed(global)?[..] {
+                _ if args.all_namespaces => {
+                    namespace::refuse_flag(global, "--all-namespaces covers every namespace")?;
+                    let client = connect::cluster_client(global).await?;
+                    client.create_token_in_all(&request, &readable).await?
+                }
                 [] | [_] => client.await?.create_limited_token(&request, &readable).await?,
                 several => {
                     let client = connect::cluster_client(global).await?;
@@ -113,8 +122,17 @@ pub(super) fn patterns(list: &[WorkflowPattern]) -> Cell {
 
 impl Item for TokenView {
     const KIND: &'static str = "token";
-    const HEADINGS: &'static [&'static str] =
-        &["TOKEN", "ROLE", "WORKFLOWS", "USED", "CREATED", "EXPIRES", "READS", "NAMESPACES"];
+    const HEADINGS: &'static [&'static str] = &[
+        "TOKEN",
+        "ROLE",
+        "WORKFLOWS",
+        "USED",
+        "CREATED",
+        "EXPIRES",
+        "READS",
+        "NAMESPACES",
+        "CREATOR",
+    ];
     const WIDE: usize = 0;
 
     fn id(&self) -> String {
@@ -138,7 +156,8 @@ impl Item for TokenView {
             age(self.created_at, now_ms),
             expires,
             patterns(&readable),
-            super::user::groups_cell(&namespaces),
+            if self.all_namespaces { "all".into() } else { super::user::groups_cell(&namespaces) },
+            Cell::maybe(Some(&self.created_by).filter(|name| !name.is_empty())),
         ]
     }
 }

@@ -30,6 +30,8 @@ pub enum UserVerb {
     Passwd(PasswdArgs),
     /// Delete users and end their sessions
     Rm(RmArgs),
+    /// List and revoke everything that a person has: sessions, memberships, tokens and the account
+    Offboard(super::offboard::OffboardArgs),
 }
 
 /// The limits and groups of a user.
@@ -119,6 +121,7 @@ pub(crate) async fn user(global: &Global, verb: UserVerb) -> anyhow::Result<Exit
             create(global, &client, args).await?;
             print_done(&mut out, &output, "user", &name)?;
         }
+        UserVerb::Offboard(args) => super::offboard::run(&mut out, global, &client, args).await?,
         UserVerb::Ls(output) => {
             let page = Page::whole(client.users().await?);
             print_list(&mut out, &output, &page.items, &page, now_ms())?;

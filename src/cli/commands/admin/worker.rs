@@ -111,15 +111,28 @@ async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
 ///
 /// If no worker matches, or several do.
 pub(crate) async fn find(client: &Client, text: &str) -> anyhow::Result<WorkerId> {
-    // Accept the output of `-o name`.
-    let text = text.strip_prefix("worker/").unwrap_or(text);
-    if let Ok(id) = text.parse() {
+    // `-o name` prints this form, and always with an ID.
+    let printed = text.strip_prefix("worker/");
+    if let Some(id) = printed.and_then(|text| text.parse().ok()) {
         return Ok(id);
     }
-    let mut named = client.workers().await?;
+    let (text, mut named) = (printed.unwrap_or(text), client.workers().await?);
+    let id = text.parse::<WorkerId>().ok();
+    let with_id = named.iter().find(|worker| Some(worker.id) == id).map(|it| it.name.clone());
     named.retain(|worker| worker.name.as_str() == text);
     if named.iter().any(|worker| worker.state == WorkerState::Live) {
         named.retain(|worker| worker.state == WorkerState::Live);
+    }
+    let other = named.iter().find(|worker| Some(worker.id) != id);
+    match (id, with_id, other) {
+        (Some(id), _, None) => return Ok(id),
+        (Some(id), Some(name), Some(other)) => {
+            let message =
+                format!("{text} is the ID of worker {name}, and the name of worker {}", other.id);
+            let hint = format!("write worker/{id} or worker/{}", other.id);
+            bail!(Failure::new(Exit::Usage, message).hint(hint))
+        }
+        (None, _, _) | (Some(_), None, Some(_)) => {}
     }
     let message = match &named[..] {
         [worker] => return Ok(worker.id),

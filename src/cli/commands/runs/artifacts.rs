@@ -152,7 +152,9 @@ async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result
         ));
     }
     artifacts.retain(|it| item.is_none() || Some(it.view.task.as_str()) == task);
-    if artifacts.iter().any(|artifact| artifact.view.size.is_none()) {
+    if let Some(cause) = artifacts.iter().find_map(|it| it.view.unavailable.as_ref()) {
+        eprint_warning(format_args!("the list is incomplete: {}", escape::line(cause)));
+    } else if artifacts.iter().any(|artifact| artifact.view.size.is_none()) {
         eprint_line(
             "note: artifacts without a size have expired (see `quorate retention`), or the worker \
              that has them is unreachable",
@@ -221,7 +223,14 @@ fn select<'a>(
     let is_below = |artifact: &Artifact, path: &str| {
         Path::new(&artifact.view.path).starts_with(path.trim_start_matches("./"))
     };
-    if let Some(path) = paths.iter().find(|path| !all.iter().any(|one| is_below(one, path))) {
+    let missing = paths.iter().find(|path| !all.iter().any(|one| is_below(one, path)));
+    // An entry that cannot be read may hold any path.
+    if missing.is_some() && all.iter().any(|one| one.view.unavailable.is_some()) {
+        let failure =
+            Failure::new(Exit::Error, format!("cannot read the artifacts of run {run} now"));
+        return Err(failure.hint("try again when `quorate cluster health` passes"));
+    }
+    if let Some(path) = missing {
         let failure = Failure::new(Exit::NotFound, format!("run {run} has no artifact {path}"));
         return Err(failure.hint(format!("list them with `quorate artifacts ls {run}`")));
     }

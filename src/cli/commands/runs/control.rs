@@ -7,7 +7,7 @@ use quorate_wire::time::Span;
 
 use super::target::{self, Target};
 use crate::commands::workflows::schedule::report_backlogs;
-use crate::render::output::{OutputArgs, print_id};
+use crate::render::output::{OutputArgs, counted, print_id};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect;
 use crate::session::exit::Exit;
@@ -46,9 +46,14 @@ pub struct PauseArgs {
 
 /// Arguments of `quorate resume`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("what", |arg| arg.required(false).required_unless_present("restored")))]
 pub struct ResumeArgs {
     #[command(flatten)]
     paused: PauseArgs,
+    /// Resume the workflows that `snapshot restore --paused` paused, in all namespaces or in that of
+    /// --namespace
+    #[arg(long, conflicts_with = "what")]
+    restored: bool,
     /// Show what the workflow's schedules would catch up on, without resuming
     #[arg(long)]
     dry_run: bool,
@@ -96,7 +101,7 @@ pub(crate) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Ex
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {
-        match target::resolve(&client, what).await? {
+        match target::resolve_for_change(&client, what).await? {
             Target::Workflow(name) => {
                 let accepted = client.pause_workflow(name, &words).await?;
                 print_id(&mut out, &args.output, "workflow", &name, &accepted)?;
@@ -118,11 +123,19 @@ pub(crate) async fn pause(global: &Global, args: PauseArgs) -> anyhow::Result<Ex
 ///
 /// Fails if a run or workflow does not exist, or a run has already finished.
 pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
-    let ResumeArgs { paused: args, dry_run } = args;
+    let ResumeArgs { paused: mut args, restored, dry_run } = args;
     let client = connect::client(global).await?;
+    if restored {
+        args.what = super::restored::paused_workflows(global).await?;
+        let verb = if dry_run { "would resume" } else { "resuming" };
+        eprint_line(format_args!(
+            "{verb} {} that the restore paused",
+            counted(args.what.len(), "workflow")
+        ));
+    }
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {
-        match target::resolve(&client, what).await? {
+        match target::resolve_for_change(&client, what).await? {
             Target::Workflow(name) => {
                 report_backlogs(&client, name).await?;
                 if dry_run {

@@ -3,6 +3,7 @@
 pub(crate) mod amend;
 pub(crate) mod approval;
 pub(crate) mod artifacts;
+mod availability;
 pub(crate) mod backfill;
 mod backfill_wait;
 pub(crate) mod bulk;
@@ -18,6 +19,7 @@ pub mod local;
 mod log_search;
 pub mod logs;
 pub(crate) mod repair;
+mod restored;
 pub(crate) mod retry;
 pub mod submit;
 mod target;

@@ -21,6 +21,18 @@ pub(super) enum Target<'a> {
 ///
 /// If nothing matches, or the cluster is unreachable.
 pub(super) async fn resolve<'a>(client: &Client, word: &'a str) -> anyhow::Result<Target<'a>> {
+    find(client, word, false).await
+}
+
+/// Like [`resolve`], but refuses a word that matches both a run and a workflow.
+pub(super) async fn resolve_for_change<'a>(
+    client: &Client,
+    word: &'a str,
+) -> anyhow::Result<Target<'a>> {
+    find(client, word, true).await
+}
+
+async fn find<'a>(client: &Client, word: &'a str, is_strict: bool) -> anyhow::Result<Target<'a>> {
     if let Some(name) = word.strip_prefix("workflow/") {
         return Ok(Target::Workflow(name));
     }
@@ -37,6 +49,11 @@ pub(super) async fn resolve<'a>(client: &Client, word: &'a str) -> anyhow::Resul
         Err(error) => return Err(error.into()),
     };
     match client.find_run(word).await {
+        Ok(run) if is_workflow && is_strict => {
+            let message = format!("{word} is a workflow, and a part of run ID {run}");
+            let hint = format!("write workflow/{word}, or the whole run ID");
+            Err(Failure::new(Exit::Usage, message).hint(hint).into())
+        }
         Ok(run) => {
             if is_workflow {
                 eprint_warning(format_args!(

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use quorate_client::Client;
-use quorate_model::Namespace;
 use quorate_model::workflow::{OnLost, OnMasterLoss};
 use quorate_runtime::escape;
 use quorate_wire::view::{
@@ -15,18 +14,18 @@ use quorate_wire::view::{
 };
 use serde::Serialize;
 
+use super::availability::Demand;
 use crate::commands::workflows::schedule;
 use crate::render::local_time;
-use crate::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, Table, print_list, print_one};
+use crate::render::output::{
+    BOLD, Cell, Item, OutputArgs, PLAIN, ROWS_MAX, print_list, print_one, print_section,
+};
 use crate::render::progress::{approval_question, held, why as why_ended};
 use crate::render::stdio::stdout;
 use crate::render::worker_names::WorkerNames;
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
-
-/// Maximum rows per table, so that the output fits on one screen.
-const ROWS_MAX: usize = 12;
 
 /// Arguments of `quorate why`.
 #[derive(Clone, Debug, clap::Args)]
@@ -48,6 +47,8 @@ struct RunContext {
     transitions: Vec<TransitionView>,
     workers: Vec<WorkerView>,
     cluster: ClusterView,
+    /// Whether the run's namespace uses only its reserved workers.
+    is_confined: bool,
 }
 
 /// The machine-readable explanation of a task's state.
@@ -119,8 +120,11 @@ pub(crate) async fn why(global: &Global, mut args: WhyArgs) -> anyhow::Result<Ex
 
 impl RunContext {
     async fn of(client: &Client, id: quorate_model::RunId) -> anyhow::Result<Self> {
+        let run = client.run(id).await?;
+        let namespace = client.get_namespace(&run.workflow.namespace()).await;
         Ok(Self {
-            run: client.run(id).await?,
+            run,
+            is_confined: namespace.is_ok_and(|namespace| namespace.reserved_only),
             tasks: client.tasks(id).await?,
             transitions: client.transitions(id).await?,
             workers: client.workers().await?,
@@ -134,6 +138,10 @@ impl RunContext {
             let failure = Failure::new(Exit::NotFound, format!("run {id} has no task {name}"));
             failure.hint(format!("list tasks with `quorate ls tasks {id}`"))
         })
+    }
+
+    fn demand<'a>(&self, task: &'a TaskView) -> Demand<'a> {
+        Demand { task, namespace: self.run.workflow.namespace(), is_confined: self.is_confined }
     }
 
     fn explained<'a>(&'a self, task: &'a TaskView) -> TaskExplanation<'a> {
@@ -176,7 +184,7 @@ impl RunContext {
                 self.reason(task).into(),
             ]
         });
-        print_table(out, TaskExplanation::HEADINGS, rows)?;
+        print_section(out, TaskExplanation::HEADINGS, rows)?;
         self.print_history(out, None)?;
         if let Some(task) = open.first() {
             writeln!(out, "\nfor details on a task: quorate why {id}/{}", task.id)?;
@@ -201,7 +209,7 @@ impl RunContext {
                 self.reason(other).into(),
             ]
         });
-        print_table(out, &["NEEDS", "STATE", "ENTRY", "REASON"], needs)?;
+        print_section(out, &["NEEDS", "STATE", "ENTRY", "REASON"], needs)?;
         if !task.needs.is_empty() {
             writeln!(out, "trigger rule: {}", text_of(task.trigger_rule))?;
         }
@@ -210,8 +218,7 @@ impl RunContext {
             let names = WorkerNames::new(&self.workers);
             let live = self.workers.iter().filter(|worker| worker.state == WorkerState::Live);
             let rows = live.map(|worker| {
-                let excluded = exclusion(&self.run.workflow.namespace(), worker).map(str::to_owned);
-                let refusal = excluded.or_else(|| refusal(task, worker));
+                let refusal = self.demand(task).refusal(worker);
                 let refusal = refusal.unwrap_or_else(|| "available".to_owned());
                 vec![names.of(worker.id).into(), refusal.into()]
             });
@@ -219,7 +226,7 @@ impl RunContext {
                 let command = "quorate worker --server HOST:PORT";
                 writeln!(out, "\nno live workers; start one with `{command}`")?;
             }
-            print_table(out, &["WORKER", "AVAILABILITY"], rows)?;
+            print_section(out, &["WORKER", "AVAILABILITY"], rows)?;
         }
         if let Some(provision) = self.provision(task) {
             writeln!(out, "\n{provision}")?;
@@ -285,7 +292,8 @@ impl RunContext {
             let causes: Vec<String> = self.causes(task).into_iter().collect();
             return causes.join("; ");
         }
-        let waits = task.waits_for.as_ref().map(|what| format!("waiting for {what}"));
+        let waits = self.demand(task).shortage(&self.workers).or_else(|| task.waits_for.clone());
+        let waits = waits.map(|what| format!("waiting for {what}"));
         let ended = || {
             let last = task.attempts.last().filter(|_| task.state != TaskState::Succeeded);
             last.and_then(why_ended)
@@ -341,7 +349,7 @@ impl RunContext {
             let (at, event) = (local_time::precise(one.at), describe_transition(one, &names));
             vec![format!("@{}", one.index).into(), at.into(), Cell::maybe(leader), event.into()]
         });
-        print_table(out, &["ENTRY", "TIME", "LEADER", "EVENT"], rows)
+        print_section(out, &["ENTRY", "TIME", "LEADER", "EVENT"], rows)
     }
 
     /// Prints the leader, which an active run depends on.
@@ -370,33 +378,6 @@ fn rank(state: TaskState) -> u8 {
         TaskState::Waiting | TaskState::UpstreamFailed => 2,
         TaskState::Cancelled | TaskState::Skipped | TaskState::Running | TaskState::Succeeded => 3,
     }
-}
-
-/// Explains why a worker gets no task of a namespace, if that is so.
-fn exclusion(namespace: &Namespace, worker: &WorkerView) -> Option<&'static str> {
-    if !worker.namespaces.is_empty() && !worker.namespaces.contains(namespace) {
-        return Some("reserved for other namespaces");
-    }
-    (worker.outdated && !namespace.is_default()).then_some("too old for namespaces")
-}
-
-/// Explains why a worker cannot take a task. Returns `None` if it can.
-fn refusal(task: &TaskView, worker: &WorkerView) -> Option<String> {
-    let lacks = task.runs_on.iter().find(|&(name, value)| worker.labels.get(name) != Some(value));
-    let lacks = lacks.map(|(name, value)| format!("missing label {name}={value}"));
-    let kind = task.worker_kind.as_ref().filter(|kind| !worker.kinds.contains(kind));
-    let lacks = lacks.or_else(|| kind.map(|kind| format!("cannot run {kind} tasks")));
-    let full = || {
-        if task.remote_slot {
-            let is_full = worker.remote_running >= worker.remote_slots as usize;
-            is_full.then(|| format!("no free remote slots (of {})", worker.remote_slots))
-        } else {
-            (worker.slots_free == 0).then(|| format!("no free slots (of {})", worker.slots))
-        }
-    };
-    let free = worker.resources.minus(worker.taken);
-    let small = || (!task.resources.fit_in(free)).then(|| format!("only {free} free"));
-    worker.ineligible.clone().or(lacks).or_else(full).or_else(small)
 }
 
 /// Describes a transition.
@@ -443,26 +424,6 @@ fn text_of(value: impl serde::Serialize) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// Prints a blank line and a table, or nothing if there are no rows.
-fn print_table(
-    out: &mut dyn Write,
-    headings: &[&str],
-    rows: impl Iterator<Item = Vec<Cell>>,
-) -> io::Result<()> {
-    let mut rows = rows.peekable();
-    if rows.peek().is_none() {
-        return Ok(());
-    }
-    let mut table = Table::new(headings, true);
-    rows.by_ref().take(ROWS_MAX).for_each(|row| table.push(row));
-    writeln!(out)?;
-    table.print(out)?;
-    match rows.count() {
-        0 => Ok(()),
-        more => writeln!(out, "and {more} more"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::Value;
@@ -483,6 +444,7 @@ mod tests {
             transitions: part(&known, "transitions"),
             workers: part(&known, "workers"),
             cluster: part(&known, "cluster"),
+            is_confined: false,
         }
     }
 

@@ -299,15 +299,17 @@ fn is_at(directory: &File, path: &Path) -> bool {
     found.is_some_and(|(open, named)| open.ino() == named.ino())
 }
 
-/// Removes an entry unless a task uses it, and returns whether it did.
-fn remove_if_unused(path: &Path) -> bool {
-    let Ok(lock) = File::open(path) else { return false };
-    if lock.try_lock().is_err() || !is_at(&lock, path) {
-        return false;
-    }
+/// Locks an entry for its removal, unless a task uses it.
+pub(crate) fn claim_unused(path: &Path) -> Option<File> {
+    let lock = File::open(path).ok().filter(|lock| lock.try_lock().is_ok() && is_at(lock, path))?;
     // First the marker, so that an interrupted removal leaves nothing that looks complete.
     let ready = path.join("ready");
-    (fs::remove_file(&ready).is_ok() || !ready.exists()) && remove_all(path).is_ok()
+    (fs::remove_file(&ready).is_ok() || !ready.exists()).then_some(lock)
+}
+
+/// Removes an entry unless a task uses it, and returns whether it did.
+fn remove_if_unused(path: &Path) -> bool {
+    claim_unused(path).is_some_and(|_lock| remove_all(path).is_ok())
 }
 
 /// Removes the unused entries that are old, or not among the `kept` most recently used.

@@ -6,15 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
 use crate::apply::schedule_switch;
-use crate::apply::{namespace, wait};
+use crate::apply::{namespace, project_files, wait};
 use crate::state::State;
 use crate::types::audit::AuditAction;
 use crate::types::effect::Event;
+use crate::types::id::{DurationMs, UnixMs};
 use crate::types::namespace::Namespace;
 use crate::types::namespace_error::NamespaceError;
 use crate::types::namespace_record::{
-    GRANTS_MAX, MEMBER_KINDS, MEMBERS_MAX, Member, NAMESPACES_MAX, NamespaceGrant, NamespaceRecord,
-    QuotaKind, WEIGHT_MAX,
+    Collection, GRANTS_MAX, MEMBER_KINDS, MEMBERS_MAX, Member, NAMESPACES_MAX, NamespaceGrant,
+    NamespaceRecord, QuotaKind, WEIGHT_MAX,
 };
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
@@ -50,6 +51,21 @@ pub enum NamespaceChange {
     Revoke(NamespaceGrant),
     /// Turns the schedules and file triggers on (`true`) or off.
     SwitchSchedules(bool),
+    /// Confines its tasks to the workers that are reserved for it (`true`), or ends that.
+    #[serde(serialize_with = "crate::format::since::<4, _, _>")]
+    Confine(bool),
+    /// Frees its project files, and its files on the workers, that nothing uses.
+    #[serde(serialize_with = "crate::format::since::<4, _, _>")]
+    Collect(CollectFiles),
+}
+
+/// Selects the files that [`NamespaceChange::Collect`] frees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CollectFiles {
+    /// Files that were used more recently stay.
+    pub older_than: DurationMs,
+    /// Also deletes the old versions of workflows, and all project files that only they need.
+    pub old_versions: bool,
 }
 
 /// New values for a [`NamespaceRecord`]. Absent parts stay as they are.
@@ -103,6 +119,12 @@ impl ChangeNamespace {
             NamespaceChange::Create(update) | NamespaceChange::Update(update) => {
                 update.apply(&mut record)?;
             }
+            NamespaceChange::Confine(is_confined) => record.is_confined.0 = is_confined,
+            NamespaceChange::Collect(CollectFiles { older_than, old_versions }) => {
+                let unused_since = UnixMs(state.now().0.saturating_sub(older_than.0));
+                project_files::collect(state, &name, unused_since, old_versions);
+                record.collection.0 = Some(Collection { index: state.stamp().index, unused_since });
+            }
             NamespaceChange::Delete => {
                 namespace::delete(state, output, &name)?;
                 return Ok(Reply::Done);
@@ -146,6 +168,9 @@ impl ChangeNamespace {
             NamespaceChange::RemoveMember(member) => ("remove-member", format!("/{member}")),
             NamespaceChange::Grant(grant) => ("grant", of_grant(grant)),
             NamespaceChange::Revoke(grant) => ("revoke", of_grant(grant)),
+            NamespaceChange::Confine(true) => ("confine", String::new()),
+            NamespaceChange::Confine(false) => ("unconfine", String::new()),
+            NamespaceChange::Collect(_) => ("gc", String::new()),
             NamespaceChange::SwitchSchedules(true) => ("resume", String::new()),
             NamespaceChange::SwitchSchedules(false) => ("pause", String::new()),
         };

@@ -10,7 +10,9 @@ use crate::types::id::{Name, UnixMs};
 use crate::types::namespace::Namespace;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
-use crate::types::token::{PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenDigest, WorkflowPattern};
+use crate::types::token::{
+    PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenCreator, TokenDigest, WorkflowPattern,
+};
 
 /// Creates an API token and removes expired ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,11 +33,18 @@ pub struct CreateToken {
     /// As in [`Token::namespaces`]. They must exist.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespaces: Since<3, BTreeSet<Namespace>>,
+    /// As in [`Token::views_all`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub views_all: Since<4, bool>,
+    /// As in [`Token::creator`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub creator: Since<4, TokenCreator>,
 }
 
 impl CreateToken {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { name, digest, role, workflows, expires_at, readable, namespaces } = self;
+        let Self { name, digest, role, workflows, expires_at, readable, namespaces, .. } = self;
+        let (views_all, creator) = (self.views_all, self.creator);
         state.check_namespaces(&*namespaces)?;
         let patterns = workflows.len().max(readable.len());
         if patterns > PATTERNS_MAX || (role == Role::Admin && patterns > 0) {
@@ -64,6 +73,8 @@ impl CreateToken {
             used_at: None,
             readable,
             namespaces,
+            views_all,
+            creator,
         };
         state.tokens.insert(name, token);
         Ok(Reply::Done)

@@ -106,7 +106,7 @@ pub use begin_wait::BeginWait;
 pub use begin_worker_shutdown::BeginWorkerShutdown;
 pub use cancel_run::CancelRun;
 pub use cancel_worker_shutdown::CancelWorkerShutdown;
-pub use change_namespace::{ChangeNamespace, NamespaceChange, NamespaceUpdate};
+pub use change_namespace::{ChangeNamespace, CollectFiles, NamespaceChange, NamespaceUpdate};
 pub use check_gate::CheckGate;
 pub use complete_external_op::CompleteExternalOp;
 pub use create_session::{CreateSession, VerifiedLogin};

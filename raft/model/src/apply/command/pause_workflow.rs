@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::truncate_reason;
 use crate::apply::intervention;
 use crate::apply::output::Output;
+use crate::format::FormatVersion;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId};
@@ -29,11 +30,15 @@ pub struct PauseWorkflow {
 impl PauseWorkflow {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { workflow, by, reason } = self;
-        let stamp = state.stamp();
+        let (stamp, version) = (state.stamp(), state.cluster_version());
         let Some(found) = state.workflows.get_mut(&workflow) else {
             return Err(Rejection::NoSuchWorkflow { workflow });
         };
-        if found.pause.is_some() {
+        if let Some(pause) = &mut found.pause {
+            // `resume --restored` leaves a pause that a later entry has confirmed.
+            if version >= FormatVersion::V4 {
+                pause.mark.index = stamp.index;
+            }
             return Ok(Reply::Done);
         }
 

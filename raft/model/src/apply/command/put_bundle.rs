@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::Since;
+use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::bundle::{BUNDLES_MAX, Bundle, BundleId};
 use crate::types::id::LogIndex;
@@ -30,7 +30,14 @@ impl PutBundle {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         let Self { id, bytes, files, uploader } = self;
         let created_at = state.now();
+        let is_ownerless = state.cluster_version() >= FormatVersion::V4
+            && state.bundles.get(&id).is_some_and(|found| {
+                state.namespaces().all(|(_, record)| record.created.index != *found.uploader)
+            });
         if let Some(found) = state.bundles.0.get_mut(&id) {
+            if is_ownerless {
+                found.uploader = uploader;
+            }
             found.created_at = created_at;
         } else if state.bundles.len() < BUNDLES_MAX
             || state.bundles.values().filter(|it| it.uploader == uploader).count() < BUNDLES_MAX

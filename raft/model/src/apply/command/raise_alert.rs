@@ -24,11 +24,14 @@ pub struct RaiseAlert {
     /// The namespace whose channels are notified.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub namespace: Since<3, Namespace>,
+    /// The subject, if it is not the node.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub about: Since<4, Option<Subject>>,
 }
 
 impl RaiseAlert {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { kind, node, detail, namespace } = self;
+        let Self { kind, node, detail, namespace, about } = self;
         let is_known = match kind {
             AlertKind::NodeLost => !state.lost_nodes.insert(node),
             AlertKind::NodeBack => !state.lost_nodes.remove(&node),
@@ -43,7 +46,13 @@ impl RaiseAlert {
         if is_known {
             return Ok(Reply::Done);
         }
-        alert::for_namespace(state, &namespace, kind, Subject::Node(node), detail);
+        alert::for_namespace(
+            state,
+            &namespace,
+            kind,
+            about.0.unwrap_or(Subject::Node(node)),
+            detail,
+        );
         Ok(Reply::Done)
     }
 }

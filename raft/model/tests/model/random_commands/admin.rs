@@ -18,6 +18,7 @@ impl RandomCommands {
         if self.rng.percent(20) {
             let (kind, detail) = (*self.rng.pick(&AlertKind::ALL), "\u{e4}".repeat(400));
             return Command::RaiseAlert(RaiseAlert {
+                about: Default::default(),
                 kind,
                 node: self.rng.below(3),
                 detail,
@@ -51,6 +52,8 @@ impl RandomCommands {
                 let expires_at = self.rng.percent(50).then(|| UnixMs(self.now + 500));
                 let workflows = workflows.into_iter().collect();
                 Command::CreateToken(CreateToken {
+                    views_all: Default::default(),
+                    creator: Default::default(),
                     name,
                     digest,
                     role,

@@ -47,6 +47,7 @@ pub(super) fn channel(args: &mut Args<'_>) -> Outcome<Channel> {
 pub(super) fn raise(args: &mut Args<'_>) -> Outcome<RaiseAlert> {
     let (kind, node) = (kind(required(args, "kind")?)?, next(args, "node")?);
     Ok(RaiseAlert {
+        about: Default::default(),
         kind,
         node,
         detail: args.next_pos().unwrap_or_default().to_owned(),
@@ -120,6 +121,8 @@ fn notice(notice: &Notification) -> String {
         Subject::Trigger { workflow, trigger } => format!("trigger {trigger} of {workflow}"),
         Subject::Worker { worker, name } => format!("{worker} {name}"),
         Subject::Node(node) => format!("node {node}"),
+        Subject::Namespace(name) => format!("namespace {name}"),
+        Subject::ObjectStore(()) => "the object store".to_owned(),
         Subject::Channel(channel) => format!("channel {channel}"),
     };
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };

@@ -21,6 +21,8 @@ pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
     workflows.extend((0..count).filter_map(|number| format!("w{number}").parse().ok()));
     let namespaces = Since(take(args, "namespace")?.into_iter().collect());
     Ok(CreateToken {
+        views_all: Default::default(),
+        creator: Default::default(),
         name,
         digest,
         role,

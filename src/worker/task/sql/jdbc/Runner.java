@@ -612,13 +612,30 @@ final class Runner {
             case DATE: return standard(time(rows, at, LocalDate.class));
             case TIME: return standard(time(rows, at, LocalTime.class));
             case DATE_TIME: return standard(time(rows, at, LocalDateTime.class));
-            case INSTANT: return standard(time(rows, at, OffsetDateTime.class));
+            case INSTANT: return standard(onServerCalendar(rows, at));
             case INTERVAL:
                 Object span = optional(() -> rows.getObject(at, Duration.class), null);
                 span = span != null ? span : optional(() -> rows.getObject(at, Period.class), null);
                 return standard(span != null ? span : rows.getObject(at));
             default: return standard(rows.getObject(at));
         }
+    }
+
+    /**
+     * Reads an instant. Before 1583, HSQLDB's SQL and its driver use different calendars. The date
+     * that SQL shows then counts, so that a copy notices the shift.
+     */
+    private static Object onServerCalendar(ResultSet rows, int at) throws SQLException {
+        Object value = time(rows, at, OffsetDateTime.class);
+        if (!(value instanceof OffsetDateTime) || ((OffsetDateTime) value).getYear() > 1582) {
+            return value;
+        }
+        OffsetDateTime read = (OffsetDateTime) value;
+        OffsetDateTime shown = optional(() -> {
+            String text = rows.getString(at).replaceFirst("([+-])(\\d):", "$10$2:");
+            return moment(text).atOffset(ZoneOffset.UTC);
+        }, read);
+        return Duration.between(read, shown).toDays() == 0 ? read : shown;
     }
 
     /** Reads a time as a class of java.time. The older classes depend on Java's zone. */

@@ -1,12 +1,34 @@
-//! Limits the version and the parameters of a call from another namespace. Like an operator, the caller must not
-//! avoid an approval or redirect a secret. It must not select a secret or inject commands either.
+//! Applies the safeguards to the runs that the leader starts for triggers and for other namespaces.
 
 use std::sync::Arc;
 
-use quorate_api::spec::safeguard::{ALLOW_OVERRIDES, Analysis, Gates, Surroundings, allowed};
+use quorate_api::check_unattended_start;
+use quorate_api::spec::safeguard::{ALLOW_OVERRIDES, Analysis, Surroundings, allowed};
+use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::workflow::{Approval, Call, Definition, ParamKind};
-use quorate_model::{Name, SettingKind, Settings, State};
+use quorate_model::{Command, Name, SettingKind, Settings, State};
+use quorate_raft::Node;
 use serde_json::{Map, Value};
+
+/// Checks the run of a trigger.
+pub(crate) fn check_triggered(node: &Node, start: &StartRun) -> Result<(), String> {
+    let WorkflowSource::Stored { name, version } = &start.source else { return Ok(()) };
+    // Apply rejects a version that no longer exists.
+    let Some(definition) = node.with_state(|state| state.version_definition(name, *version)) else {
+        return Ok(());
+    };
+    check_unattended_start(&|read| node.with_state(read), start, &definition)
+}
+
+/// Turns the run of a workflow trigger into a refusal, if [`check_triggered`] fails.
+pub(crate) fn refuse_unsafe(node: &Node, mut command: Command) -> Command {
+    if let Command::FireTrigger(fire) = &mut command
+        && let Ok(Err(reason)) = fire.start.as_ref().map(|start| check_triggered(node, start))
+    {
+        fire.start = Err(reason);
+    }
+    command
+}
 
 /// A caller without any role in the namespace of the called workflow.
 struct Outsider<'a>(&'a State);
@@ -34,36 +56,20 @@ impl Surroundings for Outsider<'_> {
     }
 }
 
-/// Refuses a call of a fixed version that would bypass an approval of the latest one.
-pub(super) fn check_version(state: &State, call: &Call, called: &Definition) -> Result<(), String> {
-    let outsider = Outsider(state);
-    let Some(version) = call.version else { return Ok(()) };
-    let latest = outsider.callee(&Call { version: None, ..call.clone() });
-    let Some(latest) = latest.filter(|latest| latest.source != called.source) else {
-        return Ok(());
-    };
-    Analysis::new(&outsider).gate_lacking_in(called, &latest).map_or(Ok(()), |gate| {
-        Err(format!(
-            "version {version} would bypass the approval of task {}, so another namespace may not \
-             call it; remove `version`",
-            latest.tasks[gate as usize].id
-        ))
-    })
-}
-
-/// Refuses a given parameter that the owner of the `called` workflow has not released.
-pub(super) fn check_params(
+/// Checks a call from another namespace. Unlike an operator, the caller must not select a secret or
+/// inject commands with the `given` parameters either.
+pub(crate) fn check_foreign_call(
     state: &State,
+    start: &StartRun,
     called: &Definition,
     given: &Map<String, Value>,
 ) -> Result<(), String> {
+    check_unattended_start(&|read| read(state), start, called)?;
     if given.is_empty() {
         return Ok(());
     }
     let outsider = Outsider(state);
     let analysis = Analysis::new(&outsider);
-    let conditions = analysis.conditions(called, &Gates::new(called, analysis.gates(called), true));
-    let destinations = analysis.destinations(called, false);
     let (allowed, pastes) = (allowed(called), analysis.script_injection(called).is_some());
     for (name, value) in given {
         let (input, param) = (format!("params.{name}"), called.params.get(name.as_str()));
@@ -75,10 +81,6 @@ pub(super) fn check_params(
             continue;
         } else if is_secret {
             "which secret is used"
-        } else if destinations.iter().any(|it| it.input == input) {
-            "where a secret is sent"
-        } else if conditions.iter().any(|it| it.input == input) {
-            "whether an approval is required"
         } else if pastes && !is_inert(value) {
             "the text of a script"
         } else {
