@@ -314,6 +314,8 @@ impl Session {
                 renewals.note_attempt();
                 // From now on, readers of its log wait for it to start.
                 self.logs.begin(start.dispatch.task, start.dispatch.attempt);
+                let (run, owner) = (start.dispatch.task.run, start.workflow.namespace());
+                self.logs.owners.send_modify(|all| drop(all.insert(run, owner)));
                 self.send_command(AgentCommand::Start(start))?;
             }
             ToWorker::Stop { dispatch, reason } => {

@@ -165,7 +165,8 @@ fn cause_worker_faults(cluster: &mut Cluster, watch: &Watch, disk: &Disk) {
     assert_eq!(cluster.client.await_end(&waiting), "failed");
     watch.fires("ChannelFails");
     nodes.iter().for_each(|name| run(cluster, &format!("worker eligible {name}")));
-    racing.terminate();
+    // With this clock, the keeper would outlive a worker that merely exits.
+    racing.power_off();
 }
 
 fn cause_storage_faults(cluster: &Cluster, watch: &Watch, disk: &Disk) {

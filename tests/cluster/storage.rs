@@ -17,12 +17,13 @@ use crate::harness::{Cluster, Gate, Options, SOON, skip, until};
 const FILL: &str = "head -c 500000000 /dev/zero >";
 
 /// A script that exhausts each size in a worker's report.
-const SCRIPTS: [(&str, &str); 5] = [
+const SCRIPTS: [(&str, &str); 6] = [
     ("temporary_bytes", "FILL $TMPDIR/big"),
     ("home_bytes", "FILL $HOME/big"),
     ("python_bytes", "mkdir -p $HOME/../venvs/env; FILL $HOME/../venvs/env/big"),
     ("task_bytes", "FILL big || sleep 600"),
-    ("log_bytes", "head -c 75000000 /dev/zero > kept; cp kept kept2"),
+    ("task_bytes", "exec 3> $TMPDIR/big; rm $TMPDIR/big; FILL&3 || sleep 600"),
+    ("log_bytes", "head -c 145000000 /dev/zero > kept"),
 ];
 
 /// The sizes in a report that are not stored files.
@@ -58,8 +59,7 @@ impl Testbed {
         let disks = [Disk::create(place.path(), "server")?, Disk::create(place.path(), "worker")?];
         let backups = disks[0].folder().join("backups").display().to_string();
         let settings = [
-            ("QUORATE_RETENTION_INTERVAL", "500ms"),
-            ("QUORATE_BACKUP_DIR", &backups),
+            ("QUORATE_BACKUP_DIR", &*backups),
             ("QUORATE_BACKUP_EVERY", "2s"),
             ("QUORATE_BACKUP_KEEP", "1"),
             ("QUORATE_HTTP_ALLOW", "127.0.0.0/8"),
@@ -108,16 +108,15 @@ impl Testbed {
 
     /// Lets a new namespace exhaust something, and checks what the others and the operators see.
     fn round(&self, name: &str, exhaust: impl Fn()) {
+        let blames = format!("namespace {name} stores too much");
+        let is_blamed = || self.pager.requests().iter().any(|it| it.body.contains(&blames));
         let free = self.disks.each_ref().map(Disk::free_bytes);
         self.run(&format!("namespace create {name} --max-stored-bytes 30Mi"));
         exhaust();
         let backups = self.backups();
         assert_eq!(self.submit("shop", &json!({"run": "echo sold"})), 0, "after {name}");
         until(SOON, "a backup is written", || (!self.backups().is_subset(&backups)).then_some(()));
-        until(SOON, &format!("an alert names {name}"), || {
-            let blames = format!("namespace {name} stores too much");
-            self.pager.requests().iter().any(|it| it.body.contains(&blames)).then_some(())
-        });
+        until(SOON, &format!("an alert names {name}"), || is_blamed().then_some(()));
         self.run(&format!("namespace rm {name} --all"));
         until(Duration::from_secs(90), &format!("the space of {name} returns"), || {
             self.disks
@@ -140,8 +139,8 @@ impl Testbed {
         (0..20).map(deploy).find(|(code, _)| *code != 0).expect("a deployment is refused").1
     }
 
-    fn exhaust_with(&self, (field, script): (&str, &str)) {
-        let name = field.trim_end_matches("_bytes");
+    fn exhaust_with(&self, (at, (field, script)): (usize, (&str, &str))) {
+        let name = &format!("{}{at}", field.trim_end_matches("_bytes"));
         let workflow = json!({"run": script.replace("FILL", FILL), "artifacts": ["kept*"]});
         let file = self.file("fill.yaml", workflow.to_string());
         self.round(name, || {
@@ -172,7 +171,7 @@ fn temporary_file_that_fills_a_worker_stops_no_other_namespace() {
         Err(reason) => return skip(&reason),
     };
     assert_eq!(testbed.submit("shop", &json!({"run": "echo 7 > $TMPDIR/passed"})), 0);
-    testbed.exhaust_with(SCRIPTS[0]);
+    testbed.exhaust_with((0, SCRIPTS[0]));
     let reader = json!({"run": "grep 7 $TMPDIR/passed"});
     assert_eq!(testbed.submit("shop", &reader), 0);
     testbed.run("cluster gc");
@@ -199,7 +198,7 @@ fn no_kind_of_file_lets_a_namespace_stop_another() {
         Ok(testbed) => testbed,
         Err(reason) => return skip(&reason),
     };
-    SCRIPTS.into_iter().for_each(|script| testbed.exhaust_with(script));
+    SCRIPTS.into_iter().enumerate().for_each(|script| testbed.exhaust_with(script));
     testbed.round("project", || {
         assert!(testbed.deploy_until_refused("project").contains("its quota of 30.0 MiB"));
     });

@@ -45,7 +45,8 @@ impl fmt::Display for Paint {
 pub(crate) fn paint(state: &str) -> Paint {
     match state {
         "succeeded" | "live" | "good" => GREEN,
-        "failed" | "timed_out" | "lost" | "upstream_failed" | "gone" | "quarantined" | "bad" => RED,
+        "failed" | "timed_out" | "lost" | "upstream_failed" | "gone" | "quarantined"
+        | "blocked" | "bad" => RED,
         "running" => BLUE,
         "retrying" | "stopping" | "paused" | "cancelled" | "draining" | "drained" | "poor"
         | "missing" | "incomplete" | "stale" => YELLOW,

@@ -227,6 +227,7 @@ pub(crate) fn state_of(worker: &WorkerView) -> &'static str {
     match worker.state {
         WorkerState::Live if worker.quarantine.is_some() => "quarantined",
         WorkerState::Live if worker.eligible => "live",
+        WorkerState::Live if worker.drain.is_none() && worker.leaving_since.is_none() => "blocked",
         WorkerState::Live if worker.running > 0 => "draining",
         WorkerState::Live => "drained",
         WorkerState::Gone => "gone",

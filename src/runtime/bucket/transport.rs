@@ -104,6 +104,9 @@ impl Transport {
             quick_xml::de::from_reader(&response.body()[..]).unwrap_or_default();
         let code: String = code.chars().filter(char::is_ascii_alphanumeric).take(64).collect();
         let fix = match code.as_str() {
+            "NoSuchKey" if request.url.query().is_some() => {
+                "; remove the bucket from the endpoint's path"
+            }
             "NoSuchKey" => return Ok(response),
             "InvalidAccessKeyId" => "; check the access key ID",
             "SignatureDoesNotMatch" => "; check the secret access key",

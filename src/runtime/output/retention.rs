@@ -23,6 +23,7 @@ use quorate_model::workflow::RetentionSpec;
 use quorate_model::{DurationMs, FormatVersion, Name, Namespace, RunId};
 use quorate_raft::{DiskUsage, platform};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use selection::{Measured, Removal};
 
@@ -34,6 +35,9 @@ const CONFIRMED_RUNS_MAX: usize = 500;
 
 /// A sweep walks all files, so the pause after it is this many times as long as the walk took.
 const PAUSE_FACTOR: u32 = 100;
+
+/// The same while the disk is full.
+const URGENT_PAUSE_FACTOR: u32 = 5;
 
 /// The longest pause that [`PAUSE_FACTOR`] can cause.
 const PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
@@ -182,6 +186,17 @@ pub trait RunDirectories: Send + Sync + 'static {
         false
     }
 
+    /// Returns the namespaces of the runs that the cluster still needs, as far as they are known.
+    /// Those of all other runs may be forgotten.
+    fn owners(&self, _needed: &BTreeSet<RunId>) -> BTreeMap<RunId, Namespace> {
+        BTreeMap::new()
+    }
+
+    /// Returns the signal that the disk is full, which brings the next sweep forward.
+    fn sweep_soon(&self) -> Arc<Notify> {
+        Arc::default()
+    }
+
     /// Learns from a sweep how many bytes each namespace keeps, and how many it has lost because
     /// the disk is filling up.
     fn note_usage(&self, _usage: BTreeMap<Namespace, Usage>) {}
@@ -194,6 +209,7 @@ pub trait RunDirectories: Send + Sync + 'static {
 pub async fn enforce_retention(store: Weak<impl RunDirectories>, advisor: &dyn Advisor) {
     let mut retry = RETRY_MIN;
     while let Some(store) = store.upgrade() {
+        let (began, sweep_soon) = (Instant::now(), store.sweep_soon());
         let pause = match sweep(store, advisor).await {
             Ok(pause) => {
                 retry = RETRY_MIN;
@@ -208,7 +224,12 @@ pub async fn enforce_retention(store: Weak<impl RunDirectories>, advisor: &dyn A
                 std::mem::replace(&mut retry, next)
             }
         };
-        tokio::time::sleep(pause).await;
+        let took = began.elapsed();
+        let early = async {
+            sweep_soon.notified().await;
+            tokio::time::sleep(RETRY_MIN + took * URGENT_PAUSE_FACTOR).await;
+        };
+        let _ = tokio::time::timeout(pause, early).await;
     }
 }
 
@@ -223,7 +244,7 @@ async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result
     let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
     let bytes_max = disk.map_or(answer.bytes_max, |disk| selection::fit(answer.bytes_max, disk));
     let judged: Vec<_> = runs.into_iter().zip(answer.runs).collect();
-    let sizes: Vec<_> = judged.iter().filter_map(owned_size).collect();
+    let sizes = owned_sizes(&*store, &judged);
     let due = selection::select(judged, bytes_max, SystemTime::now());
     store.note_usage(usage(sizes, &due, (bytes_max < answer.bytes_max).then_some(bytes_max)));
     for batch in due.chunks(CONFIRMED_RUNS_MAX) {
@@ -241,9 +262,20 @@ async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result
     Ok(pause.max(Duration::from_millis(answer.interval.0)))
 }
 
-fn owned_size((run, verdict): &(Measured, Verdict)) -> Option<(RunId, Namespace, u64)> {
-    let Verdict::Finished(limits) = verdict else { return None };
-    Some((run.id, limits.quota.as_ref()?.0.namespace(), run.bytes))
+fn owned_sizes(
+    store: &impl RunDirectories,
+    judged: &[(Measured, Verdict)],
+) -> Vec<(RunId, Namespace, u64)> {
+    let needed = judged.iter().filter(|(_, verdict)| *verdict == Verdict::InUse);
+    let owners = store.owners(&needed.map(|(run, _)| run.id).collect());
+    let owned = |(run, verdict): &(Measured, Verdict)| {
+        let owner = match verdict {
+            Verdict::Finished(limits) => limits.quota.as_ref()?.0.namespace(),
+            Verdict::InUse | Verdict::Deleted => owners.get(&run.id)?.clone(),
+        };
+        Some((run.id, owner, run.bytes))
+    };
+    judged.iter().filter_map(owned).collect()
 }
 
 /// Sums the sizes by namespace. `lowered` is the size limit, if the disk's state has lowered it.

@@ -9,7 +9,7 @@ mod last_error;
 pub(crate) mod queue;
 mod seal;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -96,6 +96,9 @@ pub(crate) struct Logs {
     running: Mutex<HashMap<(TaskId, Attempt), Arc<Follow>>>,
     /// Finished attempts that are not replicated yet.
     pub(super) uncopied: ReplicationQueue,
+    /// The namespace of each run that has had a task here, while the cluster needs its files.
+    pub(super) owners: watch::Sender<BTreeMap<RunId, Namespace>>,
+    pub(super) sweep_soon: Arc<Notify>,
     /// The result of the last sweep.
     pub(super) usage: watch::Sender<BTreeMap<Namespace, retention::Usage>>,
 }
@@ -107,6 +110,17 @@ impl RunDirectories for Logs {
 
     fn is_in_use(&self, run: RunId) -> bool {
         self.with_running(|running| running.keys().any(|(task, _)| task.run == run))
+    }
+
+    fn owners(&self, needed: &BTreeSet<RunId>) -> BTreeMap<RunId, Namespace> {
+        let running: BTreeSet<_> = self.with_running(|all| all.keys().map(|it| it.0.run).collect());
+        self.owners
+            .send_modify(|all| all.retain(|run, _| needed.contains(run) || running.contains(run)));
+        self.owners.borrow().clone()
+    }
+
+    fn sweep_soon(&self) -> Arc<Notify> {
+        Arc::clone(&self.sweep_soon)
     }
 
     fn note_usage(&self, usage: BTreeMap<Namespace, retention::Usage>) {
@@ -126,6 +140,8 @@ impl Logs {
             log_bytes_max,
             running: Mutex::default(),
             uncopied: ReplicationQueue::default(),
+            owners: watch::Sender::default(),
+            sweep_soon: Arc::default(),
             usage: watch::Sender::default(),
         }
     }

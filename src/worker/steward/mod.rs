@@ -8,6 +8,7 @@ mod load;
 mod policy;
 mod sweep;
 mod tree;
+mod unlinked;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -80,6 +81,9 @@ impl Steward {
         loop {
             let (began, orders, dir) = (Instant::now(), self.orders(), self.dir.clone());
             let (allowances, is_full) = (self.allowances.borrow().clone(), self.is_disk_full());
+            if is_full {
+                self.probe.logs.sweep_soon.notify_one();
+            }
             let swept = platform::blocking(move || {
                 let disk = DiskUsage::of(&dir).ok().filter(|_| is_full);
                 (sweeper.sweep(allowances.as_ref(), disk.map(|it| it.bytes_total)), sweeper)

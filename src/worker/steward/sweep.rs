@@ -13,6 +13,7 @@ use quorate_wire::view::NamespaceFiles;
 
 use super::policy::{Cause, Place, Rules};
 use super::tree::{Folder, Size, measure};
+use super::unlinked;
 use crate::isolation::{GUEST_HOME, GUEST_TEMPORARY, Isolator, NAMESPACES, Owner, owner_of};
 use crate::project::Stager;
 use crate::retention::trusts_deletions;
@@ -80,7 +81,12 @@ impl Sweeper {
         let taken = self.workspaces.taken();
         let occupants = self.isolator.occupants().clone();
         let running = taken.iter().filter_map(|number| occupants.get(number));
-        let mut running: Vec<_> = running.map(|it| (measure(&it.workspace).bytes, it)).collect();
+        let held = full_disk.map(|_| unlinked::held_on(&self.dir)).unwrap_or_default();
+        let size = |workspace: &Path| {
+            let own = held.iter().filter(|(marker, _)| marker.starts_with(workspace));
+            measure(workspace).bytes + own.map(|(_, bytes)| bytes).sum::<u64>()
+        };
+        let mut running: Vec<_> = running.map(|it| (size(&it.workspace), it)).collect();
         running.sort_by_key(|(bytes, _)| *bytes);
         for (bytes, occupant) in running {
             let files = all.entry(occupant.owner.clone()).or_default();

@@ -53,7 +53,7 @@ pub struct NamespaceFiles {
     pub namespace: Namespace,
     /// Log index at which the namespace was created.
     pub created_index: u64,
-    /// Logs and artifacts of finished runs.
+    /// Logs and artifacts of the runs that have no running task on the worker.
     pub log_bytes: u64,
     /// Working directories of running tasks.
     pub task_bytes: u64,

@@ -76,7 +76,9 @@ pub(super) async fn run(
     let is_token = |it: &Access, name: &String| it.kind == Kind::Token && it.name == *name;
     if let Some(name) = args.kept.iter().find(|name| !all.iter().any(|it| is_token(it, name))) {
         let failure = Failure::new(Exit::NotFound, format!("{} has no token {name}", args.who));
-        return Err(failure.hint("pass --dry-run without --keep-token to list them").into());
+        let own: Vec<_> =
+            all.iter().filter(|it| it.kind == Kind::Token).map(|it| &*it.name).collect();
+        return Err(failure.hint(format!("the tokens are: {}", own.join(", "))).into());
     }
     all.retain(|it| !args.kept.iter().any(|name| is_token(it, name)));
     if !unknown.is_empty() {
@@ -152,7 +154,7 @@ async fn warn_of_created(client: &Client, typed: &str) -> anyhow::Result<()> {
     for record in client.clone().with_all_namespaces().audit(&query).await?.items {
         if is_person(typed, &record.who) && existing.remove(&record.subject) {
             eprint_warning(format_args!(
-                "{} created {}, which stays; replace its secret",
+                "{} created {}, which stays; remove or replace it unless it is still needed",
                 record.who, record.subject
             ));
         }
