@@ -9,8 +9,13 @@ from pathlib import Path
 # No file can exist below /dev/null, so code that queries Airflow's database fails.
 NO_DATABASE = "sqlite:////dev/null/quorate-has-no-airflow-database"
 
+# Holds the DAG folder relative to the root, if the user's configuration names an unusual one.
+DAGS_FOLDER = "AIRFLOW__QUORATE__DAGS_FOLDER"
+
 
 def dags_folder(root: Path) -> Path:
+    if named := os.environ.get(DAGS_FOLDER):
+        return root / named
     return root / "dags" if (root / "dags").is_dir() else root
 
 
@@ -25,6 +30,9 @@ def environment(root: Path, home: Path) -> dict[str, str]:
         "AIRFLOW__CORE__PLUGINS_FOLDER": str(root / "plugins"),
         "AIRFLOW__CORE__LOAD_EXAMPLES": "False",
         "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": NO_DATABASE,
+        # Cosmos would write these caches to variables while a file loads.
+        "AIRFLOW__COSMOS__ENABLE_CACHE_DBT_LS": "False",
+        "AIRFLOW__COSMOS__ENABLE_CACHE_DBT_YAML_SELECTORS": "False",
         # A task's stdin is a socket. At level 0, `bash -c` would take that for a remote login and
         # read ~/.bashrc, which may put another Python first on PATH.
         "SHLVL": "1",

@@ -246,11 +246,10 @@ class Snapshot:
         self._known = known
 
     def variable(self, key: str) -> str | None:
-        subject = ("variable", key, "VAR")
         for name in variable_names(key):
-            if secret := self._find("secrets", SECRET_PREFIX + name, subject):
+            if secret := self._find("secrets", SECRET_PREFIX + name):
                 return unpadded(secret["value"])
-            if plain := self._find("variables", name, subject):
+            if plain := self._find("variables", name):
                 return variable_text(plain["value"])
         return None
 
@@ -258,15 +257,14 @@ class Snapshot:
         return variable_keys(self._known.get("variables", {}), self._known.get("secrets", {}))
 
     def connection(self, conn_id: str) -> Json | None:
-        stored = self._find("connections", stored_name(conn_id), ("connection", conn_id, "CONN"))
+        stored = self._find("connections", stored_name(conn_id))
         return airflow_connection(conn_id, stored) if stored else None
 
-    def _find(self, kind: str, name: str, subject: tuple[str, str, str]) -> Any:
+    def connection_ids(self) -> list[str]:
+        return variable_keys(self._known.get("connections", {}), [])
+
+    def _find(self, kind: str, name: str) -> Any:
         found = self._known.get(kind, {}).get(name, {})
         if found is None:
-            noun, key, prefix = subject
-            raise Hidden(
-                f"the file reads the {noun} {key!r} while it is parsed, but only tasks may read its "
-                f"value; read it inside a task, or set AIRFLOW_{prefix}_{key.upper()} for this command"
-            )
+            raise Hidden(f"only tasks may read {name}")
         return found

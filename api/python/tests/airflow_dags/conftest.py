@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import functools
 import os
+import subprocess
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from cluster import Node, started
+from cluster import BINARY, Node, started
 
 from .harness import Airflow, Quorate
 
@@ -50,7 +51,10 @@ def newest_airflow(find_airflow: Find) -> Airflow:
 
 @pytest.fixture(scope="session")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    with started(tmp_path_factory.mktemp("server") / "data", "server", "--no-tokens") as node:
+    folder = tmp_path_factory.mktemp("server")
+    subprocess.run([BINARY, "secret", "new-key", folder / "keys"], check=True, capture_output=True)
+    flags = ["--no-tokens", f"--secret-keys={folder / 'keys'}"]
+    with started(folder / "data", "server", *flags) as node:
         yield node
 
 

@@ -179,5 +179,5 @@ def test_dag_reads_settings_while_parsed_and_in_a_hook(airflow: Airflow, quorate
     assert (home / "native.txt").read_text() == "hush"
 
     write_files(home, {"dags/reads.py": DAG.replace("task.name", "api_token")})
-    with pytest.raises(AssertionError, match="only tasks may read"):
+    with pytest.raises(AssertionError, match="only tasks may read it"):
         quorate.apply(airflow, home / "dags")

@@ -8,7 +8,8 @@ use quorate_client::Client;
 use quorate_model::Name;
 use quorate_wire::view::EnvironmentDefinition;
 
-use super::folder::{FolderArgs, Request, WorkerArgs};
+use super::folder::{Folder, FolderArgs, Request, WorkerArgs};
+use super::settings::SecretArgs;
 use crate::commands::workflows::apply::{Deployment, Options, deploy_all, undefined};
 use crate::commands::workflows::notices::shared_with;
 use crate::commands::workflows::settings::Declarations;
@@ -37,6 +38,11 @@ pub struct ApplyArgs {
     workers: WorkerArgs,
     #[command(flatten)]
     target: TargetArgs,
+    #[command(flatten)]
+    exports: SecretArgs,
+    /// Store the DAGs that are accepted, and list the others
+    #[arg(long, conflicts_with = "prune")]
+    skip_refused: bool,
     /// Delete every DAG in the namespace that this folder does not define; other workflows stay
     #[arg(long, conflicts_with = "dags")]
     prune: bool,
@@ -62,14 +68,11 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         workers: args.workers.clone(),
         settings: vec![super::settings::snapshot(&client).await?],
         declared: declared.variables(),
+        exports: Some(args.exports.read(&args.folder.python())?.snapshot()),
     })?;
     folder.choose(&args.dags, dir)?;
     folder.report(dir);
-    if folder.is_refused() {
-        let failure = Failure::new(Exit::Error, "nothing was applied, because of the errors above");
-        let hint = "fix them, list their files in .airflowignore, or choose other DAGs with --dag";
-        return Err(failure.hint(hint).into());
-    }
+    check_refusals(&folder, args.skip_refused)?;
     let (documents, mut workflows): (Vec<_>, Vec<_>) =
         folder.dags.into_iter().filter_map(|dag| dag.accepted).unzip();
     workflows.iter_mut().for_each(|it| destination::place(&mut it.parsed, &to.namespace));
@@ -94,6 +97,25 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     let options =
         Options { prune: args.prune, selector, dry_run: args.dry_run, output: args.output };
     Box::pin(deploy_all(global, &options, all, &Found::default())).await
+}
+
+/// Fails if a DAG is refused, unless the user asked for the others.
+fn check_refusals(folder: &Folder, may_skip: bool) -> Result<(), Failure> {
+    if !folder.is_refused() {
+        return Ok(());
+    }
+    let has_others = folder.dags.iter().any(|it| it.accepted.is_some());
+    if may_skip && has_others {
+        let refused = Vec::from_iter(folder.refused()).join(", ");
+        eprint_warning(format_args!("left out, because of the errors above: {refused}"));
+        return Ok(());
+    }
+    let hint = if has_others {
+        "fix them, list their files in .airflowignore, or store the other DAGs with --skip-refused"
+    } else {
+        "fix them, or list their files in .airflowignore"
+    };
+    Err(Failure::new(Exit::Error, "nothing was applied, because of the errors above").hint(hint))
 }
 
 /// Returns the variables of `--environment`. Without a client, only a declared one is known.

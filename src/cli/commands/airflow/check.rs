@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::apply::environment;
 use super::folder::{Dag, Folder, FolderArgs, Request, WorkerArgs};
-use super::problem::shown;
+use super::problem::{render_all, shown};
 use super::settings::{ExportArgs, snapshot};
 use crate::commands::workflows::settings::Declarations;
 use crate::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json};
@@ -62,6 +62,7 @@ pub async fn check(global: &Global, args: CheckArgs) -> anyhow::Result<Exit> {
     let declared = Declarations::load_for(&args.folder.projects()?, &to)?;
     let client = if args.cluster { Some(to.client(global).await?) } else { None };
     let exports = args.exports.read(&args.folder.python())?;
+    exports.warn_about_overrides(&declared);
     let mut settings = vec![exports.snapshot()];
     if let Some(client) = &client {
         settings.push(snapshot(client).await?);
@@ -71,6 +72,7 @@ pub async fn check(global: &Global, args: CheckArgs) -> anyhow::Result<Exit> {
         env: environment(client.as_ref(), &args.workers, &declared).await?,
         workers: args.workers.clone(),
         settings,
+        exports: Some(exports.snapshot()),
         declared: exports.over(declared.variables()),
     })?;
     folder.choose(&args.dags, dir)?;
@@ -110,7 +112,7 @@ fn task_count(dag: &Dag) -> usize {
 
 fn print_text(out: &mut dyn Write, folder: &Folder, dir: &Path) -> io::Result<()> {
     let Folder { airflow, dags, problems, .. } = folder;
-    problems.iter().try_for_each(|problem| out.write_all(problem.render(dir).as_bytes()))?;
+    out.write_all(render_all(problems, dir).concat().as_bytes())?;
     for dag in dags {
         let file = shown(dir, &dag.file);
         let (file, id) = (escape::line(&file), escape::line(&dag.id));

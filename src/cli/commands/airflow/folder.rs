@@ -11,7 +11,7 @@ use quorate_spec::{Code, Diagnostic, Severity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::problem::{Problem, shown};
+use super::problem::{self, Problem, shown};
 use crate::render::stdio::eprint_text;
 use crate::session::document::{self, Document};
 use crate::session::exit::{Exit, Failure};
@@ -90,6 +90,8 @@ pub(super) struct Request {
     pub(super) settings: Vec<Value>,
     /// The variables of the project file.
     pub(super) declared: BTreeMap<Name, Value>,
+    /// A snapshot of the export files, which supplies the values that only tasks may read.
+    pub(super) exports: Option<Value>,
 }
 
 /// A failure that concerns no single file.
@@ -249,8 +251,16 @@ impl Folder {
             || self.dags.iter().any(|it| it.accepted.is_none())
     }
 
+    /// Lists the DAGs that are refused, and the files that did not load.
+    pub(super) fn refused(&self) -> BTreeSet<String> {
+        let dags = self.dags.iter().filter(|it| it.accepted.is_none()).map(|it| it.id.clone());
+        let has_dag = |file: &Path| self.dags.iter().any(|dag| dag.file.starts_with(file));
+        let files = self.problems.iter().filter(|it| it.is_error() && !has_dag(&it.file));
+        dags.chain(files.map(|it| it.file.display().to_string())).collect()
+    }
+
     /// Prints the problems to stderr.
     pub(super) fn report(&self, dir: &Path) {
-        self.problems.iter().for_each(|problem| eprint_text(problem.render(dir).trim_end()));
+        problem::render_all(&self.problems, dir).iter().for_each(|it| eprint_text(it.trim_end()));
     }
 }

@@ -1,14 +1,16 @@
 //! Errors and warnings about DAG files.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use quorate_spec::{Code, Diagnostic, Severity, render_ansi};
 use serde::{Deserialize, Serialize};
 
+use crate::render::output::counted;
 use crate::session::python_file::span_of;
 use crate::session::text_file;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Problem {
     pub(super) severity: Severity,
     /// `None` if the problem concerns a whole file or the folder.
@@ -18,6 +20,9 @@ pub(super) struct Problem {
     pub(super) line: Option<u32>,
     pub(super) message: String,
     pub(super) help: Option<String>,
+    /// A summary and a name. Problems with the same summary are shown as one list of names.
+    #[serde(default, skip_serializing)]
+    listed: Option<(String, String)>,
 }
 
 impl Problem {
@@ -26,18 +31,28 @@ impl Problem {
         // All DAGs ship the same files.
         if pointer.starts_with("/files") {
             let message = message.replace("`files`", "the bundle");
-            return Self { severity, dag: None, file: PathBuf::new(), line: None, message, help };
+            let file = PathBuf::new();
+            return Self { severity, dag: None, file, line: None, message, help, listed: None };
         }
         let (dag, line) = (Some(dag.to_owned()), span.map(|span| span.line));
-        Self { severity, dag, file: file.to_owned(), line, message, help }
+        Self { severity, dag, file: file.to_owned(), line, message, help, listed: None }
     }
 
     pub(super) fn is_error(&self) -> bool {
         self.severity == Severity::Error
     }
 
+    /// Whether one message can report both problems. An error needs its own line of source.
+    fn is_like(&self, other: &Self) -> bool {
+        match (&self.listed, &other.listed) {
+            (Some((summary, _)), Some((other, _))) => summary == other,
+            (None, None) if self.is_error() => false,
+            _ => (self.severity, &self.message) == (other.severity, &other.message),
+        }
+    }
+
     /// Formats the problem with its line of source.
-    pub(super) fn render(&self, dir: &Path) -> String {
+    fn render(&self, dir: &Path) -> String {
         let path = shown(dir, &self.file);
         let text = text_file::read_lossy(Path::new(&path)).unwrap_or_default();
         let prefix = self.dag.as_ref().map(|id| format!("DAG {id}: ")).unwrap_or_default();
@@ -45,6 +60,36 @@ impl Problem {
         (found.span, found.help) = (self.line.map(|line| span_of(&text, line)), self.help.clone());
         render_ansi(&[found], &path, &text)
     }
+}
+
+/// Formats the problems, and merges those that many files share.
+pub(super) fn render_all(problems: &[Problem], dir: &Path) -> Vec<String> {
+    let mut groups: Vec<(&Problem, Vec<&Problem>)> = Vec::new();
+    for problem in problems {
+        match groups.iter_mut().find(|(first, _)| first.is_like(problem)) {
+            Some((_, all)) => all.push(problem),
+            None => groups.push((problem, vec![problem])),
+        }
+    }
+    groups.iter().map(|(first, all)| merge(first, all).render(dir)).collect()
+}
+
+fn merge(first: &Problem, all: &[&Problem]) -> Problem {
+    let mut merged = first.clone();
+    if all.len() == 1 || first.file == Path::new("") {
+        return merged;
+    }
+    if let Some((summary, _)) = &first.listed {
+        let names: BTreeSet<_> =
+            all.iter().filter_map(|it| Some(&*it.listed.as_ref()?.1)).collect();
+        merged.message = format!("{summary}: {}", Vec::from_iter(names).join(", "));
+        (merged.dag, merged.file, merged.line) = (None, PathBuf::new(), None);
+    } else {
+        let others = counted(all.len() - 1, "other place");
+        merged.message =
+            format!("{} (also in {others}; -o json of `check` lists all)", first.message);
+    }
+    merged
 }
 
 /// Returns the path of a file in `dir`, as messages show it.

@@ -34,6 +34,7 @@ impl LocalDags {
         declared: &Declarations,
     ) -> anyhow::Result<(Document, LocalWorkflow, Self)> {
         let mut exports = files.read(&args.python())?;
+        exports.warn_about_overrides(declared);
         for (name, value) in &params.vars {
             let name = quorate_spec::check_identifier(name).map_err(anyhow::Error::msg)?;
             exports.set_variable(name, value);

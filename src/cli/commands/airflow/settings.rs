@@ -14,7 +14,8 @@ use quorate_wire::view::{Connection, ConnectionView, Content, Secret, Variable};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::render::stdio::{eprint_line, stdout};
+use crate::commands::workflows::settings::Declarations;
+use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
 use crate::session::{connect, python, text_file};
@@ -31,6 +32,24 @@ pub struct ExportArgs {
     /// File from `airflow pools export`
     #[arg(long, value_name = "FILE")]
     pools: Option<PathBuf>,
+}
+
+/// The export files from which `apply` takes the values that it may not read from the cluster.
+#[derive(Debug, clap::Args)]
+pub(super) struct SecretArgs {
+    /// File from `airflow variables export`, for the secrets that DAG files read while they load
+    #[arg(long, value_name = "FILE")]
+    variables: Option<PathBuf>,
+    /// File from `airflow connections export`, for the connections that they read while they load
+    #[arg(long, value_name = "FILE")]
+    connections: Option<PathBuf>,
+}
+
+impl SecretArgs {
+    pub(super) fn read(&self, interpreter: &Path) -> anyhow::Result<Exports> {
+        let (variables, connections) = (self.variables.clone(), self.connections.clone());
+        ExportArgs { variables, connections, pools: None }.read(interpreter)
+    }
 }
 
 /// Arguments of `quorate airflow import`.
@@ -135,6 +154,21 @@ impl Exports {
     pub(super) fn set_variable(&mut self, name: Name, value: &str) {
         let (value, padded) = (value.to_owned(), value.to_owned());
         self.variables.insert(name, ExportedVariable { value, padded, is_sensitive: false });
+    }
+
+    /// Names the declared settings that the files replace. They may be those of a test target.
+    pub(super) fn warn_about_overrides(&self, declared: &Declarations) {
+        let variables = self.variables.keys().map(|name| ("variable", name));
+        let all = variables.chain(self.connections.keys().map(|name| ("connection", name)));
+        let replaced = all.filter(|(kind, name)| declared.has(kind, name));
+        let names: Vec<_> = replaced.map(|(kind, name)| format!("{kind} {name}")).collect();
+        if !names.is_empty() {
+            eprint_warning(format_args!(
+                "the exports replace these settings of the project file: {}; to use the project's, \
+                 remove them from the exports",
+                names.join(", ")
+            ));
+        }
     }
 
     /// Returns the declared variables that the files do not override.

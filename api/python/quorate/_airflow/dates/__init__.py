@@ -7,7 +7,7 @@ inherit, says how the other dates follow, so that no DAG file is needed to read 
 
 from .cron import Unsupported
 from .runs import NO_DATE_LABEL, RUN_ID_LABEL, RunDates, logical_times, of_run
-from .timetable import Plan, plan
+from .timetable import Plan, plan, summary
 
 __all__ = [
     "NO_DATE_LABEL",
@@ -18,4 +18,5 @@ __all__ = [
     "logical_times",
     "of_run",
     "plan",
+    "summary",
 ]

@@ -58,6 +58,11 @@ def plan(dag: Any, now: datetime | None = None) -> Plan:
     return found
 
 
+def summary(dag: Any) -> str:
+    """Return Airflow's short form of a DAG's schedule, such as its cron pattern."""
+    return str(scheduler_timetable(dag.timetable).summary)
+
+
 def scheduler_timetable(timetable: Any) -> Any:
     """Return the class with the logic. From Airflow 3.2, a DAG holds only a description."""
     if not type(timetable).__module__.startswith("airflow.sdk."):

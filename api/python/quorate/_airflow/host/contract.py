@@ -42,9 +42,9 @@ def version_problem(release: str, api_version: str) -> str | None:
     )
 
 
-def workflow_env(dag: Any, file: str) -> dict[str, str]:
+def workflow_env(dag: Any, file: str, schedule: str) -> dict[str, str]:
     """Return the workflow's `env`. `file` is relative to the DAG folder."""
-    spec: Json = {"id": dag.dag_id, "file": file, "structure": structure(dag)}
+    spec: Json = {"id": dag.dag_id, "file": file, "structure": structure(dag), "schedule": schedule}
     for name, group in dag.task_group.get_task_group_dict().items():
         members = {task.task_id for task in group.iter_tasks()}
         if name and members != {one for one in dag.task_dict if one.startswith(f"{name}.")}:

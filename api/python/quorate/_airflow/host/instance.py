@@ -37,6 +37,9 @@ class Instance:
     paired: list[str] = field(default_factory=list)
     gathered: dict[str, Formula] = field(default_factory=dict)
     depends_on_past: bool = False
+    # The DAG's schedule and the defaults of its params when it was applied.
+    schedule: str | None = None
+    defaults: Json = field(default_factory=dict)
     conf: Json = field(default_factory=dict)
     # What the previous attempt left when it asked to be started again.
     saved: Json = field(default_factory=dict)
@@ -47,6 +50,7 @@ class Instance:
     @classmethod
     def from_environment(cls, text: str) -> Instance:
         env, task, dag = os.environ, json.loads(text), _object("DAG_SPEC")
+        defaults = _object("DAG_PARAM_DEFAULTS")
         return cls(
             dag["id"],
             dag["file"],
@@ -61,7 +65,9 @@ class Instance:
             paired=task.get("paired", []),
             gathered=task.get("gathered", {}),
             depends_on_past=task.get("past", False),
-            conf=conf_of(_object("DAG_PARAMS"), _object("DAG_PARAM_DEFAULTS"), _object("DAG_CONF")),
+            schedule=dag.get("schedule"),
+            defaults=defaults,
+            conf=conf_of(_object("DAG_PARAMS"), defaults, _object("DAG_CONF")),
             saved={"started": now().isoformat(), **_object("QUORATE_STATE")},
         )
 

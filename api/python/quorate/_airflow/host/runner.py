@@ -19,10 +19,13 @@ import os
 import signal
 import sys
 import traceback
+from functools import partial
+from pathlib import Path
 from typing import IO, Any
 from urllib.parse import quote
 
-from . import contract, deferral, sdk
+from .. import listeners
+from . import contract, deferral, drift, sdk
 from .contract import Json
 from .instance import Instance, now
 
@@ -77,8 +80,13 @@ class Runner:
             except deferral.Pause as pause:
                 self._note(pause=pause.seconds)
                 sys.exit(0)
-        children = sorted(ti.task.downstream_task_ids)
+        for warning in drift.since_apply(me, ti.task.dag):
+            log.warning(warning)
+        children, root = sorted(ti.task.downstream_task_ids), Path(os.environ["AIRFLOW_HOME"])
+        known = drift.files(root)
         state, message, error = self._airflow["run"](ti, context, log)
+        if children and (left := drift.files(root) - known):
+            log.warning(drift.left_behind(left))
         if any(base.__name__ == "SkipMixin" for base in type(ti.task).__mro__):
             self._note(children=children)
         if error is not None:
@@ -109,9 +117,16 @@ class Runner:
         callbacks = getattr(ti.task.dag, f"on_{me.callback}_callback") or []
         context["reason"] = me.saved["reason"]
         ti.state = me.saved["state"] and sdk.models.TaskInstanceState(me.saved["state"])
-        for callback in callbacks if isinstance(callbacks, list) else [callbacks]:
+        ti.hostname = ti.hostname or sdk.client.get_hostname()
+        callbacks = callbacks if isinstance(callbacks, list) else [callbacks]
+        calls, root = [partial(it, context) for it in callbacks], Path(os.environ["AIRFLOW_HOME"])
+        if listeners.may_exist(root):
+            given = {"dag_run": context["dag_run"], "msg": me.saved["reason"]}
+            found = listeners.find(root, listeners.ENDINGS[str(me.callback)])
+            calls += [partial(it.function, *(given[name] for name in it.argnames)) for it in found]
+        for call in calls:
             try:
-                callback(context)
+                call()
             except Exception as error:
                 log.exception("The DAG's callback failed")
                 self._note(cause=f"{type(error).__name__}: {error}")

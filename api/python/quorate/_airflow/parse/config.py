@@ -9,10 +9,13 @@ from __future__ import annotations
 import configparser
 import os
 import sys
+from fnmatch import fnmatch
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from .report import Fatal
+from .. import layout
+from .report import Fatal, Problem
 from .request import Request
 
 OPTIONS = {
@@ -27,6 +30,17 @@ OPTIONS = {
     "scheduler": "catchup_by_default create_cron_data_intervals create_delta_data_intervals",
     "sensors": "default_timeout",
 }
+
+# Their defaults changed in Airflow 3.
+DATE_OPTIONS = [f"AIRFLOW__SCHEDULER__{key.upper()}" for key in OPTIONS["scheduler"].split()]
+
+# The options of the services that Quorate replaces, as patterns for `section/key`.
+REPLACED = """api/* api_auth/* celery*/* cli/* dag_processor/* database/* edge/* execution_api/*
+    fab/* kubernetes_executor/* logging/* metrics/* scheduler/* secrets/* traces/* triggerer/*
+    webserver/* workers/* core/auth_manager core/dags_are_paused_at_creation core/dags_folder
+    core/execution_api_server_url core/executor core/fernet_key core/*internal_api* core/load_*
+    core/parallelism core/plugins_folder core/simple_auth_manager_* core/sql_alchemy_*
+    core/test_connection"""
 
 # Without its backend, `Variable.get` would silently return its default.
 BACKENDS = (("secrets", "backend"), ("workers", "secrets_backend"))
@@ -64,8 +78,8 @@ def load(path: Path | None) -> configparser.ConfigParser:
     raise Fatal(f"could not read {path}: {why}", "fix it, or name another with --airflow-config")
 
 
-def read(request: Request) -> dict[str, str]:
-    """Return the options that the user has set, as environment variables."""
+def read(request: Request) -> tuple[dict[str, str], dict[tuple[str, str], str]]:
+    """Return the options that are taken, as environment variables, and all other options."""
     path = find(request)
     parser = load(path)
     if path and not request.config:
@@ -86,7 +100,47 @@ def read(request: Request) -> dict[str, str]:
                 "uses only Quorate's variables and connections",
             )
     names = [(section, key) for section, keys in OPTIONS.items() for key in keys.split()]
-    return {variable(*name): text for name in names if (text := value(*name)) is not None}
+    taken = {variable(*name): text for name in names if (text := value(*name)) is not None}
+    is_own = bool(request.config or path and request.root in path.parents)
+    if folder := dags_folder(request.root, value("core", "dags_folder"), is_own):
+        taken[layout.DAGS_FOLDER] = folder
+    given = {(section, key) for section in parser.sections() for key in parser[section]}
+    parts = (name.lower().split("__", 2) for name in os.environ if name.startswith("AIRFLOW__"))
+    given |= {(it[1], it[2]) for it in parts if len(it) == 3}
+    return taken, {it: text for it in given - set(names) if (text := value(*it))}
+
+
+def dags_folder(root: Path, written: str | None, is_own: bool) -> str | None:
+    """Return `dags_folder` relative to the root, unless it is the usual one or lies elsewhere.
+
+    A repository's own configuration may name the folder by its path in a container.
+    """
+    if not written:
+        return None
+    path = Path(os.path.expanduser(written))
+    tails = [Path(*path.parts[start:]) for start in range(1, len(path.parts))] if is_own else []
+    for found in ((root / it).resolve() for it in [path, *tails]):
+        if found.is_dir() and found.is_relative_to(root):
+            return None if found == layout.dags_folder(root) else os.path.relpath(found, root)
+    return None
+
+
+def check_dropped(request: Request, others: dict[tuple[str, str], str], conf: Any) -> list[Problem]:
+    """Name the options that could matter to a task, and for which it would get another value."""
+    patterns = REPLACED.split()
+    used = [it for it in others if not any(fnmatch("/".join(it), one) for one in patterns)]
+    if used:
+        # A generated airflow.cfg repeats the defaults of all providers.
+        manager = import_module("airflow.providers_manager").ProvidersManager()
+        manager.initialize_providers_configuration()
+    lost = [it for it in used if others[it] != (conf.get_default_value(*it) or "")]
+    if not lost:
+        return []
+    names = ", ".join(f"[{section}] {key}" for section, key in sorted(lost))
+    flag = "--env-file" if request.command == "run" else "--environment"
+    advice = f"set those that tasks need as AIRFLOW__SECTION__KEY through {flag}"
+    message = f"DAG files and tasks do not get these options of Airflow: {names}"
+    return [Problem("", None, message, advice, "warning")]
 
 
 def without_defaults(options: dict[str, str], conf: Any) -> dict[str, str]:

@@ -4,50 +4,53 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sysconfig
 from pathlib import Path
 from typing import Any
 
 from ..._compiler import emit
-from .. import layout
+from .. import layout, listeners
 from ..translate import translate
-from . import errors, installation
+from . import errors, installation, shell
 from .lookups import Lookups
 from .report import Dag, Problem, Report
 from .request import Request
+from .secrets import Secrets
 from .watch import Watch, is_installed
 
 # `quorate airflow apply --prune` deletes only the workflows that have this label.
 LABEL = {"airflow": "dag"}
 
-# Tasks have values of their own for these variables.
-PROVIDED = ("AIRFLOW__", "AIRFLOW_HOME", "QUORATE_", "HOME", "PATH", "TMPDIR")
+REST_API = re.compile(rb"\bairflow_client\b|/api/v[12]/(?:dags|dagRuns|importErrors)\b")
 
 
-def parse(request: Request, path: Path, shared: dict[str, Any]) -> Report:
+def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets) -> Report:
     """`shared` has the keys that all workflows of the folder get."""
     inherited, folder = dict(os.environ), layout.dags_folder(request.root)
     bag = installation.dag_bag()(str(folder), collect_dags=False, bundle_path=folder)
     watch = Watch(request, path)
-    Lookups(watch).install()
+    Lookups(watch, secrets).install()
     known = watch.modules()
     # Airflow lists a DAG twice if it changed after its `with` block.
     dags = {id(dag): dag for dag in bag.process_file(str(path), safe_mode=False)}.values()
     if dags and path.suffix != ".py":
         watch.add("error", "DAGs in a zip file are not supported", "unpack it into the DAG folder")
-    local_env = check_environment(watch, inherited)
+    local_env = shell.check_reads(watch, inherited)
     check_modules(watch, watch.modules() - known)
+    check_rest_api(watch)
     if all(problem.severity != "error" for problem in watch.problems):
         watch.problems += [errors.explain(text, watch) for text in bag.import_errors.values()]
     is_loaded = all(problem.severity != "error" for problem in watch.problems)
     report, reads = Report([], watch.problems, local_env), watch.reads()
+    awaited = check_listeners(watch) if dags else []
     for dag in sorted(dags, key=lambda dag: (dag.dag_id, watch.line_of(dag))):
         origin = watch.origins.get(id(dag), watch.file)
         entry = Dag(dag.dag_id, watch.file, watch.line_of(dag), origin, reads=reads)
         report.dags.append(entry)
         if not is_loaded:
             continue
-        result = translate(dag, str(path.relative_to(folder)), watch.line_of)
+        result = translate(dag, str(path.relative_to(folder)), watch.line_of, awaited)
         for severity, found in (("error", result.refusals), ("warning", result.warnings)):
             report.problems += [
                 Problem(watch.file, it.line, it.message, it.help, severity, entry.id)
@@ -59,6 +62,9 @@ def parse(request: Request, path: Path, shared: dict[str, Any]) -> Report:
             comment = f"Generated from the Airflow DAG in {emit.scalar(watch.file)}. Do not edit."
             keys = complete(document, shared, dag, watch)
             entry.yaml, entry.lines = emit.write(comment, keys, entry.line)
+            entry.suspects = secrets.found_in(document)
+            if request.command == "check" and not request.keeps_dates and keys.get("schedule"):
+                watch.problems.append(dates_note(entry))
     return report
 
 
@@ -76,22 +82,32 @@ def complete(document: dict[str, Any], shared: dict[str, Any], dag: Any, watch: 
     return keys
 
 
-def check_environment(watch: Watch, inherited: dict[str, str]) -> dict[str, str]:
-    """Report the variables that tasks would see differently. Return those for a local run."""
-    request, local = watch.request, {}
-    for name, line in watch.env_lines.items():
-        if name in request.env and name not in inherited:
-            message = f"the file reads ${name} while it loads, but its value is a template"
-            watch.add("error", message, f"set {name} for this command too", line)
-        elif name in request.env or name not in inherited or name.startswith(PROVIDED):
-            continue
-        elif request.command == "run":
-            local[name] = inherited[name]
-        else:
-            message = f"the file reads ${name} from your shell, which tasks do not inherit"
-            advice = "give them the same value; see `quorate environment set` and --environment"
-            watch.add("warning", message, advice, line)
-    return local
+def dates_note(dag: Dag) -> Problem:
+    reason = "Airflow 3's defaults for dates and catch-up, which differ from those of Airflow 2"
+    advice = "if you come from Airflow 2, see docs/migrate/airflow-2.md"
+    listed = (f"these DAGs have {reason}", dag.id)
+    return Problem(dag.file, dag.line, f"the DAG has {reason}", advice, "note", dag.id, listed)
+
+
+def check_listeners(watch: Watch) -> list[str]:
+    """Return the results of a run for which a plugin has a listener."""
+    root = watch.request.root
+    if not listeners.may_exist(root):
+        return []
+    if listeners.find(root, "on_dag_run_running"):
+        message = "a plugin listens to on_dag_run_running, which Quorate does not call"
+        advice = "use on_task_instance_running, or a notification"
+        watch.problems.append(Problem("", None, message, advice, "warning"))
+    return [result for result, event in listeners.ENDINGS.items() if listeners.find(root, event)]
+
+
+def check_rest_api(watch: Watch) -> None:
+    for name in (it for it in watch.reads() if it.endswith(".py")):
+        if REST_API.search((watch.request.root / name).read_bytes()):
+            reason = "to call Airflow's REST API, which Quorate does not serve"
+            advice = "use the task's context, Quorate's API or a notification instead"
+            listed = (f"these files seem {reason}", name)
+            watch.add("warning", f"{name} seems {reason}", advice, 1, listed)
 
 
 def check_modules(watch: Watch, imported: set[str]) -> None:

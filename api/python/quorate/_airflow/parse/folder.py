@@ -23,9 +23,10 @@ from typing import Any
 
 from ..._compiler.templates import escape
 from .. import layout
-from . import config, file, installation
+from . import config, file, installation, lookups, shell
 from .report import Dag, Fatal, Problem, Report
 from .request import Request
+from .secrets import DECOY, Secrets
 from .watch import is_installed
 
 PROCESSES_MAX = 4
@@ -37,9 +38,12 @@ AIRFLOW_IMPORT = re.compile(rb"^(?:from|import) (airflow\.[\w.]+)", re.MULTILINE
 
 
 def parse(request: Request) -> dict[str, Any]:
-    version, shared, options = installation.version(), request.worker_keys(), config.read(request)
+    version, shared = installation.version(), request.worker_keys()
+    (options, others), problems = config.read(request), shell.check_settings(request)
+    request.keeps_dates = any(it in options or it in request.env for it in config.DATE_OPTIONS)
     conf = installation.load(request, options)
     options = config.without_defaults(options, conf)
+    problems += config.check_dropped(request, others, conf) + installation.check_policy()
     shared["env"] = {name: escape(text) for name, text in options.items()}
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
@@ -48,7 +52,8 @@ def parse(request: Request) -> dict[str, Any]:
     if len(paths) > 1:
         with warnings.catch_warnings(record=True):
             preload(paths)
-    for report in parse_files(request, paths, shared):
+    for path, report in zip(paths, parse_files(request, paths, shared)):
+        refuse_stored_secrets(request, path, shared, report)
         whole.dags += report.dags
         whole.problems += report.problems
         whole.local_env |= report.local_env
@@ -58,8 +63,9 @@ def parse(request: Request) -> dict[str, Any]:
     if not whole.dags and all(problem.severity != "error" for problem in whole.problems):
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
+    whole.problems += problems + lookups.check_declared(request) + siblings(request)
     if folder != request.root:
-        whole.problems += strays(request.root)
+        whole.problems += strays(request.root, request.relative(folder))
     return {"airflow": version, **asdict(whole)}
 
 
@@ -81,12 +87,34 @@ def parse_files(request: Request, paths: list[Path], shared: dict[str, Any]) -> 
     for number, path in enumerate(paths):
         if len(running) >= min(PROCESSES_MAX, os.cpu_count() or 1):
             reports.append(running.popleft().result())
-        running.append(Child(request, path, shared, request.scratch / f"file-{number}"))
+        running.append(Child(request, path, shared, Secrets(), f"file-{number}"))
     return reports + [child.result() for child in running]
 
 
+def refuse_stored_secrets(
+    request: Request, path: Path, shared: dict[str, Any], report: Report
+) -> None:
+    """Load the file again with decoys, if one of its workflows has the text of a secret."""
+    suspects = frozenset(text for dag in report.dags for text in dag.suspects)
+    again = Report()
+    if suspects and request.command != "run":
+        again = Child(request, path, shared, Secrets(suspects), "decoys").result()
+    clean = {it.id for it in again.dags if it.yaml and DECOY not in it.yaml}
+    for dag in report.dags:
+        sources, dag.suspects = ", ".join(sorted(set(dag.suspects.values()))), {}
+        if sources and request.command != "run" and dag.id not in clean:
+            dag.yaml = None
+            message = f"its workflow would show viewers a secret from {sources}"
+            advice = "use the value only in tasks, and not in a param, an id or a description"
+            report.problems.append(Problem(dag.file, dag.line, message, advice, dag=dag.id))
+
+
 class Child:
-    def __init__(self, request: Request, path: Path, shared: dict[str, Any], output: Path) -> None:
+    def __init__(
+        self, request: Request, path: Path, shared: dict[str, Any], secrets: Secrets, name: str
+    ) -> None:
+        output = request.scratch / name
+        output.unlink(missing_ok=True)
         self.file, self.output = request.relative(path), output
         self.deadline = time.monotonic() + SECONDS_MAX
         self.pid = os.fork()
@@ -96,7 +124,7 @@ class Child:
             # A file may print the passwords that it looks up.
             for stream in range(3):
                 os.dup2(os.open(os.devnull, os.O_RDWR), stream)
-            output.write_bytes(pickle.dumps(file.parse(request, path, shared)))
+            output.write_bytes(pickle.dumps(file.parse(request, path, shared, secrets)))
         except Exception as error:  # noqa: BLE001 - the file's objects may raise anything
             last = traceback.extract_tb(error.__traceback__)[-1]
             why = f"{error!r} ({os.path.basename(last.filename)}, line {last.lineno})"
@@ -140,9 +168,30 @@ def refuse_duplicates(report: Report) -> None:
             report.problems.append(Problem(dag.file, dag.line, message, advice, dag=dag.id))
 
 
-def strays(root: Path) -> list[Problem]:
-    """Warn about DAG files beside the folder `dags`."""
-    message, advice = "this file is not parsed, because it is outside dags/", "move it there"
+def strays(root: Path, folder: str) -> list[Problem]:
+    """Warn about DAG files at the top of a repository that has a DAG folder."""
+    message, advice = f"this file is not parsed, because it is outside {folder}/", "move it there"
     paths = [path for path in sorted(root.glob("*.py")) if os.access(path, os.R_OK)]
     paths = [it for it in paths if it.is_file() and re.search(rb"\bDAG\(|@dag\b", it.read_bytes())]
     return [Problem(path.name, None, message, advice, "warning") for path in paths]
+
+
+def siblings(request: Request) -> list[Problem]:
+    """Warn if the user has named only the DAG folder of a repository."""
+    if request.root.name != "dags":
+        return []
+    names = ["config/airflow_local_settings.py", "plugins/"]
+    names += [] if request.config else ["airflow.cfg", "config/airflow.cfg"]
+    parent = request.root.parent
+    paths = {name: parent / name for name in sorted(names) if (parent / name).exists()}
+    # Airflow creates an empty `plugins`, and the file in its home is read anyway.
+    read = config.find(request)
+    lost = [
+        name
+        for name, path in paths.items()
+        if (any(path.rglob("*.py")) if path.is_dir() else not (read and path.samefile(read)))
+    ]
+    if not lost:
+        return []
+    message = f"these are outside the folder, so they have no effect: {', '.join(lost)}"
+    return [Problem("", None, message, f"name the whole repository, {parent}", "warning")]

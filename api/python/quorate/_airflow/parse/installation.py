@@ -12,8 +12,9 @@ from typing import Any
 
 from .. import layout
 from ..host.contract import version_problem
-from .report import Fatal
+from .report import Fatal, Problem
 from .request import Request
+from .shell import SETTINGS
 
 OLDEST, NEWEST = (3, 0, 6), (3, 3)
 SUPPORTED = "Airflow 3.0.6 to 3.3"
@@ -41,8 +42,7 @@ def local_env(request: Request) -> dict[str, str]:
     if not found or sys.prefix == sys.base_prefix and not os.path.samefile(found, sys.executable):
         message = f"tasks start python3, which is not the same as {sys.executable}"
         raise Fatal(message, "install Airflow in a virtual environment")
-    prefixes = ("AIRFLOW_VAR_", "AIRFLOW_CONN_")
-    return {name: it for name, it in os.environ.items() if name.startswith(prefixes)} | {
+    return {name: it for name, it in os.environ.items() if name.startswith(SETTINGS)} | {
         "PATH": path
     }
 
@@ -73,10 +73,25 @@ def load(request: Request, options: dict[str, str]) -> Any:
     api = import_module("airflow.sdk.api.datamodels._generated").API_VERSION
     if problem := version_problem(version(), api):
         raise Fatal(problem, "name the Python of that release with --python")
-    if not getattr(import_module("airflow.settings").task_instance_mutation_hook, "is_noop", True):
-        message = "the policy task_instance_mutation_hook needs Airflow's scheduler"
-        raise Fatal(message, "make the change in a task_policy instead")
     return import_module("airflow.configuration").conf
+
+
+def check_policy() -> list[Problem]:
+    """Refuse the folder's own `task_instance_mutation_hook`. One in a package may be idle."""
+    module = import_module("airflow.settings")
+    if getattr(module.task_instance_mutation_hook, "is_noop", True):
+        return []
+    manager = getattr(module, "get_policy_plugin_manager", lambda: module.POLICY_PLUGIN_MANAGER)()
+    names = sorted(
+        it.plugin_name for it in manager.hook.task_instance_mutation_hook.get_hookimpls()
+    )
+    if "airflow_local_settings" in names:
+        message = "the policy task_instance_mutation_hook needs Airflow's scheduler"
+        raise Fatal(
+            message, "make the change in a task_policy of airflow_local_settings.py instead"
+        )
+    message = f"Quorate does not call the task_instance_mutation_hook of {', '.join(names)}"
+    return [Problem("", None, message, "if you need its change, use a task_policy", "warning")]
 
 
 def dag_bag() -> Any:

@@ -21,6 +21,8 @@ class Problem:
     help: str | None
     severity: str = "error"
     dag: str | None = None
+    # A summary and a name. Problems with the same summary are shown as one list of names.
+    listed: tuple[str, str] | None = None
 
 
 @dataclass
@@ -32,6 +34,8 @@ class Dag:
     yaml: str | None = None
     lines: list[int] = field(default_factory=list)
     reads: list[str] = field(default_factory=list)
+    # The secrets whose text is in the workflow, with their sources. Empty in the parser's output.
+    suspects: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass

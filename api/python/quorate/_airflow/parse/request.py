@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ..settings import Snapshot
 from .report import Fatal
 
 
@@ -20,9 +21,20 @@ class Request:
     env: dict[str, str]
     settings: list[Any]
     declared: dict[str, Any]
+    exports: dict[str, Any] | None
+    # Whether the configuration says how DAGs get their dates. Set by the parser.
+    keeps_dates: bool = False
 
     def relative(self, path: str | Path) -> str:
         return os.path.relpath(path, self.root)
+
+    def snapshots(self) -> list[Snapshot]:
+        """Return the settings that tasks will have. The first that has a name decides."""
+        declared = {name: {"value": value} for name, value in self.declared.items()}
+        # `apply` stores the project file over the namespace. In `run`, the flags override it.
+        layers = list(self.settings)
+        layers.insert(len(layers) if self.command == "run" else 0, {"variables": declared})
+        return [Snapshot(layer) for layer in layers]
 
     def literal_env(self) -> dict[str, str]:
         """Return `env` without the templates, whose values only a worker learns."""

@@ -59,9 +59,17 @@ class Watch:
     def line_of(self, created: object) -> int:
         return self._lines.get(id(created)) or self._lines.get(id(getattr(created, "dag", None)), 1)
 
-    def add(self, severity: str, message: str, help: str | None, line: int | None = None) -> None:
+    def add(
+        self,
+        severity: str,
+        message: str,
+        help: str | None,
+        line: int | None = None,
+        listed: tuple[str, str] | None = None,
+    ) -> None:
         if all(message != known.message for known in self.problems):
-            self.problems.append(Problem(self.file, line or self.line(), message, help, severity))
+            line = line or self.line()
+            self.problems.append(Problem(self.file, line, message, help, severity, listed=listed))
 
     def is_own(self, path: str) -> bool:
         return path.startswith(f"{self.request.root}/") and not is_installed(path)

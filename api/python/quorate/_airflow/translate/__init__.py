@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib
 import json
 import re
+from collections.abc import Collection
 from typing import Any, Callable
 
 from .. import dates
@@ -27,8 +28,13 @@ TAGS_MAX = 14
 DESCRIPTION_CHARS_MAX = 16_000
 
 
-def translate(dag: Any, file: str, line_of: Callable[[Any], int]) -> Translation:
-    """`file` is relative to the DAG folder. `line_of` finds the line of a DAG or a task."""
+def translate(
+    dag: Any, file: str, line_of: Callable[[Any], int], awaited: Collection[str] = ()
+) -> Translation:
+    """`file` is relative to the DAG folder. `line_of` finds the line of a DAG or a task.
+
+    `awaited` has the results of a run for which a listener waits.
+    """
     report = Report(line_of)
     if len(dag.task_dict) > TASKS_MAX:
         report.refuse(dag, f"has more than {TASKS_MAX} tasks", "split it, or use mapped tasks")
@@ -36,7 +42,7 @@ def translate(dag: Any, file: str, line_of: Callable[[Any], int]) -> Translation
     attributes.check_dag(dag, report)
     release = importlib.import_module("airflow").__version__
     graph = Graph(dag, tuple(int(it) for it in re.findall(r"\d+", release)[:3]))
-    document = _workflow(dag, report)
+    document = _workflow(dag, awaited, report)
     document["result_from"] = graph.deciders()
     document["tasks"] = _tasks(graph, bool(dag.catchup and dag.schedule), report)
     result = report.finish()
@@ -48,13 +54,13 @@ def translate(dag: Any, file: str, line_of: Callable[[Any], int]) -> Translation
     result.warnings += [Problem(message, fix, line_of(dag)) for message, fix in plan.warnings]
     if not result.refusals:
         document["labels"].update(plan.labels)
-        document["env"].update(contract.workflow_env(dag, file))
+        document["env"].update(contract.workflow_env(dag, file, dates.summary(dag)))
         document.update(plan.keys, tasks=document.pop("tasks"))
         result.documents.append(document)
     return result
 
 
-def _workflow(dag: Any, report: Report) -> Keys:
+def _workflow(dag: Any, awaited: Collection[str], report: Report) -> Keys:
     document: Keys = {"edition": 2, "name": dag.dag_id}
     title = dag.dag_display_name if dag.dag_display_name != dag.dag_id else None
     description = "\n\n".join(str(it).strip() for it in (title, dag.description, dag.doc_md) if it)
@@ -68,7 +74,7 @@ def _workflow(dag: Any, report: Report) -> Keys:
     if dag.dagrun_timeout:
         document["timeout"] = text.duration(dag.dagrun_timeout.total_seconds())
     for result in ("success", "failure"):
-        if getattr(dag, f"on_{result}_callback"):
+        if getattr(dag, f"on_{result}_callback") or result in awaited:
             document.setdefault("hooks", {})[result] = contract.hook_keys(result)
     return document
 

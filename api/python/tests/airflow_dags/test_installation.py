@@ -1,0 +1,146 @@
+"""The installation around a DAG: its secrets, its configuration, its shell and its plugins."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from .harness import Airflow, Quorate
+from .user import User
+
+ONE_TASK = "with DAG({}): task(task_id='only')(lambda: note('ran'))()"
+EXPORTS = ("--variables=v.json", "--connections=c.json")
+
+PAGER = """
+from airflow.listeners import hookimpl
+from airflow.plugins_manager import AirflowPlugin
+from ledger import note
+class Pager:
+    @hookimpl
+    def on_dag_run_failed(self, dag_run, msg): note("failed", dag_run.dag_id, msg)
+    @hookimpl
+    def on_dag_run_success(self, dag_run): note("succeeded", dag_run.dag_id)
+class Plugin(AirflowPlugin):
+    name, listeners = "pager", [Pager()]
+"""
+
+
+def test_secrets_that_files_read_reach_tasks_but_no_workflow(
+    tmp_path: Path, airflow: Airflow, quorate: Quorate
+) -> None:
+    user = User(tmp_path, airflow, quorate)
+    shop = {"tables": ["orders"], "password": "hush-json"}
+    user.add("v.json", json.dumps({"api_key": "hush-key", "shop": shop}))
+    user.add("c.json", json.dumps({"db": {"conn_type": "postgres", "password": "orders"}}))
+    source = """
+        import json
+        from airflow.sdk import Connection
+        KEY, SHOP = Variable.get("api_key"), json.loads(Variable.get("shop"))
+        PASSWORD = Connection.get("db").password
+        with DAG("reads"):
+            for table in SHOP["tables"]: task(note, task_id=table)(KEY, SHOP["password"], PASSWORD)
+        with DAG("shows", params={"url": f"https://shop.invalid/?key={KEY}"}): task(note)()
+    """
+    user.dag("reads", source)
+    user.dag("broken", "1 / 0")
+    checked = user.json("airflow", "check", "repo", *EXPORTS, code=1)
+    assert {it["id"]: it["ok"] for it in checked["dags"]} == {"reads": True, "shows": False}
+
+    user.cli("airflow", "import", *EXPORTS)
+    assert "--variables FILE" in user.apply("--skip-refused", code=1)
+    assert "--skip-refused" in user.apply(*EXPORTS, code=1)
+    said = user.apply(*EXPORTS, "--skip-refused")
+    assert "errors above: dags/broken.py, shows" in said and "variable 'api_key'" in said
+    assert "hush" not in said + json.dumps(user.json("get", "workflow/reads"))
+    user.cli("submit", "reads", "--wait")
+    assert user.notes() == ["hush-key hush-json orders"]
+
+    user.add("repo/quorate.project.yaml", "variables: {api_key: declared}")
+    assert "variables of the project: api_key" in user.apply(*EXPORTS, "--dag=reads")
+    said = user.cli("airflow", "check", "repo", *EXPORTS, "--dag=reads")
+    assert "of the project file: variable api_key;" in said
+
+
+def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airflow) -> None:
+    user = User(tmp_path, airflow)
+    options = """
+        [core]
+        dags_folder = /opt/airflow/shop/flows
+        executor = CeleryExecutor
+        [smtp]
+        smtp_host = mail.invalid
+        smtp_port = 25
+        [shop]
+        region = hush
+    """
+    user.add("repo/airflow.cfg", options)
+    user.add("repo/bin/reset.py", f"# For every airflow dag.\nopen('{tmp_path}/reset', 'w')")
+    header = "import os; from airflow.sdk import DAG, Variable, task; from ledger import note"
+    for name in "ab":
+        reads = f"Variable.get('tier', 1), os.getenv('STAGE'), os.getenv('ZONE_{name}')"
+        dag = ONE_TASK.format(f"'{name}', schedule='@daily'")
+        user.add(f"repo/shop/flows/{name}.py", f"{header}\n{reads}\n{dag}\nURL = '/api/v2/dags'")
+    user.add("v.json", '{"kept": "1"}')
+    user.env.update(AIRFLOW_VAR_KEPT="1", AIRFLOW_VAR_LOST="hush")
+
+    said = user.cli("airflow", "check", "repo", "--variables=v.json")
+    assert not (tmp_path / "reset").exists() and "hush" not in said
+    for words in (
+        "options of Airflow: [shop] region, [smtp] smtp_host\n",
+        "not set: $STAGE, $ZONE_a, $ZONE_b\n",
+        "not set: tier\n",
+        "your shell: AIRFLOW_VAR_LOST\n",
+        "does not serve: shop/flows/a.py, shop/flows/b.py\n",
+        "Airflow 2: a, b\n",
+    ):
+        assert said.count(words) == 1, said
+    user.env["AIRFLOW__SCHEDULER__CATCHUP_BY_DEFAULT"] = "False"
+    assert "Airflow 2" not in user.cli("airflow", "check", "repo")
+    user.cli("airflow", "run", "repo", "a")
+    assert user.notes() == ["ran"]
+
+
+def test_listeners_and_callbacks_learn_how_a_run_ended(tmp_path: Path, airflow: Airflow) -> None:
+    user = User(tmp_path, airflow)
+    user.add("repo/plugins/pager.py", PAGER)
+    source = """
+        with DAG("fails"): task(task_id="only")(lambda: 1 / 0)()
+        with DAG("works", on_success_callback=lambda it: note(len(it["ti"].hostname) > 0)):
+            task(task_id="only")(lambda: None)()
+    """
+    user.dag("both", source)
+    user.cli("airflow", "run", "repo", "fails", code=3)
+    user.cli("airflow", "run", "repo", "works")
+    assert "no effect: plugins/" in user.cli("airflow", "check", "repo/dags", code=1)
+    assert user.notes() == ["True", "failed fails task_failure", "succeeded works"]
+
+
+@pytest.mark.long
+def test_a_task_says_what_has_changed_since_apply(
+    tmp_path: Path, airflow: Airflow, quorate: Quorate
+) -> None:
+    user = User(tmp_path, airflow, quorate)
+    source = """
+        import os
+        hour = Variable.get("hour", "3")
+        with DAG("drifts", schedule=f"0 {hour} * * *", params={"at": hour, "fixed": 1}):
+            @task
+            def fetch(): open(os.environ["AIRFLOW_HOME"] + "/orders.csv", "w").close()
+            fetch() >> task(note)()
+    """
+    user.dag("drifts", source)
+    user.apply()
+
+    def log() -> str:
+        user.cli("submit", "drifts", "--wait")
+        return user.cli("logs", "@last", "fetch")
+
+    first = log()
+    assert "AIRFLOW_HOME: orders.csv." in first and "schedule '" not in first
+    assert "the param" not in first
+    user.cli("variable", "set", "hour", "9")
+    second = log()
+    assert "'0 9 * * *', but '0 3 * * *' was applied" in second
+    assert "the param at" in second and "the param fixed" not in second
