@@ -268,15 +268,9 @@ impl Worker {
         let (shortage_sender, shortage) = watch::channel(None);
         let (failures, failed_starts) = mpsc::channel(1);
         platform::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
-        let probe = Probe {
-            lease_handle: Arc::clone(&lease_handle),
-            outbox: Arc::clone(&outbox),
-            counters: Arc::clone(&counters),
-            slots: profile.slots,
-            shortage: shortage.clone(),
-            logs: Arc::clone(&logs),
-        };
+        let probe = Probe { lease_handle, outbox, counters, slots: profile.slots, shortage, logs };
         let machine = start_steward(&dir, node, &host, probe.clone());
+        let Probe { lease_handle, outbox, counters, shortage, logs, .. } = probe.clone();
         let setup = Setup {
             slots: profile.slots as usize,
             keepers: Keepers::new(keeper, dir.clone()),

@@ -215,7 +215,9 @@ fn mask_fields(name: &str, value: Value) -> Value {
         Value::Number(_) if !STABLE.contains(&name) => "#".into(),
         Value::String(_) | Value::Bool(_) if MACHINE_DEPENDENT.contains(&name) => "#".into(),
         Value::Array(items) => items.into_iter().map(|item| mask_fields(name, item)).collect(),
-        Value::Object(fields) => {
+        Value::Object(mut fields) => {
+            // A worker has this field only after its first report.
+            fields.remove("machine");
             let fields = fields.into_iter().map(|(name, value)| {
                 let value = mask_fields(&name, value);
                 (name, value)

@@ -124,6 +124,7 @@ impl FakeWorker {
             | ToWorker::UnusedJobs { .. }
             | ToWorker::AbandonJob { .. }
             | ToWorker::Members(_)
+            | ToWorker::Allowances(_)
             | ToWorker::Extended(_) => {}
             other @ (ToWorker::NotLeader { .. }
             | ToWorker::Refused { .. }

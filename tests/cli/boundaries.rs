@@ -215,7 +215,7 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     calls("n: 2", "inputs: [c]").exits(1).prints_stderr("cannot take the artifacts");
     for (params, why) in [
         ("key: OTHER", "which secret"),
-        ("host: other.example", "is sent"),
+        ("host: other.example", "where task private sends a secret"),
         ("file: a;b", "text of a script"),
     ] {
         calls(params, "").exits(0);
@@ -277,7 +277,7 @@ fn recreated_namespace_has_no_history() {
         apply(&user, name, "run: 'true'").exits(0);
         submit(&user, &format!("{name} {DAY} -o name")).exits(0).word()
     });
-    user.run("quorate namespace rm dev --yes").prints_stderr("it has workflow up");
+    user.run("quorate namespace rm dev --yes").prints_stderr("1 workflow: dev::up");
     run_all(&user, &["delete workflow/dev::up --yes", "namespace rm dev --yes"]);
     run_all(&user, &["namespace create dev", &format!("describe {kept}")]);
     user.run(&format!("quorate describe {purged}")).exits(6);

@@ -2,6 +2,8 @@
 //!
 //! The rules run without their `for`, and with seconds in place of the minutes in [`WAITS`].
 
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,6 +20,7 @@ use serde_json::json;
 use crate::chaos::{Clocks, Tracer};
 use crate::clocks;
 use crate::copies::options;
+use crate::dates::post;
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
 use crate::harness::{Cluster, Gate, Options, Request, skip, skipped, within};
@@ -246,16 +249,20 @@ fn one_server() -> Result<BTreeSet<String>, String> {
     let runs = history_damage::fill(&cluster);
     history_damage::flip_segment(&cluster, 0, 50);
     history_damage::read_all(&cluster, 0, &runs);
-    run(&cluster, "pause workflow/wide");
-    (0..95).for_each(|_| {
-        drop(cluster.client.request(&Request::post("/v1/workflows/wide/runs").json(&json!({}))))
-    });
+    put(&cluster, "wide", &json!({"run": "true", "group": "absent"}));
+    for _ in 0..95 {
+        post(&cluster, "/v1/workflows/wide/runs", &json!({}));
+    }
     watch.fires("HistoryIncomplete RunLimit WorkflowLimit");
     let mut seen = watch.seen.take();
     drop((watch, cluster));
 
     let (mut cluster, faked) = clocks::start(1)?;
+    // Without a worker, a rule would fire from the start.
+    cluster.start_worker("spare", &[]);
+    let mut spare = cluster.workers.pop().unwrap();
     let watch = Watch::start(&cluster);
+    spare.power_off();
     clocks::reboot(&mut cluster, &faked, 0, 7_200);
     put(&cluster, "late", &json!({"run": "true"}));
     clocks::reboot(&mut cluster, &faked, 0, 0);

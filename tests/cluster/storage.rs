@@ -1,5 +1,7 @@
 //! One namespace exhausts each kind of stored file in turn, on small disks.
 
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -39,9 +41,9 @@ pub(crate) fn outcome(cluster: &Cluster, words: &str) -> (i32, String) {
 
 /// Starts a standalone worker whose directory is on `disk`.
 pub(crate) fn start_worker_on(cluster: &mut Cluster, disk: &Disk, name: &str) {
-    let (place, data) = (cluster.folder().join(name), disk.folder().join("data"));
-    fs::create_dir_all(&place).and_then(|()| fs::create_dir(&data)).unwrap();
-    symlink(data, place.join("data")).unwrap();
+    let (place, home) = (cluster.folder().join(name), disk.folder().join("data"));
+    fs::create_dir_all(&place).and_then(|()| fs::create_dir(&home)).unwrap();
+    symlink(home, place.join("data")).unwrap();
     cluster.start_worker(name, &[]);
 }
 

@@ -37,6 +37,22 @@ where
     Ok((part(first)?, part(second)?, part(third)?))
 }
 
+/// Like [`read_three`], for four types.
+pub(crate) fn read_four<A, B, C, D>(body: &[u8]) -> Result<(A, B, C, D), ApiError>
+where
+    A: DeserializeOwned,
+    B: DeserializeOwned,
+    C: DeserializeOwned,
+    D: DeserializeOwned,
+{
+    let others = [names::<B>(), names::<C>(), names::<D>()];
+    let [first, rest] = split(body, names::<A>(), &others.concat())?;
+    let [second, third, fourth] = others.map(|own| {
+        rest.clone().into_iter().filter(|(name, _)| own.contains(&name.as_str())).collect()
+    });
+    Ok((part(first)?, part(second)?, part(third)?, part(fourth)?))
+}
+
 /// Parses a body and divides its fields between two types. Not generic, so it is compiled once.
 fn split(
     body: &[u8],

@@ -805,7 +805,8 @@ routes! {
         /// Create a token
         ///
         /// Its value is returned only in this response.
-        create_token: post ADMIN token::create(CreateTokenRequest, ReadScope, TokenReach)
+        create_token: post ADMIN
+            token::create(CreateTokenRequest, ReadScope, TokenNamespaces, TokenReach)
             => 201 NewToken;
     "/v1/tokens/{name}" Namespace:
         /// Revoke a token

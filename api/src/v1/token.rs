@@ -14,13 +14,13 @@ use quorate_model::{
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{CreateTokenRequest, ReadScope, TokenReach};
+use quorate_wire::request::{CreateTokenRequest, ReadScope, TokenNamespaces, TokenReach};
 use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
 
 use crate::resource::account::check_patterns;
-use crate::server::body::{invalid, read_three};
+use crate::server::body::{invalid, read_four};
 use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -50,12 +50,12 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (CreateTokenRequest { name, role, workflows, expires_in }, ReadScope { readable }, scope) =
-        read_three(write.text()?.as_bytes())?;
+    let (request, ReadScope { readable }, scope, TokenReach { all_namespaces }) =
+        read_four(write.text()?.as_bytes())?;
+    let CreateTokenRequest { name, role, workflows, expires_in } = request;
     check_patterns(&workflows, &readable)?;
     let name = write.context.caller.resolve(&name);
-    let views_all = Since(matches!(scope, TokenReach { all_namespaces: true, .. }));
-    let namespaces = Since(namespaces(&write.context.caller, &name, role, scope)?);
+    let namespaces = Since(namespaces(&write.context.caller, &name, role, scope, all_namespaces)?);
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
     let expires_at: Option<UnixMs> = lifetime.map(|lifetime| now().after(lifetime));
     let text = mint();
@@ -68,7 +68,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         expires_at,
         readable: Since(readable),
         namespaces,
-        views_all,
+        views_all: Since(all_namespaces),
         creator: Since(creator(&write.context)),
     };
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
@@ -100,7 +100,8 @@ fn namespaces(
     caller: &Caller,
     name: &Name,
     role: Role,
-    TokenReach { namespaces, all_namespaces }: TokenReach,
+    TokenNamespaces { namespaces }: TokenNamespaces,
+    all_namespaces: bool,
 ) -> Result<BTreeSet<Namespace>, ApiError> {
     let owner = name.namespace();
     caller.check_role(owner.as_str())?;

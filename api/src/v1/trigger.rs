@@ -72,15 +72,7 @@ pub(super) async fn fire(
         let found = state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
         found.map_or_else(|| name.namespace().resolve(&secret), |(stored, _)| stored.clone())
     });
-    let Signed { id, message, tags } = signed(&write)?;
-    let mut is_signed = false;
-    for tag in &tags {
-        is_signed |= app.backend.signs(&secret, &message, tag)?;
-    }
-    if !is_signed {
-        let detail = format!("the signature does not match secret {secret}");
-        return Err(ApiError::new(Code::BadSignature, detail));
-    }
+    let id = verify(&write, &secret)?;
     let body = event_body::decode(&write.context.headers, &write.body);
     if body.as_ref().is_ok_and(|body| is_ping(&write.context.headers, body)) {
         return ignored("the request is a GitHub ping, and its signature is valid");
@@ -127,6 +119,20 @@ pub(super) async fn fire(
         }
     }
     begun
+}
+
+/// Checks the signature of a delivery, and returns its id.
+fn verify(write: &WriteRequest, secret: &Name) -> Result<String, ApiError> {
+    let Signed { id, message, tags } = signed(write)?;
+    let mut is_signed = false;
+    for tag in &tags {
+        is_signed |= write.context.app.backend.signs(secret, &message, tag)?;
+    }
+    if !is_signed {
+        let detail = format!("the signature does not match secret {secret}");
+        return Err(ApiError::new(Code::BadSignature, detail));
+    }
+    Ok(id)
 }
 
 /// Answers with success, so that the sender neither retries nor reports a failed delivery.

@@ -38,7 +38,7 @@ pub(super) fn identify(
     }
     let groups = sources.iter().flat_map(|source| groups(claims, source));
     let groups = groups.map(str::to_owned).collect();
-    let grant = config.groups.grant(&quorate_model::Identity::Oidc(name.to_string()), groups, members).ok_or_else(|| {
+    let grant = config.groups.grant(&quorate_model::Identity::Oidc(name.to_owned()), groups, members).ok_or_else(|| {
         let received: Vec<String> = sources.iter().map(|it| describe(claims, it)).collect();
         ProviderError::Denied(format!(
             "{name:?} is in no group that has access to this cluster: {}; ask an admin to check \

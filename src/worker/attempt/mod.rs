@@ -274,8 +274,7 @@ fn prepare_with(
         staged.map_or_else(|| WorkspaceGuard::take(&host.workspaces, on_master_loss), Ok)?;
     let namespace = workflow.namespace();
     let own = host.isolator.confine(abilities, &namespace, workspace.get(), &mut project, &mut env);
-    let number = workspace.get().number();
-    host.isolator.occupants().entry(number).and_modify(|it| it.task = Some(dispatch.task));
+    host.isolator.name_occupant(workspace.get(), dispatch.task);
     let (mut settings, venvs) = host.settings(own?, project.limits, abilities)?;
     let protected = host.isolator.boundaries.closed_to_artifacts(&namespace);
     let mut env = host.env.complete(&dispatch, &workflow, &id, env)?;
@@ -309,13 +308,12 @@ fn prepare_with(
     let program = keeper::Invocation { argv, env: env.into_variables(), directory };
     let replicate_artifacts = project.replicate_artifacts && !artifacts.is_empty();
     let (exit_codes, workdir, limits) = (project.exit_codes(), project.workdir, project.limits);
-    let log_bytes_max = Some(host.logs.log_bytes_max);
+    let (log_bytes_max, printed) = (Some(host.logs.log_bytes_max), invocation.printed);
     #[rustfmt::skip]
     let extension = MemoExtension {
         workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
         exit_codes,
     };
-    let printed = invocation.printed;
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
     let noted = keeper::Memo(memo.encode(&extension));
     let (forget, settings) = (Vec::new(), Since(settings.map(Box::new)));

@@ -173,6 +173,11 @@ impl Isolator {
         self.occupants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records which task uses a confined workspace.
+    pub(crate) fn name_occupant(&self, workspace: &Workspace, task: TaskId) {
+        self.occupants().entry(workspace.number()).and_modify(|it| it.task = Some(task));
+    }
+
     /// Records what the keepers can do. `None` stands for a keeper of an older release.
     pub(super) fn set_abilities(&self, abilities: Option<Abilities>) {
         let mode = self.mode(abilities);

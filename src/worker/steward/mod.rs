@@ -157,7 +157,8 @@ impl Steward {
             }
             // A trusted namespace has no folder, and so no known entry of its creation.
             let newest = files.keys().rfind(|owner| owner.0 == *name).cloned();
-            let own = files.entry(newest.unwrap_or((name.clone(), LogIndex(0)))).or_default();
+            let own =
+                files.entry(newest.unwrap_or_else(|| (name.clone(), LogIndex(0)))).or_default();
             own.log_bytes = usage.kept_bytes;
             own.evicted_bytes += evicted.get(name).map_or(0, |(_, bytes)| *bytes);
         }

@@ -149,11 +149,11 @@ impl Connection {
     /// When the next renewal was sent, by the worker's clock.
     pub(super) async fn renewal(&mut self) -> u64 {
         loop {
-            match tokio::time::timeout(PATIENCE, self.said.recv()).await.unwrap().unwrap() {
-                FromWorker::Renew { sent_at, .. } => return sent_at,
-                FromWorker::Machine(_) => {}
-                message => panic!("no renewal: {message:?}"),
+            let message = tokio::time::timeout(PATIENCE, self.said.recv()).await.unwrap().unwrap();
+            if let FromWorker::Renew { sent_at, .. } = message {
+                return sent_at;
             }
+            assert!(matches!(message, FromWorker::Machine(_)), "no renewal: {message:?}");
         }
     }
 

@@ -42,7 +42,7 @@ const LAST_USED_RESOLUTION: DurationMs = DurationMs(3_600_000);
 
 /// The API token or session that a bearer token identifies.
 enum Credential {
-    Token(Name, Token),
+    Token(Name, Box<Token>),
     Session(Arc<LoginSession>),
 }
 
@@ -51,7 +51,7 @@ impl Credential {
         if let Some(session) = state.login_session(digest) {
             return Some(Self::Session(Arc::clone(session)));
         }
-        state.token(digest).map(|(name, token)| Self::Token(name.clone(), token.clone()))
+        state.token(digest).map(|(name, token)| Self::Token(name.clone(), Box::new(token.clone())))
     }
 
     fn roles(&self, state: &quorate_model::State) -> Roles {
@@ -180,7 +180,7 @@ impl Caller {
             }
             Credential::Token(name, token) => {
                 record_use(app, &name, &token);
-                let Token { workflows, readable, .. } = token;
+                let Token { workflows, readable, .. } = *token;
                 let asker = Actor { who: name.to_string(), from };
                 Ok(Self { asker, workflows, readable: readable.0, ..known })
             }

@@ -104,14 +104,11 @@ pub struct GcRequest {
     pub old_versions: bool,
 }
 
-/// The namespaces in which a new token has its role.
+/// Whether a new token reaches beyond the namespaces that it lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TokenReach {
-    /// Namespaces in which the token has its role. Default: the selected namespace. Only a cluster
-    /// admin can set this field.
-    pub namespaces: BTreeSet<Namespace>,
     /// Make a viewer of every namespace, including future ones. Only a cluster admin can.
     pub all_namespaces: bool,
 }

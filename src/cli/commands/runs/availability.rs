@@ -22,7 +22,7 @@ impl Demand<'_> {
             self.is_confined.then_some("not reserved for this namespace")
         };
         let is_too_old = worker.outdated && !self.namespace.is_default();
-        why.or(is_too_old.then_some("too old for namespaces")).map(str::to_owned)
+        why.or_else(|| is_too_old.then_some("too old for namespaces")).map(str::to_owned)
     }
 
     fn mismatch(&self, worker: &WorkerView) -> Option<String> {
