@@ -242,7 +242,7 @@ fn three_servers() -> Result<BTreeSet<String>, String> {
 }
 
 /// Causes the faults that other servers would repair or outvote.
-fn one_server() -> Result<BTreeSet<String>, String> {
+fn one_server() -> BTreeSet<String> {
     let limits = [("QUORATE_MAX_LIVE_RUNS", "100"), ("QUORATE_MAX_WORKFLOWS", "1")];
     let cluster = Cluster::start(1, &options(&[history_damage::SNAPSHOTS, limits[0], limits[1]]));
     let watch = Watch::start(&cluster);
@@ -254,21 +254,24 @@ fn one_server() -> Result<BTreeSet<String>, String> {
         post(&cluster, "/v1/workflows/wide/runs", &json!({}));
     }
     watch.fires("HistoryIncomplete RunLimit WorkflowLimit");
-    let mut seen = watch.seen.take();
-    drop((watch, cluster));
+    watch.seen.take()
+}
 
-    let (mut cluster, faked) = clocks::start(1)?;
+/// A single server follows its own clock, so only one of three can have a wrong one.
+fn wrong_clocks(servers: usize) -> Result<BTreeSet<String>, String> {
+    let (mut cluster, faked) = clocks::start(servers)?;
     // Without a worker, a rule would fire from the start.
     cluster.start_worker("spare", &[]);
     let mut spare = cluster.workers.pop().unwrap();
     let watch = Watch::start(&cluster);
     spare.power_off();
     clocks::reboot(&mut cluster, &faked, 0, 7_200);
-    put(&cluster, "late", &json!({"run": "true"}));
-    clocks::reboot(&mut cluster, &faked, 0, 0);
-    watch.fires("LogTimeAhead NodeClock");
-    seen.extend(watch.seen.take());
-    Ok(seen)
+    if servers == 1 {
+        put(&cluster, "late", &json!({"run": "true"}));
+        clocks::reboot(&mut cluster, &faked, 0, 0);
+    }
+    watch.fires(if servers == 1 { "LogTimeAhead" } else { "NodeClock" });
+    Ok(watch.seen.take())
 }
 
 #[test]
@@ -277,10 +280,13 @@ fn each_shipped_rule_fires() {
     if which("prometheus").or_else(|| missing("Prometheus")).is_none() {
         return skipped();
     }
-    let mut fired = match three_servers().and_then(|fired| Ok(&fired | &one_server()?)) {
-        Ok(fired) => fired,
-        Err(reason) => return skip(&reason),
-    };
+    let mut fired = one_server();
+    for caused in [wrong_clocks(3), wrong_clocks(1), three_servers()] {
+        match caused {
+            Ok(names) => fired.extend(names),
+            Err(reason) => return skip(&reason),
+        }
+    }
     fired.extend(MADE_UP.map(|(name, _)| name.to_owned()));
     let names = RULES.lines().filter_map(|line| line.split_once("- alert: Quorate"));
     assert_eq!(fired, names.map(|(_, name)| name.to_owned()).collect());
