@@ -151,7 +151,7 @@ fn cause_worker_faults(cluster: &mut Cluster, watch: &Watch, disk: &Disk) {
 
     cluster.start_worker("racing", &[]);
     let mut racing = cluster.workers.pop().unwrap();
-    racing.kill();
+    racing.power_off();
     let preload = Clocks::create(cluster.folder()).unwrap().env().remove(0);
     racing.setup.env.extend([preload, ("FAKETIME".to_owned(), "+0 x1.05".to_owned())]);
     racing.restart();
