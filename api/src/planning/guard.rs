@@ -84,7 +84,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whoever starts or changes a run, and the cluster that it acts on.
+/// The caller who starts or changes a run, with read access to the cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Guard<'a> {
     pub(crate) cluster: Reader<'a>,

@@ -187,7 +187,7 @@ pub trait RunDirectories: Send + Sync + 'static {
     }
 
     /// Returns the namespaces of the runs that the cluster still needs, as far as they are known.
-    /// Those of all other runs may be forgotten.
+    /// The implementation may discard the namespaces of all other runs.
     fn owners(&self, _needed: &BTreeSet<RunId>) -> BTreeMap<RunId, Namespace> {
         BTreeMap::new()
     }

@@ -105,7 +105,7 @@ fn worker_named_like_an_id_is_refused_and_its_loss_reaches_a_namespace() {
     let channel = format!("quorate channel set ops webhook url={} --every 0s", pager.url("/"));
     user.run(&format!("{channel} --namespace shop")).exits(0);
     worker.signal("KILL");
-    until("the namespace is told", || {
+    until("the channel is notified", || {
         pager.requests().iter().any(|it| it.body.contains("worker_lost")).then_some(())
     });
 }

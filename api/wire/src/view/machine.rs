@@ -119,7 +119,7 @@ pub fn full_disk_limit(quota: Option<u64>, disk_bytes: u64) -> u64 {
     quota.unwrap_or(u64::MAX).clamp(disk_bytes / 10, disk_bytes / 2)
 }
 
-/// Formats a size for people, such as `1.5 MiB`.
+/// Formats a size with a binary unit, such as `1.5 MiB`.
 #[must_use]
 pub fn rounded_size(bytes: u64) -> String {
     let (unit, name) = match bytes {

@@ -214,7 +214,7 @@ pub struct Token {
     /// Whether the token is a viewer of every namespace, also of future ones.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub views_all: Since<4, bool>,
-    /// Who created the token.
+    /// The creator of the token.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub creator: Since<4, TokenCreator>,
 }
