@@ -67,7 +67,7 @@ plugins:
         migrate/airflow-settings.md: migrate/airflow.md#variables-connections-and-pools
         migrate/airflow-support.md: reference/airflow.md
         migrate/cut-over.md: migrate/dolphinscheduler.md#cut-over
-        migrate/dolphinscheduler-api.md: reference/dolphinscheduler.md#open-api
+        migrate/dolphinscheduler-api.md: reference/dolphinscheduler-api.md
         migrate/dolphinscheduler-sql.md: reference/dolphinscheduler.md#sql-tasks
         migrate/dolphinscheduler-tasks.md: reference/dolphinscheduler.md#task-types
         migrating.md: migrate/index.md
