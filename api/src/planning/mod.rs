@@ -5,6 +5,7 @@
 
 pub(crate) mod approver;
 pub(crate) mod backfill_check;
+pub(crate) mod backfill_times;
 pub(crate) mod bypass;
 pub(crate) mod date_check;
 pub(crate) mod deletion;
@@ -22,4 +23,5 @@ pub(crate) mod references;
 pub(crate) mod repair;
 pub(crate) mod rerun;
 pub(crate) mod safeguard;
+pub(crate) mod settings;
 pub(crate) mod start;

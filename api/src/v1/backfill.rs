@@ -6,41 +6,41 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use jiff::civil::DateTime;
-use quorate_expression::{RunFacts, Zone};
+use quorate_expression::RunFacts;
 use quorate_model::command::{
     BackfillSegment, SetBackfillStatus, StartBackfill, StartRun, WorkflowSource,
 };
 use quorate_model::format::Since;
-use quorate_model::plan::{DueSchedule, Ticks, Variables, dependent_workflows};
+use quorate_model::plan::{DueSchedule, Variables, dependent_workflows};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    BACKFILL_TIMES_MAX, Backfill, BackfillId, BackfillStatus, BackfillTime, Command, MAIN, Name,
-    Reply, RunId, ScheduleId, SettingKind, State, UnixMs,
+    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, MAIN, Name, Reply,
+    RunId, ScheduleId, SettingKind, State, UnixMs,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{Attribution, BackfillTimes, CreateBackfillRequest, Order};
-use quorate_wire::time::{Span, Time, now};
+use quorate_wire::request::{
+    Attribution, BackfillTimes, CreateBackfillRequest, Order, RunSettings,
+};
+use quorate_wire::time::now;
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone_of};
 use serde_json::{Map, Value};
 
+use crate::planning::backfill_times::{TimeRange, at_most, check_count, parse_dates, parse_times};
 use crate::planning::issue::refused;
 use crate::planning::link::Link;
 use crate::planning::safeguard::Safeguard;
+use crate::planning::settings::{self, Adjusted};
 use crate::planning::{backfill_check, date_check};
-use crate::resource::schedule::{
-    missing_schedule, no_such_schedule, point, resolve, workflow_zone,
-};
-use crate::server::body::invalid;
+use crate::resource::run::check_priority;
+use crate::resource::schedule::{missing_schedule, no_such_schedule, resolve, workflow_zone};
+use crate::server::body::{invalid, read_three};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
-
-const DAY_MS: u64 = 24 * 3_600_000;
 
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
@@ -77,11 +77,13 @@ fn find(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["dry_run"])?;
     let is_dry = query.flag("dry_run")?;
-    let (mut body, times): (CreateBackfillRequest, _) = write.fields()?;
+    let (mut body, times, settings): (CreateBackfillRequest, BackfillTimes, _) =
+        read_three(write.text()?.as_bytes())?;
+    check_priority(times.priority)?;
     body.schedule = body.schedule.map(|id| write.context.caller.namespace().resolve_schedule(&id));
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
-    let planned = plan(&write.context, body, &times);
+    let planned = plan(&write.context, body, &times, &settings);
     if is_dry {
         return Ok(
             Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()
@@ -119,16 +121,26 @@ fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeVi
     times.collect()
 }
 
+fn find_repeatable(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiError> {
+    let found = find(app, id)?;
+    if found.repair.is_some() {
+        return Err(invalid("failed_of", "names a repair; run `quorate repair` again instead"));
+    }
+    if found.runs.variant.is_some() || !found.runs.excluded.is_empty() {
+        let why = "names a backfill with its own tasks or settings; retry its failed runs instead";
+        return Err(invalid("failed_of", why));
+    }
+    Ok(found)
+}
+
 /// Validates the request against the current workflow and builds the command.
 fn plan(
     RequestContext { app, caller, .. }: &RequestContext,
     body: CreateBackfillRequest,
     times: &BackfillTimes,
+    settings: &RunSettings,
 ) -> Result<StartBackfill, ApiError> {
-    let earlier = body.failed_of.map(|id| find(app, id)).transpose()?;
-    if earlier.as_ref().is_some_and(|earlier| earlier.repair.is_some()) {
-        return Err(invalid("failed_of", "names a repair; run `quorate repair` again instead"));
-    }
+    let earlier = body.failed_of.map(|id| find_repeatable(app, id)).transpose()?;
     let schedule: ScheduleId = match &earlier {
         Some(earlier) => earlier.schedule.clone(),
         None => {
@@ -167,10 +179,10 @@ fn plan(
         BackfillSegment::new(schedule, version, instants, quorate_model::Json::new(&params));
     let options = Since(date_check::options(times.replace, times.ignore_upstream));
     let first = BackfillSegment { vars: Since(vars), options, ..first };
-    check(guard, &first, &definition)?;
+    let first = checked(guard, first, &definition, (settings, times.priority))?;
     let dependents = if body.dependents {
         caller.check_dependents(app, &first.schedule.workflow)?;
-        dependents(guard, &first, is_descending)?
+        dependents(guard, &first, (settings, times), is_descending)?
     } else {
         Vec::new()
     };
@@ -209,10 +221,10 @@ impl Selection {
         let instants = if let Some(failed) = failed {
             failed
         } else if body.instants.is_empty() {
-            TimeRange::read(body, &zone)?.instants(&ticks)?
+            TimeRange::read(body, &zone, horizon(times))?.instants(&ticks)?
         } else {
             check_count("instants", &body.instants)?;
-            parse_times(&body.instants, &ticks, &zone)?
+            parse_times(&body.instants, &ticks, &zone, horizon(times))?
         };
         let (version, definition) = (found.version, Arc::clone(&found.definition));
         Ok(Self { version, definition, params: schedule.params.value(), instants })
@@ -239,8 +251,10 @@ impl Selection {
         let has_range = body.from.is_some() || body.to.is_some();
         let instants = match (failed, &times.every, dates.is_empty()) {
             (Some(failed), None, true) => failed,
-            (None, Some(every), true) => TimeRange::read(body, &zone)?.every(every, &zone)?,
-            (None, None, false) if !has_range => parse_dates(&dates, &zone)?,
+            (None, Some(every), true) => {
+                TimeRange::read(body, &zone, horizon(times))?.every(every, &zone)?
+            }
+            (None, None, false) if !has_range => parse_dates(&dates, &zone, horizon(times))?,
             (None, None, true) => {
                 let detail = format!(
                     "workflow {id} has no schedule; give an interval, as in `quorate backfill {id} \
@@ -255,6 +269,11 @@ impl Selection {
         };
         Ok(Self { version, definition, params: Value::Object(Map::new()), instants })
     }
+}
+
+/// Returns the latest time that a request may select.
+fn horizon(times: &BackfillTimes) -> UnixMs {
+    if times.future { UnixMs(u64::MAX) } else { now() }
 }
 
 /// Overrides the default parameters with the requested ones.
@@ -280,9 +299,14 @@ fn merge_params(
 fn dependents(
     guard: Safeguard<'_>,
     first: &BackfillSegment,
+    (settings, request): (&RunSettings, &BackfillTimes),
     is_descending: bool,
 ) -> Result<Vec<BackfillSegment>, ApiError> {
     let of = &first.schedule.workflow;
+    // The other settings name tasks of the first workflow.
+    let mut shared = settings.clone();
+    (shared.tasks, shared.group, shared.environment, shared.placeholders) = Default::default();
+    shared.user.iter_mut().for_each(|user| user.except.clear());
     let times: BTreeSet<UnixMs> = first.instants.iter().map(|time| time.at).collect();
     let mut backfilled = BTreeMap::from([(of.clone(), times)]);
     let found: Vec<DueSchedule> = guard.app.with_state(|state| {
@@ -317,16 +341,32 @@ fn dependents(
             continue;
         }
         at_most(instants.len())?;
-        let times = instants.iter().map(|time| time.at);
-        backfilled.entry(one.id.workflow.clone()).or_default().extend(times);
+        if !request.direct_only {
+            let times = instants.iter().map(|time| time.at);
+            backfilled.entry(one.id.workflow.clone()).or_default().extend(times);
+        }
         let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
         let portion = BackfillSegment::new(schedule, version, instants, params);
         let portion =
             BackfillSegment { vars: first.vars.clone(), options: first.options, ..portion };
-        check(guard, &portion, &one.definition)?;
-        portions.push(portion);
+        portions.push(checked(guard, portion, &one.definition, (&shared, request.priority))?);
     }
     Ok(portions)
+}
+
+/// Gives the request's settings to a segment, and checks the result.
+fn checked(
+    guard: Safeguard<'_>,
+    mut segment: BackfillSegment,
+    stored: &Definition,
+    (settings, priority): (&RunSettings, Option<i32>),
+) -> Result<BackfillSegment, ApiError> {
+    let Adjusted { runs, changed } =
+        settings::apply(guard, &segment.schedule.workflow, stored, settings)?;
+    segment.runs.0 = BackfillRuns { priority, ..runs };
+    segment.changed.0 = changed.map(Box::new);
+    check(guard, &segment, segment.changed.as_deref().unwrap_or(stored))?;
+    Ok(segment)
 }
 
 /// Checks that the first run could start, so that invalid parameters are reported now.
@@ -358,149 +398,16 @@ fn check(
     let vars = Variables::new(of_all, definition, &segment.vars);
     let checked = quorate_spec::given_to_run(workflow, definition, &given, &facts, vars);
     let (params, logical_time) = (checked.map_err(refused)?.params, first.at);
-    let source = WorkflowSource::Stored { name: workflow.clone(), version: segment.version };
+    let (name, version) = (workflow.clone(), segment.version);
+    let source = match segment.runs.variant {
+        None => WorkflowSource::Stored { name, version },
+        Some(_) => WorkflowSource::Executed { name, version, definition: definition.clone() },
+    };
     guard.check_scripts(&source)?;
-    let vars = segment.vars.0.clone();
-    let start = StartRun { params, vars, logical_time, ..StartRun::new(RunId::default(), source) };
+    let (vars, head_start) = (segment.vars.0.clone(), segment.runs.head_start());
+    let start = StartRun::new(RunId::default(), source);
+    let start = StartRun { params, vars, logical_time, head_start, ..start };
     guard.check_start(&start, definition, None)
-}
-
-/// Parses explicit scheduled times. A date expands to all scheduled times on that day.
-fn parse_times(
-    texts: &[String],
-    ticks: &Ticks<'_>,
-    zone: &Zone,
-) -> Result<Vec<BackfillTime>, ApiError> {
-    let mut named = Vec::new();
-    for text in texts {
-        let from = point("instants", text, zone.unix_ms(text))?;
-        let to = zone.end_unix_ms(text).map_or(from, UnixMs).min(now());
-        if to <= from {
-            named.push(from);
-            continue;
-        }
-        let of_day = TimeRange { from, to }.instants(ticks)?;
-        if of_day.is_empty() {
-            return Err(invalid(
-                "instants",
-                format!("the schedule has no scheduled times on {text}"),
-            ));
-        }
-        named.extend(of_day.iter().map(|one| one.at));
-        at_most(named.len())?;
-    }
-    named.sort_unstable();
-    named.dedup();
-    if let Some(coming) = named.last().filter(|at| **at > now()) {
-        let why = format!("{} is in the future; a backfill covers only past times", Time(*coming));
-        return Err(invalid("instants", why));
-    }
-    Ok(named.into_iter().map(|at| past(ticks, at)).collect())
-}
-
-/// Parses explicit logical dates. As in a manual run, their data interval is empty.
-fn parse_dates(texts: &[String], zone: &Zone) -> Result<Vec<BackfillTime>, ApiError> {
-    check_count("dates", texts)?;
-    let mut dates = BTreeSet::new();
-    for text in texts {
-        let at = point("dates", text, zone.unix_ms(text))?;
-        if at > now() {
-            let why = format!("{text} is in the future; a backfill covers only past times");
-            return Err(invalid("dates", why));
-        }
-        dates.insert(at);
-    }
-    Ok(dates.into_iter().map(|at| BackfillTime { at, since: at }).collect())
-}
-
-fn check_count(field: &str, texts: &[String]) -> Result<(), ApiError> {
-    if texts.len() > BACKFILL_TIMES_MAX {
-        let why = format!("at most {BACKFILL_TIMES_MAX} scheduled times are allowed");
-        return Err(invalid(field, why));
-    }
-    Ok(())
-}
-
-/// Returns the wall-clock time in a zone, in whole seconds.
-fn wall_clock(at: UnixMs, zone: &Zone) -> Option<DateTime> {
-    zone.date_time(at.0).get(.."2026-11-20T09:30:00".len())?.parse().ok()
-}
-
-/// Adds `count` intervals to a time. Whole days keep the time of day across clock changes.
-fn add_intervals(from: UnixMs, count: i64, interval_ms: u64, zone: &Zone) -> Option<UnixMs> {
-    if count == 0 || !interval_ms.is_multiple_of(DAY_MS) {
-        let ms = count.checked_mul(i64::try_from(interval_ms).ok()?)?;
-        return from.0.checked_add_signed(ms).map(UnixMs);
-    }
-    let mut wall = wall_clock(from, zone)?;
-    // A day whose midnight was skipped starts at 01:00, but the other days do not.
-    if zone.unix_ms(&wall.date().to_string()) == Some(from.0) {
-        wall = wall.start_of_day();
-    }
-    let days = count.checked_mul(i64::try_from(interval_ms / DAY_MS).ok()?)?;
-    let wall = wall.checked_add(jiff::Span::new().try_days(days).ok()?).ok()?;
-    zone.unix_ms(&wall.to_string()).map(|ms| UnixMs(ms + from.0 % 1_000))
-}
-
-fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
-    BackfillTime { at, since: ticks.previous(at).unwrap_or(at) }
-}
-
-/// An inclusive time range in the past.
-#[derive(Clone, Copy, Debug)]
-struct TimeRange {
-    from: UnixMs,
-    to: UnixMs,
-}
-
-impl TimeRange {
-    fn read(body: &CreateBackfillRequest, zone: &Zone) -> Result<Self, ApiError> {
-        let from = body
-            .from
-            .as_ref()
-            .ok_or_else(|| invalid("from", "is required unless instants or failed_of is set"))?;
-        let from = point("from", from, zone.unix_ms(from))?;
-        let to = body.to.as_ref().map(|to| point("to", to, zone.end_unix_ms(to))).transpose()?;
-        Ok(Self { from, to: to.map_or_else(now, |to| to.min(now())) })
-    }
-
-    /// Lists the times in this range at a fixed interval, counted from its start.
-    fn every(self, interval: &str, zone: &Zone) -> Result<Vec<BackfillTime>, ApiError> {
-        let Span(interval) = interval.parse().map_err(|error| invalid("every", error))?;
-        if interval.0 < 1_000 {
-            return Err(invalid("every", "must be at least 1s"));
-        }
-        let nth = |count| add_intervals(self.from, count, interval.0, zone);
-        let instants = (0..).map_while(|count| {
-            let at = nth(count).filter(|at| *at <= self.to)?;
-            Some(BackfillTime { at, since: nth(count - 1).unwrap_or(at) })
-        });
-        let instants: Vec<_> = instants.take(BACKFILL_TIMES_MAX + 1).collect();
-        at_most(instants.len())?;
-        Ok(instants)
-    }
-
-    /// Lists the scheduled times in this range, except those that the calendar excludes.
-    fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<BackfillTime>, ApiError> {
-        let next = |at: &UnixMs| ticks.next_included(*at).filter(|at| *at <= self.to);
-        let instants = std::iter::successors(next(&UnixMs(self.from.0.saturating_sub(1))), next);
-        let instants = instants.take(BACKFILL_TIMES_MAX + 1).map(|at| past(ticks, at));
-        let instants: Vec<_> = instants.collect();
-        at_most(instants.len())?;
-        Ok(instants)
-    }
-}
-
-/// Enforces the limit on scheduled times per backfill.
-fn at_most(instants: usize) -> Result<(), ApiError> {
-    if instants > BACKFILL_TIMES_MAX {
-        let why = format!(
-            "the selection has more than {BACKFILL_TIMES_MAX} scheduled times; split it into \
-             several backfills"
-        );
-        return Err(invalid("to", why));
-    }
-    Ok(())
 }
 
 pub(super) async fn pause(backfill: Path<u64>, write: WriteRequest) -> ApiResult {

@@ -286,7 +286,7 @@ routes! {
         list_workflow_runs: get VIEWER [Workflow] listing::of_workflow => 200 Page<RunView>,
         /// Start a run of a stored workflow
         create_workflow_run: post OPERATOR [Workflow]
-            start::stored(StartRunRequest, VersionSelector, StartOptions)
+            start::stored(StartRunRequest, VersionSelector, StartOptions, RunSettings)
             => 201 Started | 200 Preview;
     "/v1/dependencies" Namespace lookups(workflow):
         /// Get the map of calls, waits and triggers between workflows
@@ -515,7 +515,8 @@ routes! {
         ///
         /// For a workflow without a schedule, set `every` or `dates`.
         create_backfill: post OPERATOR [Filtered]
-            backfill::create(CreateBackfillRequest, BackfillTimes) => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
+            backfill::create(CreateBackfillRequest, BackfillTimes, RunSettings)
+            => 201 BackfillAccepted | 200 Page<ScheduledTimeView>;
     "/v1/backfills/{backfill}" Namespace:
         /// Get a backfill and its progress
         get_backfill: get VIEWER [Backfill] backfill::get => 200 BackfillView;

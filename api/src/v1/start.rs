@@ -11,7 +11,9 @@ use quorate_model::{
     Attribution, FormatVersion, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger, UnixMs,
 };
 use quorate_wire::error::Code;
-use quorate_wire::request::{InlineWorkflow, StartOptions, StartRunRequest, VersionSelector};
+use quorate_wire::request::{
+    InlineWorkflow, RunSettings, StartOptions, StartRunRequest, VersionSelector,
+};
 use quorate_wire::time::now;
 use uuid::Uuid;
 
@@ -19,13 +21,14 @@ use crate::planning::document::Document;
 use crate::planning::issue::refused;
 use crate::planning::params::{position, with_params};
 use crate::planning::safeguard::Safeguard;
+use crate::planning::settings::{self, Adjusted};
 use crate::planning::start::begin;
 use crate::planning::{date_check, references};
 use crate::resource::date::BackendDates;
 use crate::resource::run::{check_labels, check_priority};
 use crate::resource::schedule::{missing_schedule, resolve};
 use crate::resource::workflow::find;
-use crate::server::body::{invalid, read_three};
+use crate::server::body::{invalid, read_four, read_three};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::{Format, Path, WriteRequest};
@@ -37,20 +40,39 @@ const INLINE_NAME: &str = "inline";
 
 pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (body, VersionSelector { version }, options): (StartRunRequest, _, _) =
-        read_three(write.text()?.as_bytes())?;
+    let (body, VersionSelector { version }, options, settings): (StartRunRequest, _, _, _) =
+        read_four(write.text()?.as_bytes())?;
     check_request(&body)?;
     // The name must resolve to the current version, even if this node is behind.
     write.context.app.backend.catch_up().await?;
     let is_dry = body.dry_run;
     let start = match find(&write, &name, version) {
-        Ok((version, definition)) => {
-            let source = WorkflowSource::Stored { name: name.clone(), version };
-            plan_run((body, options), &write, source, &definition, None).await
-        }
+        Ok(found) => plan_stored((body, options), &write, name.clone(), found, &settings).await,
         Err(failure) => Err(failure),
     };
     begin(&write, start, is_dry, name, Vec::new()).await
+}
+
+async fn plan_stored(
+    (body, options): (StartRunRequest, StartOptions),
+    write: &WriteRequest,
+    name: Name,
+    (version, stored): (u32, Arc<Definition>),
+    settings: &RunSettings,
+) -> Result<StartRun, ApiError> {
+    let has_tasks = !settings.tasks.is_empty();
+    if has_tasks && (body.from.is_some() || body.until.is_some()) {
+        return Err(invalid("tasks", "cannot be combined with from or until"));
+    }
+    let Adjusted { runs, changed } =
+        settings::apply(Safeguard::of(&write.context), &name, &stored, settings)?;
+    let source = match changed.clone() {
+        None => WorkflowSource::Stored { name, version },
+        Some(definition) if settings.simulate => WorkflowSource::Unsaved { name, definition },
+        Some(definition) => WorkflowSource::Executed { name, version, definition },
+    };
+    let request = (body, options, has_tasks.then(|| runs.head_start()));
+    plan_run(request, write, source, changed.as_ref().unwrap_or(&stored), None).await
 }
 
 pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
@@ -71,7 +93,7 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
                 params.append(&mut body.params);
                 body.params = params;
                 let source = WorkflowSource::Stored { name: name.clone(), version };
-                plan_run((body, options), &write, source, &definition, Some(&id.name)).await
+                plan_run((body, options, None), &write, source, &definition, Some(&id.name)).await
             }
             None => Err(write.context.app.with_state(|state| missing_schedule(state, &id))),
         },
@@ -117,7 +139,7 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
         WorkflowSource::Unsaved { name: name.clone(), definition: spec }
     };
     let is_dry = body.dry_run;
-    let start = plan_run((body, options), &write, source, &definition, None).await;
+    let start = plan_run((body, options, None), &write, source, &definition, None).await;
     begin(&write, start, is_dry, name, warnings).await
 }
 
@@ -132,7 +154,7 @@ fn check_request(body: &StartRunRequest) -> Result<(), ApiError> {
 
 /// Validates the request against the workflow and the cluster, and builds the command.
 async fn plan_run(
-    (body, options): (StartRunRequest, StartOptions),
+    (body, options, selected): (StartRunRequest, StartOptions, Option<ReusedTasks>),
     write: &WriteRequest,
     source: WorkflowSource,
     definition: &Definition,
@@ -147,7 +169,8 @@ async fn plan_run(
     }
     let mut found = references::missing(app, &definition.namespace, &named).await?;
     found.extend(references::ahead_of_workers(definition));
-    let head_start = part(definition, body.from.as_deref(), body.until.as_deref())?;
+    let range = || part(definition, body.from.as_deref(), body.until.as_deref());
+    let head_start = selected.map_or_else(range, Ok)?;
     if let Some(run) = body.run_id {
         check_run_id(app, run).await?;
     }

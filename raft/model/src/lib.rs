@@ -78,8 +78,8 @@ pub use types::alert_outbox::{
 };
 pub use types::audit::{Actor, AuditAction, AuditRecord};
 pub use types::backfill::{
-    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
-    PARALLEL_MAX,
+    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillRuns, BackfillStatus, BackfillTime,
+    DEPENDENTS_MAX, PARALLEL_MAX, Variant,
 };
 pub use types::bundle::{BUNDLES_MAX, Bundle, BundleId, BundleIdError};
 pub use types::calendar::{Calendar, Shift, calendar};

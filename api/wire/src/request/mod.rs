@@ -15,6 +15,7 @@ mod namespace;
 mod repair;
 mod run;
 mod run_list;
+mod settings;
 mod task;
 mod worker_credential;
 
@@ -50,6 +51,7 @@ pub use run::{
 };
 pub use run_list::{RUN_TRIGGERS, RunOrder, RunOrderError, RunSortKey};
 use serde::de::Error as _;
+pub use settings::{RunSettings, TaskSetting};
 pub use task::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs,
 };
@@ -144,6 +146,15 @@ pub struct BackfillTimes {
     /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_upstream: bool,
+    /// Priority of the runs. By default, they yield to all other work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i32>,
+    /// Also run the selected times that are in the future.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub future: bool,
+    /// With `dependents`, leave out the workflows that depend on this one only indirectly.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub direct_only: bool,
 }
 
 impl BackfillTimes {

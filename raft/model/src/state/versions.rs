@@ -81,7 +81,8 @@ impl State {
     pub(crate) fn backfill_definition(&self, backfill: &Backfill) -> Option<Arc<Definition>> {
         let workflow = &backfill.schedule.workflow;
         let oldest = *self.workflows.get(workflow)?.versions.keys().next()?;
-        let held = backfill.definition.filter(|_| backfill.version < oldest);
+        let is_own = backfill.version < oldest || backfill.runs.variant.is_some();
+        let held = backfill.definition.filter(|_| is_own);
         let held = held.map(|id| Arc::clone(self.definition(id)));
         held.or_else(|| self.version_definition(workflow, backfill.version))
     }

@@ -23,8 +23,9 @@ use crate::types::id::{BackfillId, Json, Name, RunId, UnixMs};
 use crate::types::intervention::Attribution;
 use crate::types::reason::ReasonCode;
 use crate::types::repair::RepairDate;
+use crate::types::reuse::{ReusedTask, ReusedTasks};
 use crate::types::schedule::{ScheduleId, instant_id};
-use crate::types::task::LogStamp;
+use crate::types::task::{LogStamp, TaskEnd};
 use crate::types::workflow::DefinitionId;
 
 /// Maximum number of scheduled times per request: enough for a year of hourly runs.
@@ -86,6 +87,40 @@ pub struct Backfill {
     /// The definition of `version`, which an unfinished backfill keeps through any number of deploys.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub definition: Since<4, Option<DefinitionId>>,
+    /// How the runs differ from whole runs of `version`.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub runs: Since<4, BackfillRuns>,
+}
+
+/// The settings that a request gives to each run of a backfill.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BackfillRuns {
+    /// The priority. With `None`, the runs yield to all current work.
+    pub priority: Option<i32>,
+    /// The positions of the tasks that do not run.
+    pub excluded: Vec<u32>,
+    /// See [`ReusedTasks::first`].
+    pub first: Option<u32>,
+    /// Set if the runs execute a changed copy of the version.
+    pub variant: Option<Variant>,
+}
+
+/// The kind of a changed copy of a stored definition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Variant {
+    /// The copy has other settings. Its runs count as runs of the version.
+    Changed,
+    /// The copy executes nothing. Its runs are [unsaved](crate::Run::is_unsaved).
+    Simulated,
+}
+
+impl BackfillRuns {
+    /// Returns the tasks that each run leaves out.
+    #[must_use]
+    pub fn head_start(&self) -> ReusedTasks {
+        let ended = self.excluded.iter().map(|&at| ReusedTask::new(at, TaskEnd::Disabled, None));
+        ReusedTasks { ended: ended.collect(), first: self.first }
+    }
 }
 
 /// A past scheduled time.

@@ -10,12 +10,12 @@ use crate::apply::output::Output;
 use crate::apply::reason;
 use crate::format::Since;
 use crate::state::State;
+use crate::types::backfill::Variant;
 use crate::types::id::BackfillId;
 use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::repair::{RepairStep, RunValues};
 use crate::types::reply::Reply;
-use crate::types::reuse::ReusedTasks;
 use crate::types::run::Trigger;
 use crate::types::workflow::PRIORITY_MAX;
 
@@ -54,7 +54,7 @@ impl AdvanceBackfill {
             }
             None => {
                 let (schedule, vars) = (found.schedule.name.clone(), found.vars.0.clone());
-                (schedule, vars, BTreeMap::new(), ReusedTasks::default())
+                (schedule, vars, BTreeMap::new(), found.runs.head_start())
             }
         };
         let run = found.run(backfill, position);
@@ -62,8 +62,13 @@ impl AdvanceBackfill {
             given.map_err(Reason::text).and_then(|ResolvedParams { params, concurrency_key }| {
                 let (name, version) = (found.schedule.workflow.clone(), found.version);
                 let spec = state.backfill_definition(found);
+                let variant = found.runs.variant;
+                let is_stored = || state.workflows[&name].versions.contains_key(&version);
                 let source = match &spec {
-                    Some(spec) if !state.workflows[&name].versions.contains_key(&version) => {
+                    Some(spec) if variant == Some(Variant::Simulated) => {
+                        WorkflowSource::Unsaved { name, definition: (**spec).clone() }
+                    }
+                    Some(spec) if variant.is_some() || !is_stored() => {
                         WorkflowSource::Executed { name, version, definition: (**spec).clone() }
                     }
                     Some(_) | None => WorkflowSource::Stored { name, version },
@@ -78,8 +83,7 @@ impl AdvanceBackfill {
                     logical_time: instant.at,
                     concurrency_key,
                     options: found.options,
-                    // Backfills yield to all current work.
-                    priority: Some(-PRIORITY_MAX),
+                    priority: Some(found.runs.priority.unwrap_or(-PRIORITY_MAX)),
                     ..StartRun::new(run, source)
                 };
                 start.apply(state, output).map_err(|rejection| reason::of_rejection(&rejection))

@@ -10,8 +10,8 @@ use crate::apply::output::Output;
 use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::backfill::{
-    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillStatus, BackfillTime, DEPENDENTS_MAX,
-    PARALLEL_MAX,
+    BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillRuns, BackfillStatus, BackfillTime,
+    DEPENDENTS_MAX, PARALLEL_MAX,
 };
 use crate::types::concurrency::DateOptions;
 use crate::types::effect::Event;
@@ -22,7 +22,7 @@ use crate::types::rejection::Rejection;
 use crate::types::repair::RepairDate;
 use crate::types::reply::Reply;
 use crate::types::schedule::ScheduleId;
-use crate::types::workflow::DefinitionId;
+use crate::types::workflow::{Definition, DefinitionId};
 
 /// Runs a workflow for past scheduled times in the given order, then backfills its dependents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,12 @@ pub struct BackfillSegment {
     /// The options of the runs.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub options: Since<4, DateOptions>,
+    /// How the runs differ from whole runs of `version`.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub runs: Since<4, BackfillRuns>,
+    /// The definition to execute, if `runs` has a variant.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub changed: Since<4, Option<Box<Definition>>>,
 }
 
 impl BackfillSegment {
@@ -68,8 +74,8 @@ impl BackfillSegment {
         instants: Vec<BackfillTime>,
         params: Json,
     ) -> Self {
-        let (vars, repair, options) = Default::default();
-        Self { schedule, version, instants, params, vars, repair, options }
+        let (vars, repair, options, runs, changed) = Default::default();
+        Self { schedule, version, instants, params, vars, repair, options, runs, changed }
     }
 
     fn has_whole_plan(&self) -> bool {
@@ -84,6 +90,10 @@ impl BackfillSegment {
         };
         if !found.versions.contains_key(version) {
             return Err(Rejection::NoSuchVersion { workflow, version: *version });
+        }
+        if let Some(changed) = self.changed.as_deref() {
+            changed.validate().map_err(Rejection::BadDefinition)?;
+            state.check_bundle(changed)?;
         }
         let of_vars = vars.iter().map(|(name, value)| name.as_str().len() + value.as_str().len());
         let bytes = params.as_str().len() + of_vars.sum::<usize>();
@@ -127,10 +137,12 @@ impl StartBackfill {
         let word =
             Attribution { by: truncate_reason(word.by), reason: truncate_reason(word.reason) };
         let mut begun = Vec::new();
-        for BackfillSegment { schedule, version, instants, params, vars, repair, options } in
-            segments
-        {
-            let definition = Since(hold_version(state, &schedule.workflow, version));
+        for mut segment in segments {
+            let definition = Since(hold_definition(state, &mut segment));
+            #[rustfmt::skip]
+            let BackfillSegment {
+                schedule, version, instants, params, vars, repair, options, runs, changed: _,
+            } = segment;
             let backfill = BackfillId(state.allocate_id());
             let new = Backfill {
                 schedule,
@@ -152,6 +164,7 @@ impl StartBackfill {
                 next: Since(None),
                 options,
                 definition,
+                runs,
             };
             if let Some(before) = new.after.filter(|_| state.cluster_version() >= FormatVersion::V3)
             {
@@ -166,11 +179,17 @@ impl StartBackfill {
     }
 }
 
-/// Retains the definition of a stored version for a backfill.
-fn hold_version(state: &mut State, workflow: &Name, version: u32) -> Option<DefinitionId> {
+/// Retains the definition that a backfill executes.
+fn hold_definition(state: &mut State, segment: &mut BackfillSegment) -> Option<DefinitionId> {
     if state.cluster_version() < FormatVersion::V4 {
         return None;
     }
+    if let Some(changed) = segment.changed.0.take() {
+        let id = changed.id();
+        state.hold_definition(id, || *changed);
+        return Some(id);
+    }
+    let (workflow, version) = (&segment.schedule.workflow, segment.version);
     let id = state.workflows.get(workflow)?.versions.get(&version)?.definition;
     let definition = state.version_definition(workflow, version)?;
     state.hold_definition(id, || Arc::unwrap_or_clone(definition));

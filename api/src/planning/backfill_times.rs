@@ -1,0 +1,163 @@
+//! Reads the times that a backfill selects.
+
+use std::collections::BTreeSet;
+
+use jiff::civil::DateTime;
+use quorate_expression::Zone;
+use quorate_model::plan::Ticks;
+use quorate_model::{BACKFILL_TIMES_MAX, BackfillTime, UnixMs};
+use quorate_wire::request::CreateBackfillRequest;
+use quorate_wire::time::{Span, Time, now};
+
+use crate::resource::schedule::point;
+use crate::server::body::invalid;
+use crate::server::error::ApiError;
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// Parses explicit scheduled times. A date expands to all scheduled times on that day.
+pub(crate) fn parse_times(
+    texts: &[String],
+    ticks: &Ticks<'_>,
+    zone: &Zone,
+    horizon: UnixMs,
+) -> Result<Vec<BackfillTime>, ApiError> {
+    let mut named = Vec::new();
+    for text in texts {
+        let from = point("instants", text, zone.unix_ms(text))?;
+        let to = zone.end_unix_ms(text).map_or(from, UnixMs).min(horizon);
+        if to <= from {
+            named.push(from);
+            continue;
+        }
+        let of_day = TimeRange { from, to }.instants(ticks)?;
+        if of_day.is_empty() {
+            return Err(invalid(
+                "instants",
+                format!("the schedule has no scheduled times on {text}"),
+            ));
+        }
+        named.extend(of_day.iter().map(|one| one.at));
+        at_most(named.len())?;
+    }
+    named.sort_unstable();
+    named.dedup();
+    if let Some(coming) = named.last().filter(|at| **at > horizon) {
+        let why = format!("{} is in the future; a backfill covers only past times", Time(*coming));
+        return Err(invalid("instants", why));
+    }
+    Ok(named.into_iter().map(|at| past(ticks, at)).collect())
+}
+
+/// Parses explicit logical dates. As in a manual run, their data interval is empty.
+pub(crate) fn parse_dates(
+    texts: &[String],
+    zone: &Zone,
+    horizon: UnixMs,
+) -> Result<Vec<BackfillTime>, ApiError> {
+    check_count("dates", texts)?;
+    let mut dates = BTreeSet::new();
+    for text in texts {
+        let at = point("dates", text, zone.unix_ms(text))?;
+        if at > horizon {
+            let why = format!("{text} is in the future; a backfill covers only past times");
+            return Err(invalid("dates", why));
+        }
+        dates.insert(at);
+    }
+    Ok(dates.into_iter().map(|at| BackfillTime { at, since: at }).collect())
+}
+
+pub(crate) fn check_count(field: &str, texts: &[String]) -> Result<(), ApiError> {
+    if texts.len() > BACKFILL_TIMES_MAX {
+        let why = format!("at most {BACKFILL_TIMES_MAX} scheduled times are allowed");
+        return Err(invalid(field, why));
+    }
+    Ok(())
+}
+
+/// Returns the wall-clock time in a zone, in whole seconds.
+fn wall_clock(at: UnixMs, zone: &Zone) -> Option<DateTime> {
+    zone.date_time(at.0).get(.."2026-11-20T09:30:00".len())?.parse().ok()
+}
+
+/// Adds `count` intervals to a time. Whole days keep the time of day across clock changes.
+fn add_intervals(from: UnixMs, count: i64, interval_ms: u64, zone: &Zone) -> Option<UnixMs> {
+    if count == 0 || !interval_ms.is_multiple_of(DAY_MS) {
+        let ms = count.checked_mul(i64::try_from(interval_ms).ok()?)?;
+        return from.0.checked_add_signed(ms).map(UnixMs);
+    }
+    let mut wall = wall_clock(from, zone)?;
+    // A day whose midnight was skipped starts at 01:00, but the other days do not.
+    if zone.unix_ms(&wall.date().to_string()) == Some(from.0) {
+        wall = wall.start_of_day();
+    }
+    let days = count.checked_mul(i64::try_from(interval_ms / DAY_MS).ok()?)?;
+    let wall = wall.checked_add(jiff::Span::new().try_days(days).ok()?).ok()?;
+    zone.unix_ms(&wall.to_string()).map(|ms| UnixMs(ms + from.0 % 1_000))
+}
+
+fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
+    BackfillTime { at, since: ticks.previous(at).unwrap_or(at) }
+}
+
+/// An inclusive time range.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeRange {
+    pub(crate) from: UnixMs,
+    pub(crate) to: UnixMs,
+}
+
+impl TimeRange {
+    pub(crate) fn read(
+        body: &CreateBackfillRequest,
+        zone: &Zone,
+        horizon: UnixMs,
+    ) -> Result<Self, ApiError> {
+        let from = body
+            .from
+            .as_ref()
+            .ok_or_else(|| invalid("from", "is required unless instants or failed_of is set"))?;
+        let from = point("from", from, zone.unix_ms(from))?;
+        let to = body.to.as_ref().map(|to| point("to", to, zone.end_unix_ms(to))).transpose()?;
+        Ok(Self { from, to: to.map_or_else(now, |to| to.min(horizon)) })
+    }
+
+    /// Lists the times in this range at a fixed interval, counted from its start.
+    pub(crate) fn every(self, interval: &str, zone: &Zone) -> Result<Vec<BackfillTime>, ApiError> {
+        let Span(interval) = interval.parse().map_err(|error| invalid("every", error))?;
+        if interval.0 < 1_000 {
+            return Err(invalid("every", "must be at least 1s"));
+        }
+        let nth = |count| add_intervals(self.from, count, interval.0, zone);
+        let instants = (0..).map_while(|count| {
+            let at = nth(count).filter(|at| *at <= self.to)?;
+            Some(BackfillTime { at, since: nth(count - 1).unwrap_or(at) })
+        });
+        let instants: Vec<_> = instants.take(BACKFILL_TIMES_MAX + 1).collect();
+        at_most(instants.len())?;
+        Ok(instants)
+    }
+
+    /// Lists the scheduled times in this range, except those that the calendar excludes.
+    pub(crate) fn instants(self, ticks: &Ticks<'_>) -> Result<Vec<BackfillTime>, ApiError> {
+        let next = |at: &UnixMs| ticks.next_included(*at).filter(|at| *at <= self.to);
+        let instants = std::iter::successors(next(&UnixMs(self.from.0.saturating_sub(1))), next);
+        let instants = instants.take(BACKFILL_TIMES_MAX + 1).map(|at| past(ticks, at));
+        let instants: Vec<_> = instants.collect();
+        at_most(instants.len())?;
+        Ok(instants)
+    }
+}
+
+/// Enforces the limit on scheduled times per backfill.
+pub(crate) fn at_most(instants: usize) -> Result<(), ApiError> {
+    if instants > BACKFILL_TIMES_MAX {
+        let why = format!(
+            "the selection has more than {BACKFILL_TIMES_MAX} scheduled times; split it into \
+             several backfills"
+        );
+        return Err(invalid("to", why));
+    }
+    Ok(())
+}
