@@ -36,6 +36,7 @@ const PASSED_ON: [&str; 6] = [
 pub(crate) const KEY: &str = "idempotency-key";
 pub(crate) const JSON: (&str, &str) = ("content-type", "application/json");
 
+#[derive(Clone)]
 pub(crate) struct Api {
     node: Router,
     headers: HeaderMap,

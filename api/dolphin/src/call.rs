@@ -1,5 +1,6 @@
 //! One request: its typed parameters, and the forms of its answer. Names are those of 3.2.
 
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -27,8 +28,43 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// Portable clients send a name in the spellings of several releases.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.params.get(&self.options.spell(name)).map(String::as_str)
+        let regular = name.replace("DefineCode", "DefinitionCode");
+        let spellings = [self.options.spell(name), self.options.misspell(name), regular];
+        spellings.iter().find_map(|name| self.params.get(name)).map(String::as_str)
+    }
+
+    /// Reads a parameter that release 3.2 added, and that 3.1 ignores.
+    pub(crate) fn new_text(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|_| self.options.since(2))
+    }
+
+    /// Returns the same request with other values, for one item of a batch.
+    pub(crate) fn with<'n>(&self, values: impl IntoIterator<Item = (&'n str, String)>) -> Self {
+        let mut params = self.params.clone();
+        for (name, value) in values {
+            params.remove(&self.options.misspell(name));
+            params.insert(self.options.spell(name), value);
+        }
+        params.retain(|_, value| !value.is_empty());
+        Self { api: self.api.clone(), options: Arc::clone(&self.options), params }
+    }
+
+    /// Reads a list of codes or ids with commas. A repeated one counts once.
+    pub(crate) fn numbers(&self, name: &str) -> Result<Vec<u64>> {
+        let items = self.text(name).unwrap_or_default().split(',').map(str::trim);
+        let bad = |text| self.invalid(name, &format!("cannot have `{text:.40}`; use numbers"));
+        let all = items.filter(|it| !it.is_empty()).map(|it| it.parse().map_err(|_| bad(it)));
+        let (mut all, mut seen) = (all.collect::<Result<Vec<u64>>>()?, HashSet::new());
+        all.retain(|number| seen.insert(*number));
+        Ok(all)
+    }
+
+    /// Refuses the filters that a list cannot apply, because it would return too many rows.
+    pub(crate) fn refuse_filters(&self, names: &[&str]) -> Result<()> {
+        let given = names.iter().find(|name| self.text(name).is_some_and(|value| value != "0"));
+        given.map_or(Ok(()), |name| Err(self.invalid(name, "is not supported; leave it out")))
     }
 
     pub(crate) fn invalid(&self, name: &str, why: &str) -> Failure {
@@ -108,6 +144,12 @@ impl Call {
             number => Ok(number as usize),
         };
         Ok(Paging { number: positive("pageNo")?, size: positive("pageSize")? })
+    }
+
+    /// Answers with one page of a whole list.
+    pub(crate) fn page_of(&self, rows: &[Value]) -> Answer {
+        let paging = self.paging()?;
+        Ok(paging.answer(paging.of(rows), rows.len()))
     }
 
     pub(crate) fn time(&self, time: Time) -> String {

@@ -20,7 +20,9 @@ pub(crate) enum Status {
     NoSuchProject = 10018,
     ProjectExists = 10019,
     ScheduleOnline = 10023,
+    ProjectNotDeleted = 10050,
     NotConverted = 10105,
+    ProjectNotEmpty = 10137,
     TaskState = 10166,
     WorkflowExists = 10168,
     NoSuchSchedule = 10203,
@@ -36,6 +38,7 @@ pub(crate) enum Status {
     NotStarted = 50014,
     NotControlled = 50015,
     Online = 50021,
+    NoSuchTaskDefinition = 50030,
 }
 
 impl Status {

@@ -1,9 +1,9 @@
 //! An instance is a run with its reruns. It has the serial number of the first run as its id, and
 //! the state of the last.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
-use quorate_model::UnixMs;
+use quorate_model::{RunId, UnixMs};
 use quorate_wire::encoding::percent_encode;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -20,6 +20,13 @@ use crate::workflow::property;
 /// A list stops counting this many rows after the requested page.
 const COUNTED_AHEAD: usize = 1_000;
 const SCANNED_RUNS_MAX: usize = 20_000;
+
+/// The start of a label that records a start parameter which no task reads.
+pub(crate) const PARAM_LABEL: &str = "start-param.";
+
+pub(crate) fn is_dry(run: &RunView) -> bool {
+    run.version == 0 && run.labels.contains_key("set-simulate")
+}
 
 pub(crate) fn serial(run: &RunView) -> SerialView {
     run.serial.unwrap_or_default()
@@ -78,6 +85,10 @@ pub(crate) async fn locate(call: &Call, selector: &str, id: u64) -> Result<Optio
     Ok(Some(Located { number, run: found, since }))
 }
 
+fn missing(id: u64) -> Failure {
+    Status::NoSuchInstance.because(format!("instance {id} does not exist"))
+}
+
 pub(crate) struct Instance<'p> {
     pub(crate) project: &'p Project,
     pub(crate) workflow: &'p Listed,
@@ -87,16 +98,22 @@ pub(crate) struct Instance<'p> {
 
 impl<'p> Instance<'p> {
     pub(crate) fn new(project: &'p Project, run: RunView) -> Option<Self> {
-        let is_instance = run.serial.is_some() && run.version > 0;
+        let is_instance = run.serial.is_some() && (run.version > 0 || is_dry(&run));
         let workflow = project.workflows.get(&run.workflow).filter(|_| is_instance)?;
         Some(Self { project, workflow, run })
     }
 
     pub(crate) async fn find(call: &Call, project: &'p Project, id: u64) -> Result<Self> {
-        let missing = || Status::NoSuchInstance.because(format!("instance {id} does not exist"));
+        let last = Self::runs(call, project, id).await?.pop().ok_or_else(|| missing(id))?;
+        let run = call.api.find(&format!("/v1/runs/{last}?stale=true")).await?;
+        run.and_then(|run| Self::new(project, run)).ok_or_else(|| missing(id))
+    }
+
+    /// Lists the runs of an instance, oldest first.
+    pub(crate) async fn runs(call: &Call, project: &Project, id: u64) -> Result<Vec<RunId>> {
         let selector = project.selector();
         let Located { number, run, since } =
-            locate(call, &selector, id).await?.ok_or_else(missing)?;
+            locate(call, &selector, id).await?.ok_or_else(|| missing(id))?;
         // Retention may have deleted the first run.
         let workflow =
             |run: &RunView| format!("workflow={}", percent_encode(run.workflow.as_str()));
@@ -104,13 +121,28 @@ impl<'p> Instance<'p> {
         let uri = format!("/v1/runs?{scope}&stale=true&trigger=retry&created_after={since}");
         let reruns: Vec<RunView> = call.api.all(&uri).await?;
         let chain = reruns.iter().chain(&run).filter(|run| serial(run).original == number);
-        let last = chain.max_by_key(|run| serial(run).number).ok_or_else(missing)?.id;
-        let run = call.api.find(&format!("/v1/runs/{last}?stale=true")).await?;
-        run.and_then(|run| Self::new(project, run)).ok_or_else(missing)
+        let chain: BTreeMap<_, _> = chain.map(|run| (serial(run).number, run.id)).collect();
+        Ok(chain.into_values().collect())
+    }
+
+    /// A dry run has no version of its own.
+    pub(crate) fn version(&self) -> u32 {
+        if is_dry(&self.run) { self.workflow.summary.version } else { self.run.version }
+    }
+
+    /// Returns the values of the run, in the form of global parameters.
+    pub(crate) fn params(&self) -> Vec<Value> {
+        let run = &self.run;
+        let params = run.params.as_ref().and_then(Value::as_object).into_iter().flatten();
+        let vars = run.vars.iter().map(|(name, value)| property(name.as_str(), value));
+        let unread = run.labels.iter().filter_map(|(label, value)| {
+            Some(property(label.as_str().strip_prefix(PARAM_LABEL)?, &value.as_str().into()))
+        });
+        params.map(|(name, value)| property(name, value)).chain(vars).chain(unread).collect()
     }
 
     pub(crate) fn name(&self) -> String {
-        format!("{}-{}-{}", self.workflow.name, self.run.version, id(&self.run))
+        format!("{}-{}-{}", self.workflow.name, self.version(), id(&self.run))
     }
 
     pub(crate) fn state(&self) -> &'static str {
@@ -130,24 +162,27 @@ impl<'p> Instance<'p> {
     pub(crate) fn record(&self, call: &Call) -> Value {
         let run = &self.run;
         let command = match (run.trigger.as_str(), run.retry.as_ref().map(|it| &*it.reason)) {
-            (_, Some(kind @ ("REPEAT_RUNNING" | "RECOVER_SUSPENDED_PROCESS"))) => kind,
+            (_, Some(kind @ ("REPEAT_RUNNING" | "RECOVER_SUSPENDED_PROCESS" | "EXECUTE_TASK"))) => {
+                kind
+            }
             (_, Some(_)) => "START_FAILURE_TASK_PROCESS",
             ("schedule", _) => "SCHEDULER",
             ("backfill", _) => "COMPLEMENT_DATA",
             _ => "START_PROCESS",
         };
-        let params = run.params.as_ref().and_then(Value::as_object).map(|params| {
-            params.iter().map(|(name, value)| property(name, value)).collect::<Value>().to_string()
-        });
+        let set = |field: &str| run.labels.get(format!("set-{field}").as_str());
         call.record(json!({
             "id": id(run), "name": self.name(), "state": self.state(), "commandType": command,
-            "processDefinitionCode": self.workflow.code, "processDefinitionVersion": run.version,
+            "processDefinitionCode": self.workflow.code, "processDefinitionVersion": self.version(),
             "projectCode": self.project.code, "runTimes": serial(run).generation,
             "startTime": call.time(run.created_at), "endTime": run.ended_at.map(|at| call.time(at)),
             "restartTime": call.time(run.created_at), "duration": run.duration,
             "scheduleTime": (run.trigger != "manual").then(|| call.time(run.logical_time)),
             "isSubProcess": if run.parent.is_some() { "YES" } else { "NO" },
-            "globalParams": params, PRIORITY: priority_name(run.priority), "dryRun": 0,
+            "globalParams": Value::from(self.params()).to_string(),
+            PRIORITY: priority_name(run.priority), "dryRun": u8::from(is_dry(run)),
+            "tenantCode": set("user"), "workerGroup": set("group"),
+            "failureStrategy": set("on_failure").map(|it| if it == "stop" { "END" } else { "CONTINUE" }),
         }))
     }
 }

@@ -7,14 +7,17 @@
 mod api;
 mod call;
 mod codes;
+mod dinky;
 mod failure;
 mod instance;
 mod options;
 mod params;
+mod posted;
 mod project;
 mod routes;
 mod run_settings;
 mod save;
+mod settings;
 mod source;
 mod workflow;
 

@@ -54,16 +54,23 @@ impl Options {
         self.version >= DolphinVersion::new(3, minor, 0)
     }
 
-    /// Translates a route, parameter or field of 3.2. Release 3.3 renamed `process` to `workflow`.
+    /// Translates a route, parameter or field of 3.2 to the release's spelling.
     pub(crate) fn spell(&self, name: &str) -> String {
-        if !self.since(3) {
-            return name.to_owned();
-        }
-        name.replace("process", "workflow")
-            .replace("Process", "Workflow")
-            .replace("PROCESS", "WORKFLOW")
-            .replace("DefineCode", "DefinitionCode")
+        if self.since(3) { renamed(name) } else { name.to_owned() }
     }
+
+    /// Translates a name of 3.2 to the spelling that the release does not use.
+    pub(crate) fn misspell(&self, name: &str) -> String {
+        if self.since(3) { name.to_owned() } else { renamed(name) }
+    }
+}
+
+/// Release 3.3 renamed `process` to `workflow`.
+fn renamed(name: &str) -> String {
+    name.replace("process", "workflow")
+        .replace("Process", "Workflow")
+        .replace("PROCESS", "WORKFLOW")
+        .replace("DefineCode", "DefinitionCode")
 }
 
 fn below<'p>(path: &'p str, folder: &str) -> Option<&'p str> {

@@ -16,6 +16,9 @@ use crate::failure::{Result, Status};
 /// Follows the project's name in the description of a namespace that cannot have that name.
 pub(crate) const NAME_END: &str = " | ";
 
+/// The label of a workflow that was offline when it was imported. A file cannot hold a pause.
+pub(crate) const IMPORTED_OFFLINE: (&str, &str) = ("dolphinscheduler", "offline");
+
 pub(crate) struct Project {
     pub(crate) namespace: Namespace,
     pub(crate) code: u64,
@@ -45,8 +48,13 @@ impl Listed {
         percent_encode(self.summary.name.as_str())
     }
 
+    pub(crate) fn is_imported_offline(&self) -> bool {
+        let (label, value) = IMPORTED_OFFLINE;
+        self.summary.labels.get(label).is_some_and(|it| it == value)
+    }
+
     pub(crate) fn is_online(&self) -> bool {
-        self.summary.pause.is_none()
+        self.summary.pause.is_none() && !self.is_imported_offline()
     }
 
     pub(crate) fn check_online(&self) -> Result<()> {

@@ -1,17 +1,17 @@
-//! The settings that DolphinScheduler gives to a start or a schedule, and Quorate to a workflow.
+//! The settings that DolphinScheduler gives to a start or a schedule.
 
 use std::collections::BTreeSet;
 
 use quorate_model::AlertKind;
-use quorate_model::workflow::OnFailure;
+use quorate_model::workflow::{OnFailure, WorkKind};
 use quorate_wire::view::{TaskDefinitionView, WorkflowView};
 use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::failure::Result;
 use crate::project::Project;
-use crate::source;
-use crate::workflow::{items, text};
+use crate::workflow::{Workflow, items, text};
+use crate::{settings, source};
 
 pub(crate) const PRIORITY: &str = "processInstancePriority";
 
@@ -38,16 +38,10 @@ pub(crate) fn requested(call: &Call) -> Result<Value> {
         "warningType": call.choice("warningType", &["NONE", "SUCCESS", "FAILURE", "ALL"])?,
         "warningGroupId": call.reference("warningGroupId")?.unwrap_or(0),
         "workerGroup": call.text("workerGroup").unwrap_or("default"),
-        "tenantCode": call.text("tenantCode").unwrap_or("default"),
+        "tenantCode": call.new_text("tenantCode").unwrap_or("default"),
         "environmentCode": call.number::<i64>("environmentCode")?.unwrap_or(-1),
         PRIORITY: priority_name(priority(call)?.unwrap_or(0)),
     }))
-}
-
-/// Reads the names that an import gave to data sources, environments and groups, by their ids.
-pub(crate) async fn stored_ids(call: &Call, project: &Project) -> Result<Value> {
-    let uri = format!("/v1/variables/dolphinscheduler_ids?{}&stale=true", project.selector());
-    Ok(call.api.find::<Value>(&uri).await?.unwrap_or_default()["value"].clone())
 }
 
 /// Returns the settings of a workflow, as the fields of a schedule.
@@ -66,10 +60,10 @@ pub(crate) fn effective(view: &WorkflowView, ids: &Value) -> Value {
     json!({
         "failureStrategy": if view.on_failure == OnFailure::Stop { "END" } else { "CONTINUE" },
         "warningType": warning,
-        "warningGroupId": id_of(&ids["alert_groups"], "alert-group-", &channels).unwrap_or(0),
+        "warningGroupId": id_of(&ids["alert_groups"], settings::ALERT_GROUPS.prefix, &channels).unwrap_or(0),
         "workerGroup": group.as_deref().unwrap_or("default"),
         "tenantCode": source::get(&view.source, "user").as_str().unwrap_or("default"),
-        "environmentCode": id_of(&ids["environments"], "environment-", &environment).unwrap_or(-1),
+        "environmentCode": id_of(&ids["environments"], settings::ENVIRONMENTS.prefix, &environment).unwrap_or(-1),
         PRIORITY: priority_name(view.priority),
     })
 }
@@ -91,30 +85,148 @@ fn id_of(known: &Value, prefix: &str, names: &BTreeSet<String>) -> Option<i64> {
     found.map(|(id, _)| id.as_str()).or_else(|| first.strip_prefix(prefix))?.parse().ok()
 }
 
-/// Refuses the settings of a start that the run would not have. A default, such as the worker
-/// group `default`, asks for nothing.
-pub(crate) fn check_start(call: &Call, view: &WorkflowView, ids: &Value) -> Result<()> {
-    let (asked, actual) = (requested(call)?, effective(view, ids));
-    // Without a group, DolphinScheduler alerts nobody.
-    let has_alerts = asked["warningType"] != "NONE" && asked["warningGroupId"] != 0;
-    let stated = [
-        ("failureStrategy", call.text("failureStrategy").is_some() && !is_chain(view)),
-        ("warningType", has_alerts && actual["warningType"] != "ALL"),
-        ("warningGroupId", has_alerts),
-        ("workerGroup", asked["workerGroup"] != "default"),
-        ("tenantCode", asked["tenantCode"] != "default"),
-        ("environmentCode", call.reference("environmentCode")?.is_some()),
-    ];
-    stated.iter().filter(|it| it.1).try_for_each(|it| check_same(call, it.0, &asked, &actual))
+/// Gives the settings in a request for a schedule to a workflow file, which has the `actual` ones.
+pub(crate) fn set_in_file(
+    call: &Call,
+    file: &str,
+    asked: &Value,
+    actual: &Value,
+) -> Result<String> {
+    let mut file = file.to_owned();
+    for (name, old) in actual.as_object().into_iter().flatten() {
+        let (new, old) = (text(&asked[name]), text(old));
+        let given = if name == "tenantCode" { call.new_text(name) } else { call.text(name) };
+        let is_unused = name == "warningGroupId" && asked["warningType"] == "NONE";
+        if given.is_none() || is_unused || new == old {
+            continue;
+        }
+        let (key, value) = match name.as_str() {
+            "failureStrategy" => ("on_failure", json!((new == "END").then_some("stop"))),
+            "tenantCode" => ("user", json!((new != "default").then_some(new))),
+            PRIORITY => ("priority", json!(priority(call)?)),
+            _ => {
+                let why = format!(
+                    "is {new:.60}, but the workflow's file has {old}; send {old}, or edit the file"
+                );
+                return Err(call.invalid(name, &why));
+            }
+        };
+        file = source::set(&file, key, &value);
+    }
+    Ok(file)
 }
 
-pub(crate) fn check_same(call: &Call, name: &str, asked: &Value, actual: &Value) -> Result<()> {
-    let (asked, actual) = (text(&asked[name]), text(&actual[name]));
-    let why = format!(
-        "is {asked:.60}, but the workflow has {actual}, and this setting applies to all of its \
-         runs; send {actual}, or change the workflow"
-    );
-    if asked == actual { Ok(()) } else { Err(call.invalid(name, &why)) }
+/// Returns the settings of a start as fields for `/v1`. A default, such as the worker group
+/// `default`, asks for nothing.
+pub(crate) async fn of_start(call: &Call, project: &Project, workflow: &Workflow) -> Result<Value> {
+    if call.new_text("testFlag").is_some() {
+        call.choice("testFlag", &["0"])?;
+    }
+    let (asked, view) = (requested(call)?, &workflow.view);
+    let events: &[&str] = match asked["warningType"].as_str() {
+        // Without a group, DolphinScheduler sends no alert.
+        _ if asked["warningGroupId"] == 0 => &[],
+        Some("SUCCESS") => &["success"],
+        Some("FAILURE") => &["failure"],
+        Some("ALL") => &["success", "failure"],
+        _ => &[],
+    };
+    // In 3.1, the environment follows the worker group.
+    let has_effect = call.options.since(2) || asked["workerGroup"] != "default";
+    let code = call.reference("environmentCode")?.filter(|_| has_effect);
+    let has_ids = code.is_some() || !events.is_empty();
+    let ids = if has_ids { settings::ids(call, project).await? } else { Value::Null };
+    let mut alerts = Vec::new();
+    if !events.is_empty() {
+        let channels = named(call, &ids, settings::ALERT_GROUPS, "warningGroupId")?;
+        alerts.push(json!({"when": events, "to": channels}));
+    }
+    let on_failure = call.text("failureStrategy").filter(|_| !is_chain(view));
+    let given = |name: &str| Some(&asked[name]).filter(|value| *value != "default");
+    let fields = json!({
+        "on_failure": on_failure.map(|it| if it == "END" { "stop" } else { "continue" }),
+        "user": given("tenantCode").map(|name| json!({"name": name})),
+        "group": given("workerGroup").map(|name| json!({"name": name, "except": with_own_group(workflow)})),
+        "environment": code.map(|code| environment(call, workflow, &ids, code)).transpose()?,
+        "alerts": alerts, "simulate": call.choice("dryRun", &["0", "1"])? == "1",
+    });
+    check_descendants(call, project, workflow, &fields).await.map(|()| fields)
+}
+
+fn is_process(task: &TaskDefinitionView) -> bool {
+    let kinds = [WorkKind::Run, WorkKind::Uses, WorkKind::Hooks, WorkKind::Spark];
+    kinds.iter().any(|kind| kind.is(&task.kind))
+}
+
+/// Refuses a tenant or an environment that a sub-workflow would need, because it inherits neither.
+async fn check_descendants(
+    call: &Call,
+    project: &Project,
+    workflow: &Workflow,
+    fields: &Value,
+) -> Result<()> {
+    let (user, has_environment) =
+        (fields["user"]["name"].as_str(), !fields["environment"].is_null());
+    if fields["simulate"] == true || (user.is_none() && !has_environment) {
+        return Ok(());
+    }
+    for view in workflow.descendants(call, project).await? {
+        for task in view.tasks.iter().filter(|task| is_process(task)) {
+            let own = task.workspace.as_ref().and_then(|it| it.user.as_deref());
+            let (name, key) = if user.is_some() && own != user {
+                ("tenantCode", "user")
+            } else if has_environment && task.environment.is_none() {
+                ("environmentCode", "environment")
+            } else {
+                continue;
+            };
+            let why = format!("does not reach the sub-workflow {}; set its `{key}`", view.name);
+            return Err(call.invalid(name, &why));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name or names of the setting whose id is in a parameter.
+fn named(call: &Call, ids: &Value, kind: settings::Kind, name: &str) -> Result<Value> {
+    let id: u64 = call.required_number(name)?;
+    let why = format!("{id} is unknown in this project; create the setting {}{id}", kind.prefix);
+    ids[kind.key].get(id.to_string()).cloned().ok_or_else(|| call.invalid(name, &why))
+}
+
+/// An import gives the group of the schedule to `defaults`.
+fn with_own_group(workflow: &Workflow) -> BTreeSet<&str> {
+    let of_schedule = source::get(&workflow.view.source, "defaults")["group"].take();
+    let has_own = |task: &&TaskDefinitionView| match workflow.posted_task(&task.id) {
+        Value::Null => task.runs_on.get("group").is_some_and(|group| of_schedule != **group),
+        posted => !["", "default"].contains(&&*text(&posted["workerGroup"])),
+    };
+    workflow.view.tasks.iter().filter(has_own).map(|task| task.id.as_str()).collect()
+}
+
+/// A task's own environment wins. In 3.1, its own worker group decides that.
+fn environment(call: &Call, workflow: &Workflow, ids: &Value, code: u64) -> Result<Value> {
+    let (view, name) =
+        (&workflow.view, named(call, ids, settings::ENVIRONMENTS, "environmentCode")?);
+    let tasks = view.tasks.iter().filter(|task| is_process(task));
+    let grouped = with_own_group(workflow);
+    let (own, open): (Vec<_>, Vec<_>) = tasks.partition(|it| match workflow.posted_task(&it.id) {
+        _ if !call.options.since(2) => grouped.contains(it.id.as_str()),
+        Value::Null => it.environment.is_some(),
+        posted => text(&posted["environmentCode"]).parse::<u64>().is_ok_and(|code| code > 0),
+    });
+    let differs = |task: &&TaskDefinitionView| task.environment.as_deref() != name.as_str();
+    let may_be_of_schedule =
+        call.options.since(2) && workflow.posted.is_none() && !view.schedules.is_empty();
+    let why = if may_be_of_schedule && open.is_empty() && own.iter().any(differs) {
+        "the file does not say which tasks have the environment of the schedule; edit the file"
+    } else if open.iter().any(differs) && ids["environment_secrets"][code.to_string()].is_array() {
+        "the environment has passwords; give it to the tasks or to the schedule"
+    } else {
+        let own = own.iter().map(|task| task.id.as_str());
+        return Ok(json!({"name": name, "except": own.collect::<Value>()}));
+    };
+    Err(call.invalid("environmentCode", &format!("cannot be {code}, because {why}")))
 }
 
 /// Whether each task waits for the one before it, so that a failure finds no other task to stop.

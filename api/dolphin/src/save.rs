@@ -11,11 +11,12 @@ use quorate_wire::bundle;
 use quorate_wire::encoding::percent_encode;
 use serde_json::{Value, json};
 
-use crate::call::{Call, merged};
+use crate::call::Call;
 use crate::failure::{Failure, Result, Status};
 use crate::project::{Project, only_workflow};
+use crate::settings::local_name;
 use crate::workflow::{Workflow, property, text};
-use crate::{codes, run_settings, source};
+use crate::{codes, dinky, settings, source};
 
 const PASSWORDS_MAX: usize = 100;
 
@@ -24,8 +25,9 @@ pub(crate) async fn export(
     call: &Call,
     project: &Project,
     earlier: Option<&Workflow>,
-    export: Value,
+    mut export: Value,
 ) -> Result<Vec<String>> {
+    let dinky_tasks = dinky::to_scripts(&mut export)?;
     let definition = &export["processDefinition"];
     let code = definition["code"].as_u64().unwrap_or_default();
     let name = match earlier {
@@ -34,12 +36,13 @@ pub(crate) async fn export(
     };
     let mut posted =
         Posted::new(export, name.clone(), call.options.version, &call.options.timezone);
-    posted.ids = setting_ids(call, project).await?;
+    posted.ids = settings::ids(call, project).await?;
     posted.others = others(call, project, &posted.export, code).await?;
     posted.project_params = project_params(call, project, earlier).await?;
     // Old versions and their runs keep their own passwords.
     posted.secret_tag = format!("{code}_{:X}", codes::random());
-    let converted = convert(posted).await?;
+    let mut converted = convert(posted).await?;
+    dinky::restore(&mut converted.export, dinky_tasks);
     if converted.secrets.len() > PASSWORDS_MAX {
         let why = format!("a definition may hold at most {PASSWORDS_MAX} different passwords");
         return Err(Status::NotConverted.because(why));
@@ -107,10 +110,6 @@ fn secret_uri(project: &Project, name: &str) -> String {
     format!("/v1/secrets/{name}?{}", project.selector())
 }
 
-fn local_name(setting: &Value) -> String {
-    text(&setting["name"]).rsplit("::").next().unwrap_or_default().to_owned()
-}
-
 /// Several DolphinScheduler names can have the same form in Quorate.
 fn free_name(project: &Project, original: &str, code: u64) -> Result<Name> {
     let full = |name: &str| name.parse().map(|name| project.namespace.resolve(&name));
@@ -119,25 +118,6 @@ fn free_name(project: &Project, original: &str, code: u64) -> Result<Name> {
         return Ok(name);
     }
     full(&format!("{:.50}-{code}", name.local_str())).map_err(Failure::internal)
-}
-
-/// Returns the ids of the imported settings, and of those that are named after an id.
-async fn setting_ids(call: &Call, project: &Project) -> Result<Value> {
-    let mut ids = merged(json!({}), run_settings::stored_ids(call, project).await?);
-    for (kind, list, prefix) in [
-        ("datasources", "connections", "datasource-"),
-        ("environments", "environments", "environment-"),
-        ("task_groups", "pools", "task-group-"),
-        ("alert_groups", "channels", "alert-group-"),
-    ] {
-        let all: Vec<Value> = call.api.all(&format!("/v1/{list}?{}", project.selector())).await?;
-        let named = all.iter().map(local_name).filter_map(|name| {
-            let value = if list == "channels" { json!([name]) } else { json!(name) };
-            Some((name.strip_prefix(prefix)?.to_owned(), value))
-        });
-        ids[kind] = merged(named.collect(), ids[kind].take());
-    }
-    Ok(ids)
 }
 
 /// Reads the workflows that an export calls or waits for.

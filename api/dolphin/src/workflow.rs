@@ -1,5 +1,7 @@
 //! A stored workflow, seen as a DolphinScheduler definition.
 
+use std::collections::BTreeSet;
+
 use quorate_model::Name;
 use quorate_model::workflow::{OnConflict, WorkKind};
 use quorate_wire::view::{TaskDefinitionView, WorkflowView};
@@ -27,6 +29,38 @@ impl Workflow {
         found.ok_or_else(|| Status::NoSuchWorkflow.because(why))
     }
 
+    pub(crate) async fn all(call: &Call, project: &Project) -> Result<Vec<Self>> {
+        let mut all = Vec::new();
+        for listed in project.workflows.values() {
+            all.extend(Self::version(call, listed, listed.summary.version).await?);
+        }
+        Ok(all)
+    }
+
+    /// Returns the workflows of the project that the tasks call.
+    pub(crate) fn callees<'p>(&self, project: &'p Project) -> Vec<&'p Listed> {
+        let calls = self.view.tasks.iter().filter(|task| task.kind == "workflow");
+        let names = calls.filter_map(|task| Name::parse_full(task.params["name"].as_str()?).ok());
+        names.filter_map(|name| project.workflows.get(&project.namespace.resolve(&name))).collect()
+    }
+
+    /// Reads the sub-workflows of all levels.
+    pub(crate) async fn descendants(
+        &self,
+        call: &Call,
+        project: &Project,
+    ) -> Result<Vec<WorkflowView>> {
+        let (mut open, mut seen, mut all) = (self.callees(project), BTreeSet::new(), Vec::new());
+        while let Some(listed) = open.pop() {
+            if seen.insert(&listed.summary.name) {
+                let callee = Self::latest(call, listed).await?;
+                open.extend(callee.callees(project));
+                all.push(callee.view);
+            }
+        }
+        Ok(all)
+    }
+
     pub(crate) async fn version(call: &Call, listed: &Listed, number: u32) -> Result<Option<Self>> {
         // The list of workflows has brought this node up to date.
         let uri = format!("/v1/workflows/{}/versions/{number}?stale=true", listed.encoded());
@@ -43,14 +77,19 @@ impl Workflow {
         known.unwrap_or_else(|| codes::of_name(&format!("task {} {id}", self.view.name)))
     }
 
-    fn posted_tasks(&self) -> &[Value] {
+    /// Returns the posted form of a task, or null.
+    pub(crate) fn posted_task(&self, id: &Name) -> &Value {
+        let code = self.task_code(id);
+        self.posted_tasks().iter().find(|task| task["code"] == code).unwrap_or(&Value::Null)
+    }
+
+    pub(crate) fn posted_tasks(&self) -> &[Value] {
         self.posted.as_ref().map_or(&[], |posted| items(&posted["taskDefinitionList"]))
     }
 
     pub(crate) fn task_type(&self, call: &Call, id: &Name, kind: &str) -> Value {
-        let code = self.task_code(id);
-        if let Some(task) = self.posted_tasks().iter().find(|task| task["code"] == code) {
-            return task["taskType"].clone();
+        if let Some(posted) = self.posted_task(id).get("taskType") {
+            return posted.clone();
         }
         match (WorkKind::named(kind), kind) {
             (Some(WorkKind::Run), _) => "SHELL".into(),
@@ -119,6 +158,7 @@ impl Workflow {
             "releaseState": release_state(self.listed.is_online()),
             "projectCode": project.code, "projectName": project.name,
             "globalParams": params.to_string(), "globalParamMap": pairs.collect::<Value>(),
+            "createTime": call.time(self.view.created_at),
             "updateTime": call.time(self.view.created_at),
         });
         merged(definition, stored)

@@ -36,6 +36,9 @@ fn plant(api: &Project, name: &str) -> Vec<(&'static str, String, Value)> {
         format!("process-instances/{id}/tasks"),
         format!("task-instances?{page}&processInstanceId={id}"),
         format!("/log/detail?taskInstanceId={task}&skipLineNum=0&limit=9"),
+        format!("/log/{}/detail?taskInstanceId={task}&skipLineNum=0&limit=9", api.code),
+        format!("process-instances/{id}/view-variables"),
+        format!("process-definition/{code}/tasks"),
     ];
     let task = json!({"code": 1, "name": "a", "taskType": "SUB_PROCESS", "taskParams": {"processDefinitionCode": code}});
     let caller = with(definition, &json!({"name": "caller", "taskDefinitionJson": [task]}));
@@ -57,6 +60,14 @@ fn token_has_only_its_role_and_reaches_no_marker_of_another_namespace() {
     let (_server, admin) = strict(&mut user, &[]);
     let other = Project::create(admin.node, &admin.token, "marker team");
     let (foreign, own) = (plant(&other, "marker"), plant(&admin, "daily"));
+    let file = "{user: marker, tasks: [{id: a, group: marker, run: date}]}";
+    for (path, body) in [
+        ("workflows/placed", file.into()),
+        ("connections/marker", json!({"url": "sqlite:a.db"})),
+        ("environments/marker", json!({"env": {}})),
+    ] {
+        admin.native("PUT", &format!("{path}?namespace=marker-team"), &body);
+    }
     let (viewer, author) = (with_role(&admin, "viewer"), with_role(&admin, "author"));
     for (method, path, form) in &own {
         let expected = if *method == "GET" { 0 } else { 30001 };
@@ -75,6 +86,10 @@ fn token_has_only_its_role_and_reaches_no_marker_of_another_namespace() {
     {
         assert_eq!(column(&author.list(list, ""), "id").len(), 1, "{list}");
     }
+    for list in ["/datasources", "/tenants", "/worker-groups", "/environment/list-paging"] {
+        assert!(text(&admin.list(list, "")).contains("marker"), "{list}");
+        assert!(!text(&viewer.list(list, "")).contains("marker"), "{list}");
+    }
     assert_eq!(column(&admin.list("/projects", "searchVal=marker"), "name"), ["marker team"]);
     author.refuses("POST", "/projects", &json!({"projectName": "new"}), 30001, "");
     let code = author.define(&chain("secret", &["PASSWORD=abcdef ./load".to_owned()]));
@@ -88,12 +103,64 @@ fn token_has_only_its_role_and_reaches_no_marker_of_another_namespace() {
 fn operator_cannot_start_past_an_approval() {
     let mut user = User::new();
     let (_server, admin) = strict(&mut user, &[]);
-    let file = "origin: {code: 5, tasks: {pay: 6}}\ntasks:\n\
+    let file = "origin: {code: 5, tasks: {ask: 4, wait: 7, pay: 6}}\non_failure: stop\ntasks:\n\
                 - {id: ask, approval: {message: ok, approvers: [boss]}}\n\
-                - {id: pay, needs: ask, run: date}\n";
+                - {id: wait, needs: ask, run: date}\n\
+                - {id: pay, needs: wait, run: date}\n\
+                - {id: other, run: date}\n";
     admin.native("PUT", "workflows/pay?namespace=sales", &file.into());
-    let form = json!({"processDefinitionCode": 5, "startNodeList": 6});
-    with_role(&admin, "operator").refuses("POST", START, &form, 30001, "approval");
+    let operator = with_role(&admin, "operator");
+    let dates = json!({"complementScheduleDateList": "2024-03-01 00:00:00"});
+    for kind in ["START_PROCESS", "COMPLEMENT_DATA"] {
+        let form = json!({"processDefinitionCode": 5, "execType": kind, "scheduleTime": dates});
+        for more in [
+            json!({"startNodeList": 6}),
+            json!({"startNodeList": "4,6", "taskDependType": "TASK_ONLY"}),
+            json!({"failureStrategy": "CONTINUE"}),
+            json!({"workerGroup": "mine"}),
+        ] {
+            operator.refuses("POST", START, &with(form.clone(), &more), 30001, "approval");
+        }
+    }
+    assert_eq!(operator.list("process-instances", ""), json!([]));
+    let id = operator.start(&json!(5), &json!({"failureStrategy": "END"}));
+    operator.await_state(&id, "RUNNING_EXECUTION");
+}
+
+#[test]
+fn operator_fills_in_settings_and_only_an_author_replaces_them() {
+    let mut user = User::new();
+    let (_server, admin) = strict(&mut user, &[]);
+    admin.native("PUT", "environments/environment-3?namespace=sales", &json!({"env": {}}));
+    admin.native("PUT", "channels/alert-group-2?namespace=sales", &json!({"kind": "log"}));
+    let plain = admin.define(&chain("plain", &["echo ${undeclared}".to_owned()]));
+    let secret = admin.define(&chain("secret", &["PASSWORD=abcdef ./load".to_owned()]));
+    admin.native(
+        "PUT",
+        "workflows/own?namespace=sales",
+        &"{origin: {code: 5}, user: a, run: id}".into(),
+    );
+    let (operator, author) = (with_role(&admin, "operator"), with_role(&admin, "author"));
+    let form = json!({
+        "tenantCode": "etl", "workerGroup": "g", "environmentCode": 3, "warningType": "ALL",
+        "warningGroupId": 2, "startParams": {"request_id": "7"},
+    });
+    operator.start(&plain, &form);
+    for (code, more) in [
+        (json!(5), json!({"tenantCode": "etl"})),
+        (secret, json!({"environmentCode": 3})),
+        (plain, json!({"startParams": {"undeclared": "$(id)"}})),
+    ] {
+        let form = with(json!({"processDefinitionCode": code}), &more);
+        operator.refuses("POST", START, &form, 30001, "only an author");
+        author.ok("POST", START, &form);
+    }
+    admin.native("PUT", "variables/quorate_refuse_script_injection", &json!({"value": true}));
+    let code =
+        admin.get("process-definition/query-by-name?name=plain")["processDefinition"]["code"]
+            .take();
+    let form = json!({"processDefinitionCode": code, "startParams": {"undeclared": "a"}});
+    author.refuses("POST", START, &form, 50014, "quorate_refuse_script_injection");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use quorate_import::{Format, Importer, Options};
 use serde_json::{Value, json};
 
-use super::{Project, chain, column, param, site, text, timing, with};
+use super::{Project, START, chain, column, param, site, text, timing, with};
 
 const DEFINE: &str = "process-definition";
 
@@ -90,7 +90,7 @@ fn definition_that_cannot_run_is_refused_and_leaves_nothing() {
         json!({"rawScript": "PASSWORD=abc sh a.sh", "resourceList": [{"resourceName": "a.sh"}]});
     for (kind, params, code, why) in [
         ("SAGEMAKER", json!({}), 10105, "SAGEMAKER"),
-        ("SHELL", json!({"rawScript": "date", "colour": "red"}), 10105, "colour"),
+        ("HTTP", json!({"url": "http://example.invalid", "colour": "red"}), 10105, "colour"),
         ("SHELL", jar, 10105, "a.sh"),
         ("SQL", sql, 10105, "connection datasource-7"),
         ("SUB_PROCESS", json!({"processDefinitionCode": 9}), 50003, "9"),
@@ -146,6 +146,27 @@ fn posted_workflows_use_stored_workflows_and_settings() {
     let bare = with(chain("bare", &[ledger.write("${day}")]), &json!({"globalParams": []}));
     let bare = api.define(&bare);
     api.refuses("POST", DEFINE, &call("caller", &bare), 10105, "`day`");
+
+    assert_eq!(api.list("process-instances", &format!("processDefineCode={child}")), json!([]));
+    let tenant = json!({"processDefinitionCode": parent, "tenantCode": "etl"});
+    api.refuses("POST", START, &tenant, 10001, "does not reach the sub-workflow");
+    api.release(&child, "OFFLINE");
+    api.refuses("POST", START, &json!({"processDefinitionCode": parent}), 50004, "the child");
+}
+
+#[test]
+fn workflow_that_was_imported_offline_starts_only_after_its_release() {
+    let (_cluster, api, ledger) = site();
+    let file = format!(
+        "labels:\n  dolphinscheduler: offline\norigin: {{code: 5}}\nrun: {}\n",
+        ledger.write("ran")
+    );
+    api.native("PUT", "workflows/retired?namespace=sales", &file.into());
+    api.refuses("POST", START, &json!({"processDefinitionCode": 5}), 50004, "offline");
+    assert_eq!(column(&api.list(DEFINE, ""), "releaseState"), ["OFFLINE"]);
+    api.release(&json!(5), "ONLINE");
+    api.await_state(&api.start(&json!(5), &Value::Null), "SUCCESS");
+    assert_eq!(ledger.lines(), ["ran"]);
 }
 
 #[test]
@@ -173,7 +194,8 @@ fn imported_workflow_answers_to_its_old_codes_and_takes_a_new_schedule_and_defin
     let path = format!("schedules/{}", api.list("schedules", "")[0]["id"]);
     let often = json!({"schedule": timing("* * * * * ? *")});
     api.refuses("PUT", &path, &with(often.clone(), &json!({"workerGroup": "gpu"})), 10001, "gpu");
-    assert_eq!(api.ok("PUT", &path, &often)["releaseState"], "OFFLINE");
+    let stored = api.ok("PUT", &path, &with(often.clone(), &json!({"failureStrategy": "END"})));
+    assert_eq!([&stored["releaseState"], &stored["failureStrategy"]], ["OFFLINE", "END"]);
 
     api.release(&code, "OFFLINE");
     api.refuses("PUT", "process-definition/22", &read_form(&api, &code), 10001, "outline");

@@ -1,9 +1,11 @@
 //! DolphinScheduler's Open API. Tasks write to a ledger, which shows what really ran.
 
 mod access;
+mod callers;
 mod definitions;
 mod dsctl;
 mod runs;
+mod starts;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -32,7 +34,11 @@ fn new_keys(folder: &Path) -> String {
 
 /// Starts one node as release 3.2, with a project.
 fn site() -> (Cluster, Project, Ledger) {
-    let (folder, mut options) = (folder(), options("3.2"));
+    site_of("3.2")
+}
+
+fn site_of(version: &str) -> (Cluster, Project, Ledger) {
+    let (folder, mut options) = (folder(), options(version));
     options.env.push(("QUORATE_SECRET_KEYS".to_owned(), new_keys(folder.path())));
     // The ledger is in the worker's temporary folder.
     options.env.push(("QUORATE_TRUSTED_NAMESPACES".to_owned(), "sales".to_owned()));
@@ -112,6 +118,18 @@ fn chain(name: &str, scripts: &[String]) -> Value {
     })
 }
 
+/// Like `chain`, without edges.
+fn parallel(name: &str, scripts: &[String]) -> Value {
+    let edges = (1..=scripts.len()).map(|code| json!({"preTaskCode": 0, "postTaskCode": code}));
+    with(chain(name, scripts), &json!({"taskRelationJson": edges.collect::<Value>()}))
+}
+
+fn encode(form: &Value) -> String {
+    let pairs = form.as_object().into_iter().flatten();
+    let pairs = pairs.map(|(key, it)| format!("{key}={}", percent_encode(&text(it))));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
 fn timing(crontab: &str) -> Value {
     json!({
         "crontab": crontab, "timezoneId": "Asia/Shanghai",
@@ -135,18 +153,33 @@ impl Project {
     }
 
     fn send(&self, method: &'static str, path: &str, form: &Value) -> Response {
+        self.send_as(method, path, "application/x-www-form-urlencoded", encode(form))
+    }
+
+    fn send_as(&self, method: &'static str, path: &str, kind: &str, body: String) -> Response {
         let base =
             if path.starts_with('/') { String::new() } else { format!("/projects/{}/", self.code) };
-        let pairs = form.as_object().into_iter().flatten();
-        let body: Vec<_> =
-            pairs.map(|(key, it)| format!("{key}={}", percent_encode(&text(it)))).collect();
         Request::new(method, format!("/dolphinscheduler{base}{path}"))
             .header("token", &self.token)
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body(body.join("&"))
+            .header("content-type", kind)
+            .body(body)
             .timeout(SOON)
             .send(self.node)
             .expect("the node answers")
+    }
+
+    /// Posts a multipart form.
+    #[track_caller]
+    fn upload(&self, path: &str, form: &Value) -> Value {
+        let parts = form.as_object().into_iter().flatten().map(|(name, value)| {
+            let head = format!("Content-Disposition: form-data; name=\"{name}\"; filename=\"a\"");
+            format!("--cut\r\n{head}\r\n\r\n{}\r\n", text(value))
+        });
+        let body = parts.collect::<String>() + "--cut--\r\n";
+        let mut answer =
+            self.send_as("POST", path, "multipart/form-data; boundary=cut", body).json();
+        assert_eq!(answer["code"], 0, "{path}: {answer}");
+        answer["data"].take()
     }
 
     #[track_caller]
@@ -210,6 +243,19 @@ impl Project {
     fn start(&self, code: &Value, form: &Value) -> Value {
         let trigger = self.ok("POST", START, &with(json!({"processDefinitionCode": code}), form));
         self.get(&format!("process-instances/trigger?triggerCode={trigger}"))[0]["id"].take()
+    }
+
+    /// Waits until a workflow has this many instances, which have all finished.
+    #[track_caller]
+    fn await_instances(&self, code: &Value, count: usize) -> Value {
+        let is_done = |found: &Value| {
+            let ends = column(found, "endTime");
+            ends.len() == count && !ends.contains(&"null".to_owned())
+        };
+        let filter = format!("processDefineCode={code}");
+        until(SOON, "the instances end", || {
+            Some(self.list("process-instances", &filter)).filter(is_done)
+        })
     }
 
     #[track_caller]

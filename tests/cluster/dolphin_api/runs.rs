@@ -111,15 +111,13 @@ fn start_options_take_effect_or_are_refused_before_anything_runs() {
     form["taskDefinitionJson"][1]["taskParams"]["localParams"] = json!([param("own", "1")]);
     let code = api.define(&form);
     let refused = json!([
-        {"dryRun": 1}, {"testFlag": 1}, {"timeout": 5}, {"workerGroup": "gpu"}, {"tenantCode": "etl"},
-        {"environmentCode": 7}, {"failureStrategy": "END"}, {"startNodeList": "2,3"}, {"colour": 1},
+        {"dryRun": 2}, {"testFlag": 1}, {"environmentCode": 7}, {"startNodeList": "2,9"},
         {"warningType": "ALL", "warningGroupId": 1}, {"execType": "SCHEDULER"},
-        {"processInstancePriority": "TOP"}, {"startParams": "{"}, {"startParams": {"other": "1"}},
-        {"startParams": {"own": "2"}}, {"startParams": {"db_password": "x"}},
-        {"startParams": {"day": "${own}"}}, {"workflowDefinitionCode": 1},
+        {"processInstancePriority": "TOP"}, {"startParams": "{"}, {"startParams": {"own": "2"}},
+        {"startParams": {"db_password": "x"}}, {"startParams": {"day": "${own}"}},
     ]);
     for option in refused.as_array().unwrap() {
-        let name = option.as_object().unwrap().keys().max().unwrap();
+        let name = option.as_object().unwrap().keys().min().unwrap();
         api.refuses(
             "POST",
             START,
@@ -128,9 +126,15 @@ fn start_options_take_effect_or_are_refused_before_anything_runs() {
             name,
         );
     }
-    api.refuses("GET", "/datasources", &Value::Null, 10001, "not supported");
-    api.refuses("GET", "workflow-instances/1", &Value::Null, 10001, "not supported");
-    api.refuses("GET", "process-instances?host=a", &Value::Null, 10001, "`host`");
+    api.refuses("GET", "/resources", &Value::Null, 10001, "not supported");
+    assert_eq!(api.send("GET", "workflow-instances/1", &Value::Null).status, 404);
+    api.refuses(
+        "GET",
+        "process-instances?pageNo=1&pageSize=1&host=a",
+        &Value::Null,
+        10001,
+        "host is not supported",
+    );
     api.refuses("GET", "/projects/7", &Value::Null, 10018, "7");
     api.refuses("GET", "process-instances/7", &Value::Null, 50001, "7");
     assert!(cluster.client.list("/v1/runs?namespace=sales").is_empty());

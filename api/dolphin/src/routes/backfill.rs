@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_model::{BACKFILL_TIMES_MAX, BackfillId, PARALLEL_MAX, UnixMs};
 use quorate_wire::encoding::percent_encode;
-use quorate_wire::time::{Time, now};
+use quorate_wire::time::Time;
 use quorate_wire::view::{BackfillAccepted, BackfillView, RunView};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::{schedules, start_params};
 use crate::call::{Call, merged};
 use crate::failure::{Result, Status};
-use crate::instance;
-use crate::run_settings::PRIORITY;
+use crate::project::Project;
 use crate::workflow::Workflow;
+use crate::{instance, run_settings};
 
 /// A trigger code is an instance id, or this plus a backfill id.
 pub(super) const TRIGGER_BASE: u64 = 1 << 32;
@@ -24,7 +24,6 @@ const POLL: Duration = Duration::from_millis(50);
 const POLLS_MAX: usize = 60;
 
 #[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct Dates {
     #[serde(rename = "complementStartDate")]
     start: Option<String>,
@@ -35,32 +34,35 @@ struct Dates {
 }
 
 /// Returns the trigger code, and the ids of the instances that start at once.
-pub(super) async fn start(call: &Call, workflow: &Workflow) -> Result<(u64, Vec<u64>)> {
-    if call.text("startNodeList").is_some() {
-        return Err(call.invalid("startNodeList", "is not supported in a backfill"));
-    }
+pub(super) async fn start(
+    call: &Call,
+    project: &Project,
+    workflow: &Workflow,
+    settings: Value,
+) -> Result<(u64, Vec<u64>)> {
     if workflow.view.version != workflow.listed.summary.version {
         return Err(call.invalid("version", "must be the latest in a backfill"));
     }
-    call.choice(PRIORITY, &["MEDIUM", "LOW", "LOWEST"])?;
+    let is_scheduled =
+        schedules::of(call, &workflow.listed).await?.iter().any(|one| one.pause.is_none());
     let mode = call.choice("complementDependentMode", &["OFF_MODE", "ALL_DEPENDENT"])?;
-    if mode == "ALL_DEPENDENT" && call.text("allLevelDependent") != Some("true") {
-        let why = "must be true, because a backfill includes the dependents of all levels or none";
-        return Err(call.invalid("allLevelDependent", why));
-    }
-    let mut orders = ["ASC_ORDER", "DESC_ORDER"];
-    orders.rotate_left(usize::from(call.options.since(2)));
-    let is_ascending = call.choice("executionOrder", &orders)? == "ASC_ORDER";
+    let is_ascending = !call.options.since(2)
+        || call.choice("executionOrder", &["DESC_ORDER", "ASC_ORDER"])? == "ASC_ORDER";
     let parallel = match call.choice("runMode", &["RUN_MODE_SERIAL", "RUN_MODE_PARALLEL"])? {
         "RUN_MODE_SERIAL" => 1,
         _ => call.number("expectedParallelismNumber")?.filter(|&n| n > 0).unwrap_or(PARALLEL_MAX),
     };
     let body = json!({
-        "schedule": workflow.view.name, "parallel": parallel, "dependents": mode == "ALL_DEPENDENT",
+        "schedule": workflow.view.name, "parallel": parallel.min(PARALLEL_MAX), "future": true,
+        // DolphinScheduler finds the dependents by the cycle of the online schedule.
+        "dependents": mode == "ALL_DEPENDENT" && is_scheduled,
+        "direct_only": call.new_text("allLevelDependent").is_none_or(|it| !it.eq_ignore_ascii_case("true")),
+        // Clients send MEDIUM by default, which should not displace current work.
+        "priority": run_settings::priority(call)?.filter(|&it| it > 0),
         "order": if is_ascending { "ascending" } else { "descending" },
     });
-    let body = merged(body, times(call, workflow).await?);
-    let body = merged(body, start_params::read(call, workflow, None).await?);
+    let body = merged(merged(body, settings), times(call, is_scheduled)?);
+    let body = merged(body, start_params::read(call, project, workflow, None).await?);
     let uri =
         format!("/v1/backfills?namespace={}", percent_encode(workflow.view.name.namespace_str()));
     let BackfillAccepted { id: BackfillId(id), .. } =
@@ -85,7 +87,7 @@ pub(super) async fn instances(call: &Call, id: u64) -> Result<Vec<u64>> {
 }
 
 /// A range means the times of the online schedule, or else every midnight.
-async fn times(call: &Call, workflow: &Workflow) -> Result<Value> {
+fn times(call: &Call, is_scheduled: bool) -> Result<Value> {
     let shape = "an object with complementStartDate and complementEndDate, or with \
                  complementScheduleDateList";
     let Dates { start, end, list } = call.json(TIMES, shape)?.unwrap_or_default();
@@ -96,13 +98,10 @@ async fn times(call: &Call, workflow: &Workflow) -> Result<Value> {
     let (start, end) =
         start.zip(end).ok_or_else(|| call.invalid(TIMES, &format!("must be {shape}")))?;
     let (from, to) = (call.read_time(TIMES, &start)?, call.read_time(TIMES, &end)?);
-    if to.0 > now() {
-        return Err(call.invalid(TIMES, "ends in the future; a backfill covers only past times"));
-    }
     if from == to {
         return Ok(json!({"instants": [from]}));
     }
-    if schedules::of(call, &workflow.listed).await?.iter().any(|one| one.pause.is_none()) {
+    if is_scheduled {
         return Ok(json!({"from": from, "to": to}));
     }
     let next_midnight = |at: &Time| {

@@ -5,12 +5,13 @@ use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::{Preview, RunState, RunView, Started, TaskView};
 use serde_json::{Value, json};
 
-use super::tasks;
+use super::{start, tasks};
 use crate::api::{JSON, KEY, parse};
 use crate::call::{Answer, Call, merged, success};
 use crate::failure::{Result, Status};
 use crate::instance::{self, Instance};
 use crate::project::Project;
+use crate::workflow::Workflow;
 
 const REPEAT: &str = "REPEAT_RUNNING";
 const RECOVER: &str = "START_FAILURE_TASK_PROCESS";
@@ -39,6 +40,24 @@ pub(super) async fn execute(call: &Call) -> Answer {
             found.state()
         ))),
     };
+    done.map(|()| success(Value::Null)).map_err(|it| it.refused_as(Status::NotControlled))
+}
+
+/// Reruns one task of a finished instance, alone or with its downstream tasks.
+pub(super) async fn execute_task(call: &Call) -> Answer {
+    let scope = call.choice("taskDependType", &["TASK_ONLY", "TASK_POST"])?;
+    let (project, id) = (Project::of(call).await?, call.required_number("processInstanceId")?);
+    let found = Instance::find(call, &project, id).await?;
+    if !found.run.state.is_final() {
+        return Err(Status::InstanceState.because(format!("instance {id} has not finished")));
+    }
+    let workflow = match Workflow::version(call, found.workflow, found.version()).await? {
+        Some(workflow) => workflow,
+        None => Workflow::latest(call, found.workflow).await?,
+    };
+    let task = start::task_id(call, &workflow, call.required_number("startNodeList")?)?;
+    let field = if scope == "TASK_ONLY" { "only" } else { "from" };
+    let done = rerun(call, &found, json!({field: task, "reason": "EXECUTE_TASK"})).await;
     done.map(|()| success(Value::Null)).map_err(|it| it.refused_as(Status::NotControlled))
 }
 

@@ -1,49 +1,52 @@
 //! Reads, stores, releases and deletes workflow definitions. An offline workflow is a paused one.
 
-use std::collections::BTreeSet;
-
 use axum::http::{Method, StatusCode};
 use quorate_wire::view::RunView;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::schedules;
 use crate::call::{Answer, Call, merged, saved, success};
 use crate::failure::{Result, Status};
-use crate::project::{Listed, Project, only_workflow};
-use crate::workflow::{OUTLINE, Workflow, text};
-use crate::{codes, run_settings, save};
+use crate::project::{IMPORTED_OFFLINE, Listed, Project, only_workflow};
+use crate::workflow::{Workflow, items};
+use crate::{codes, posted, save, settings, source};
 
-const TASK_CODES_MAX: usize = 10_000;
 /// Stored text that marks the pauses of this API. Do not reword it.
 const OFFLINE: &str = "set offline through the DolphinScheduler API";
 const STATES: [&str; 2] = ["OFFLINE", "ONLINE"];
-const EXECUTION: [&str; 4] = ["PARALLEL", "SERIAL_WAIT", "SERIAL_DISCARD", "SERIAL_PRIORITY"];
-
-pub(super) async fn task_codes(call: &Call) -> Answer {
-    Project::of(call).await?;
-    let count = call.required_number("genNum")?;
-    if !(1..=TASK_CODES_MAX).contains(&count) {
-        return Err(call.invalid("genNum", &format!("must be 1 to {TASK_CODES_MAX}")));
-    }
-    Ok(success((0..count).map(|_| codes::random()).collect::<Value>()))
-}
 
 pub(super) async fn page(call: &Call) -> Answer {
+    call.refuse_filters(&["userId"])?;
     let (paging, project) = (call.paging()?, Project::of(call).await?);
     let mut found: Vec<&Listed> = project.workflows.values().collect();
     found.retain(|one| call.finds("searchVal", &one.name));
     found.sort_by_key(|one| std::cmp::Reverse(one.summary.index));
-    let (ids, mut rows) = (run_settings::stored_ids(call, &project).await?, Vec::new());
+    let (ids, mut rows) = (settings::imported_ids(call, &project).await?, Vec::new());
     let all = schedules::list(call, &project.selector()).await?;
     for listed in paging.of(&found) {
         let workflow = Workflow::latest(call, listed).await?;
         let schedule = all.iter().find(|one| one.workflow == listed.summary.name);
         let schedule = schedule.map(|it| schedules::record(call, &project, &workflow, it, &ids));
         let schedule = schedule.unwrap_or_default();
-        let more = json!({"scheduleReleaseState": schedule["releaseState"], "schedule": schedule});
+        let mut more = json!({"scheduleReleaseState": schedule["releaseState"]});
+        if call.options.since(2) {
+            more["schedule"] = schedule;
+        }
         rows.push(merged(workflow.record(call, &project), more));
     }
     Ok(paging.answer(&rows, found.len()))
+}
+
+pub(super) async fn list(call: &Call) -> Answer {
+    let project = Project::of(call).await?;
+    let all = Workflow::all(call, &project).await?;
+    Ok(success(all.iter().map(|one| one.graph(call, &project)).collect::<Value>()))
+}
+
+pub(super) async fn verify_name(call: &Call) -> Answer {
+    let own = call.reference("code")?.or(call.reference("processDefinitionCode")?);
+    posted::check_name(&Project::of(call).await?, call.name("name")?, own.unwrap_or(0))?;
+    Ok(success(Value::Null))
 }
 
 pub(super) async fn names(call: &Call) -> Answer {
@@ -70,10 +73,18 @@ pub(super) async fn by_name(call: &Call) -> Answer {
 }
 
 pub(super) async fn create(call: &Call) -> Answer {
+    let (record, findings) = store_new(call, Value::Null).await?;
+    Ok(saved(StatusCode::CREATED, record, &findings))
+}
+
+/// Stores the request's definition, offline. Returns its record and the findings.
+pub(super) async fn store_new(call: &Call, schedule: Value) -> Result<(Value, Vec<String>)> {
     let (project, code) = (Project::of(call).await?, codes::random());
-    let findings = save::export(call, &project, None, read_export(call, &project, code)?).await?;
+    let mut export = posted::export(call, &project, code, &[])?;
+    export["schedule"] = schedule;
+    let findings = save::export(call, &project, None, export).await?;
     set_offline(call, Project::of(call).await?.workflow(code)?).await?;
-    Ok(saved(StatusCode::CREATED, read_back(call, code).await?, &findings))
+    Ok((read_back(call, code).await?, findings))
 }
 
 pub(super) async fn update(call: &Call) -> Answer {
@@ -86,12 +97,17 @@ pub(super) async fn update(call: &Call) -> Answer {
     if listed.is_online() {
         return Err(refuse("is online; set it offline first"));
     }
-    let mut export = read_export(call, &project, code)?;
+    let tasks = earlier.export(call)["taskDefinitionList"].take();
+    let mut export = posted::export(call, &project, code, items(&tasks))?;
     export["processDefinition"]["projectCode"] = origin.project_code.unwrap_or(project.code).into();
     export["schedule"] = schedules::carried_over(call, &project, &earlier).await?;
+    // The new file lacks the label of an import.
+    if listed.summary.pause.is_none() {
+        set_offline(call, listed).await?;
+    }
     let findings = save::export(call, &project, Some(&earlier), export).await?;
     if state == "ONLINE" {
-        set_online(call, listed).await?;
+        set_online(call, Project::of(call).await?.workflow(code)?).await?;
     }
     Ok(saved(StatusCode::OK, read_back(call, code).await?, &findings))
 }
@@ -101,70 +117,9 @@ async fn read_back(call: &Call, code: u64) -> Result<Value> {
     Ok(Workflow::latest(call, project.workflow(code)?).await?.record(call, &project))
 }
 
-/// Puts the parameters of a request into the form of an export.
-fn read_export(call: &Call, project: &Project, code: u64) -> Result<Value> {
-    let name = call.name("name")?;
-    if project.workflows.values().any(|other| other.name == name && other.code != code) {
-        return Err(Status::WorkflowExists.because(format!("the workflow {name} already exists")));
-    }
-    call.choice("otherParamsJson", &["{}"])?;
-    call.required("taskRelationJson")?;
-    let edges = objects(call, "taskRelationJson", &["preTaskCode", "postTaskCode"])?;
-    let (mut tasks, mut seen) = (objects(call, "taskDefinitionJson", &["name"])?, BTreeSet::new());
-    for task in &mut tasks {
-        // These repeat the local parameters, which may hold passwords.
-        task.retain(|key, _| !["taskParamList", "taskParamMap"].contains(&key.as_str()));
-        let code = task.get("code").and_then(|code| text(code).parse::<u64>().ok());
-        let code = code.filter(|&code| code > 0 && seen.insert(code)).ok_or_else(|| {
-            call.invalid("taskDefinitionJson", "needs a different numeric `code` for each task")
-        })?;
-        task.insert("code".to_owned(), code.into());
-        let params = task.entry("taskParams").or_insert(Value::Null);
-        unpack(params);
-        if params.get(OUTLINE).is_some() {
-            let why = "has only the outline of a task; send its real `taskParams`";
-            return Err(call.invalid("taskDefinitionJson", why));
-        }
-    }
-    let definition = json!({
-        "code": code, "name": name, "projectCode": project.code, "projectName": project.name,
-        "description": call.text("description"), "locations": call.text("locations"),
-        "globalParamList": objects(call, "globalParams", &["prop"])?,
-        "tenantCode": call.text("tenantCode"),
-        "timeout": call.number::<u32>("timeout")?.unwrap_or(0),
-        "executionType": call.choice("executionType", &EXECUTION)?,
-    });
-    Ok(json!({
-        "processDefinition": definition, "taskDefinitionList": tasks,
-        "processTaskRelationList": edges,
-    }))
-}
-
-/// The importer would skip an object that lacks one of the `required` keys.
-fn objects(call: &Call, name: &str, required: &[&str]) -> Result<Vec<Map<String, Value>>> {
-    let all: Vec<Map<String, Value>> = call.json(name, "a list of objects")?.unwrap_or_default();
-    match required.iter().find(|&&key| all.iter().any(|one| !one.contains_key(key))) {
-        Some(key) => Err(call.invalid(name, &format!("needs `{key}` in each item"))),
-        None => Ok(all),
-    }
-}
-
-/// Parses the structures that a client may send as JSON inside a string.
-fn unpack(value: &mut Value) {
-    if let Some(parsed) = value.as_str().and_then(|text| serde_json::from_str(text).ok()) {
-        *value = parsed;
-    }
-    for key in ["localParams", "httpParams", "dependence"] {
-        value.get_mut(key).into_iter().for_each(unpack);
-    }
-}
-
 pub(super) async fn release(call: &Call) -> Answer {
     let project = Project::of(call).await?;
     let listed = project.workflow(call.required_number("code")?)?;
-    if call.text("name").is_some_and(|name| name != listed.name) {
-        return Err(call.invalid("name", &format!("must be {}, or be left out", listed.name)));
-    }
     call.required("releaseState")?;
     match call.choice("releaseState", &STATES)? {
         "ONLINE" => set_online(call, listed).await?,
@@ -174,6 +129,14 @@ pub(super) async fn release(call: &Call) -> Answer {
 }
 
 async fn set_online(call: &Call, listed: &Listed) -> Result<()> {
+    if listed.is_imported_offline() {
+        let workflow = Workflow::latest(call, listed).await?;
+        let (view, mut labels) = (&workflow.view, workflow.view.labels.clone());
+        labels.remove(IMPORTED_OFFLINE.0);
+        let labels = json!((!labels.is_empty()).then_some(labels));
+        let file = source::set(&view.source, "labels", &labels);
+        save::put(call, &view.name, Some(&workflow), file, view.bundle).await?;
+    }
     call.api.act(&format!("/v1/workflows/{}/resume", listed.encoded())).await
 }
 

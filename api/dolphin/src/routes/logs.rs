@@ -10,6 +10,7 @@ use serde_json::json;
 use super::tasks;
 use crate::call::{Answer, Call, success};
 use crate::failure::{Failure, Result};
+use crate::project::Project;
 
 /// A page ends early at this size, and a longer line is cut.
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -17,7 +18,11 @@ const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Returns the heading that clients expect on the first page, and the text.
 async fn open(call: &Call) -> Result<(String, Body)> {
     let id = call.required_number("taskInstanceId")?;
-    let (run, task) = tasks::find(call, "namespace=*", id).await?;
+    let selector = match call.reference("projectCode")? {
+        Some(_) => Project::of(call).await?.selector(),
+        None => "namespace=*".to_owned(),
+    };
+    let (run, task) = tasks::find(call, &selector, id).await?;
     let name = percent_encode(task.id.as_str());
     let path = format!("/v1/runs/{}/tasks/{name}/attempts/latest/log", run.id);
     let heading =

@@ -1,16 +1,20 @@
 //! The table of routes, and the steps that all of them share.
 
 mod backfill;
+mod batch;
 mod control;
 mod definitions;
 mod instances;
+mod lists;
 mod login;
 mod logs;
 mod projects;
 mod schedules;
 mod start;
 mod start_params;
+mod task_definitions;
 mod tasks;
+mod transfer;
 
 use std::sync::Arc;
 
@@ -29,80 +33,104 @@ use crate::params::{self, Params};
 struct Route {
     method: &'static str,
     path: &'static str,
-    /// The accepted parameters, in groups. The handler must act on each, or refuse its value.
-    params: &'static [&'static str],
+    /// Must act on each parameter that DolphinScheduler acts on, or refuse its value.
     handler: fn(&Call) -> BoxFuture<'_, Answer>,
 }
 
 macro_rules! routes {
-    ($($method:ident $path:literal $params:tt => $handler:path;)+) => {
+    ($($method:ident $path:literal => $handler:path;)+) => {
         const ROUTES: &[Route] = &[$(Route {
             method: stringify!($method),
             path: $path,
-            params: &$params,
             handler: |call| Box::pin($handler(call)),
         }),+];
     };
 }
 
-const PAGE: &str = "pageNo pageSize searchVal";
-const FILTER: &str = "stateType startDate endDate";
-const DEFINITION: &str = "name description globalParams locations timeout tenantCode \
-    taskDefinitionJson taskRelationJson executionType otherParamsJson";
-const SETTINGS: &str = "failureStrategy warningType warningGroupId workerGroup tenantCode \
-    environmentCode processInstancePriority";
-const START: &str = "scheduleTime execType startParams startNodeList taskDependType dryRun \
-    testFlag timeout version runMode expectedParallelismNumber complementDependentMode \
-    allLevelDependent executionOrder";
-const TASK_FILTER: &str = "processInstanceId processInstanceName processDefinitionName taskName \
-    taskCode taskExecuteType";
-const WORKFLOW: &str = "processDefinitionCode";
-
 // `P` is the path of a project, and `:NAME` is a number.
 routes! {
-    POST "login" ["userName userPassword"] => login::login;
-    GET "users/get-user-info" [] => login::user;
-    GET "projects" [PAGE] => projects::page;
-    POST "projects" ["projectName description"] => projects::create;
-    GET "projects/list" [] => projects::list;
-    GET "projects/created-and-authed" [] => projects::list;
-    GET "P" [] => projects::get;
-    GET "P/project-preference" [] => projects::preference;
-    GET "P/task-definition/gen-task-codes" ["genNum"] => definitions::task_codes;
-    GET "P/process-definition" [PAGE] => definitions::page;
-    POST "P/process-definition" [DEFINITION] => definitions::create;
-    GET "P/process-definition/simple-list" [] => definitions::names;
-    GET "P/process-definition/query-process-definition-list" [] => definitions::names;
-    GET "P/process-definition/query-by-name" ["name"] => definitions::by_name;
-    GET "P/process-definition/:code" [] => definitions::get;
-    PUT "P/process-definition/:code" [DEFINITION, "releaseState"] => definitions::update;
-    DELETE "P/process-definition/:code" [] => definitions::delete;
-    POST "P/process-definition/:code/release" ["releaseState name"] => definitions::release;
-    GET "P/schedules" [PAGE, WORKFLOW] => schedules::page;
-    POST "P/schedules" ["schedule", WORKFLOW, SETTINGS] => schedules::create;
-    POST "P/schedules/preview" ["schedule"] => schedules::preview;
-    PUT "P/schedules/:id" ["schedule", WORKFLOW, SETTINGS] => schedules::update;
-    DELETE "P/schedules/:id" [] => schedules::delete;
-    POST "P/schedules/:id/online" [] => schedules::online;
-    POST "P/schedules/:id/offline" [] => schedules::offline;
-    POST "P/executors/start-process-instance" [WORKFLOW, SETTINGS, START] => start::start;
-    POST "P/executors/execute" ["processInstanceId executeType"] => control::execute;
-    GET "P/process-instances" [PAGE, FILTER, "processDefineCode"] => instances::page;
-    GET "P/process-instances/trigger" ["triggerCode"] => instances::triggered;
-    GET "P/process-instances/query-parent-by-sub" ["subId"] => instances::parent;
-    GET "P/process-instances/query-sub-by-parent" ["taskId"] => instances::child;
-    GET "P/process-instances/:id" [] => instances::get;
-    GET "P/process-instances/:id/tasks" [] => tasks::of_instance;
-    GET "P/task-instances" [PAGE, FILTER, TASK_FILTER] => tasks::page;
-    POST "P/task-instances/:id/force-success" [] => control::force_success;
-    GET "log/detail" ["taskInstanceId skipLineNum limit"] => logs::detail;
-    GET "log/download-log" ["taskInstanceId"] => logs::download;
+    POST "login" => login::login;
+    GET "users/get-user-info" => login::user;
+    GET "projects" => projects::page;
+    POST "projects" => projects::create;
+    GET "projects/list" => projects::list;
+    GET "projects/created-and-authed" => projects::list;
+    GET "P" => projects::get;
+    PUT "P" => projects::update;
+    DELETE "P" => projects::delete;
+    GET "P/project-preference" => projects::preference;
+    GET "P/task-definition" => task_definitions::page;
+    GET "P/task-definition/gen-task-codes" => task_definitions::new_codes;
+    POST "P/task-definition/save-single" => task_definitions::create;
+    GET "P/task-definition/:code" => task_definitions::get;
+    PUT "P/task-definition/:code" => task_definitions::update;
+    PUT "P/task-definition/:code/with-upstream" => task_definitions::update;
+    GET "P/process-definition" => definitions::page;
+    POST "P/process-definition" => definitions::create;
+    GET "P/process-definition/list" => definitions::list;
+    GET "P/process-definition/all" => definitions::list;
+    GET "P/process-definition/simple-list" => definitions::names;
+    GET "P/process-definition/query-process-definition-list" => definitions::names;
+    GET "P/process-definition/query-task-definition-list" => task_definitions::names;
+    GET "P/process-definition/batch-query-tasks" => task_definitions::of_workflows;
+    GET "P/process-definition/query-by-name" => definitions::by_name;
+    GET "P/process-definition/verify-name" => definitions::verify_name;
+    POST "P/process-definition/import" => transfer::import;
+    POST "P/process-definition/batch-export" => transfer::export;
+    POST "P/process-definition/batch-delete" => batch::delete_definitions;
+    GET "P/process-definition/:code" => definitions::get;
+    PUT "P/process-definition/:code" => definitions::update;
+    DELETE "P/process-definition/:code" => definitions::delete;
+    GET "P/process-definition/:code/tasks" => task_definitions::of_workflow;
+    POST "P/process-definition/:code/release" => definitions::release;
+    GET "P/schedules" => schedules::page;
+    POST "P/schedules" => schedules::create;
+    POST "P/schedules/list" => schedules::all;
+    POST "P/schedules/preview" => schedules::preview;
+    PUT "P/schedules/:id" => schedules::update;
+    DELETE "P/schedules/:id" => schedules::delete;
+    POST "P/schedules/:id/online" => schedules::online;
+    POST "P/schedules/:id/offline" => schedules::offline;
+    POST "P/executors/start-check" => start::check;
+    POST "P/executors/start-process-instance" => start::start;
+    POST "P/executors/batch-start-process-instance" => batch::start;
+    POST "P/executors/execute" => control::execute;
+    POST "P/executors/batch-execute" => batch::execute;
+    POST "P/executors/execute-task" => control::execute_task;
+    GET "P/process-instances" => instances::page;
+    GET "P/process-instances/trigger" => instances::triggered;
+    GET "P/process-instances/query-parent-by-sub" => instances::parent;
+    GET "P/process-instances/query-sub-by-parent" => instances::child;
+    POST "P/process-instances/batch-delete" => batch::delete_instances;
+    GET "P/process-instances/:id" => instances::get;
+    DELETE "P/process-instances/:id" => instances::delete;
+    GET "P/process-instances/:id/tasks" => tasks::of_instance;
+    GET "P/process-instances/:id/view-variables" => instances::variables;
+    GET "P/task-instances" => tasks::page;
+    POST "P/task-instances/:id/force-success" => control::force_success;
+    GET "log/detail" => logs::detail;
+    GET "log/download-log" => logs::download;
+    GET "log/:projectCode/detail" => logs::detail;
+    GET "log/:projectCode/download-log" => logs::download;
+    GET "datasources" => lists::data_source_page;
+    GET "datasources/list" => lists::data_sources;
+    GET "tenants" => lists::tenant_page;
+    GET "tenants/list" => lists::tenants;
+    GET "worker-groups" => lists::worker_group_page;
+    GET "worker-groups/all" => lists::worker_groups;
+    GET "P/worker-group" => lists::project_worker_groups;
+    GET "alert-groups" => lists::alert_group_page;
+    GET "alert-groups/list" => lists::alert_groups;
+    GET "environment/list-paging" => lists::environment_page;
+    GET "environment/query-environment-list" => lists::environments;
+    GET "task-group/list-paging" => lists::task_group_page;
+    GET "task-group/query-list-by-projectCode" => lists::task_group_page;
 }
 
 impl Route {
     /// Returns the numbers in the path, if it is this route's.
-    fn capture(&self, options: &Options, path: &str) -> Option<Params> {
-        let pattern = options.spell(&self.path.replace('P', "projects/:projectCode"));
+    fn capture(&self, spell: impl Fn(&str) -> String, path: &str) -> Option<Params> {
+        let pattern = spell(&self.path.replace('P', "projects/:projectCode"));
         let (mut given, mut found) = (path.split('/').filter(|it| !it.is_empty()), Params::new());
         for wanted in pattern.split('/') {
             let part = given.next()?;
@@ -141,22 +169,24 @@ pub(crate) async fn answer(
 async fn dispatch(node: Router, options: Arc<Options>, path: &str, request: Request) -> Answer {
     let (request, body) = request.into_parts();
     let method = request.method.as_str();
-    let found = ROUTES
-        .iter()
-        .filter(|route| route.method == method)
-        .find_map(|route| Some((route, route.capture(&options, path)?)));
+    let routes = || ROUTES.iter().filter(|route| route.method == method);
+    let found = routes().find_map(|it| Some((it, it.capture(|name| options.spell(name), path)?)));
     let mut api = Api::new(node, &request);
     if found.as_ref().is_none_or(|(route, _)| route.path != "login") {
         api.authenticate(&request.headers).await?;
     }
-    let (route, params) = found.ok_or_else(|| {
-        Failure::bad(format!(
+    let Some((route, params)) = found else {
+        let failure = Failure::bad(format!(
             "{method:.10} {ROOT}{path:.200} is not supported; this server is Quorate, with a part \
              of the API of DolphinScheduler {}",
             options.version
-        ))
-    })?;
-    let known = options.spell(&route.params.join(" "));
-    let params = params::read(params, &known, &request, body).await?;
+        ));
+        // A portable client tries the other spelling of a route after this status.
+        let is_misspelled =
+            routes().any(|it| it.capture(|name| options.misspell(name), path).is_some());
+        let status = if is_misspelled { StatusCode::NOT_FOUND } else { StatusCode::OK };
+        return Ok((status, failure).into_response());
+    };
+    let params = params::read(params, &request, body).await?;
     (route.handler)(&Call { api, options, params }).await
 }

@@ -12,7 +12,7 @@ use crate::call::{Answer, Call, local_time, merged, saved, success};
 use crate::failure::{Failure, Result, Status};
 use crate::project::{Listed, Project, only};
 use crate::workflow::{Workflow, release_state, text};
-use crate::{codes, run_settings, save, source};
+use crate::{codes, run_settings, save, settings, source};
 
 /// DolphinScheduler's schedules always have both limits.
 const NO_START: &str = "2000-01-01 00:00:00";
@@ -20,7 +20,7 @@ const NO_END: &str = "2200-01-01 00:00:00";
 const PREVIEWED: usize = 5;
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct Timing {
     start_time: String,
     end_time: String,
@@ -81,7 +81,7 @@ pub(super) fn record(
 /// Returns the schedule for a new definition of the workflow, or null.
 pub(super) async fn carried_over(call: &Call, project: &Project, of: &Workflow) -> Result<Value> {
     let Some(first) = of.view.schedules.first() else { return Ok(Value::Null) };
-    let schedule = exported(of, first, &run_settings::stored_ids(call, project).await?);
+    let schedule = exported(of, first, &settings::imported_ids(call, project).await?);
     let is_complete = of.view.schedules.len() == 1
         && first.dialect.is_some()
         && first.calendar.is_none()
@@ -106,21 +106,39 @@ pub(super) async fn page(call: &Call) -> Answer {
     let mut found: Vec<_> =
         all.iter().filter_map(|one| Some((one, project.workflows.get(&one.workflow)?))).collect();
     found.retain(|(_, listed)| call.finds("searchVal", &listed.name));
-    let (ids, mut rows) = (run_settings::stored_ids(call, &project).await?, Vec::new());
+    let (ids, mut rows) = (settings::imported_ids(call, &project).await?, Vec::new());
     for (schedule, listed) in paging.of(&found) {
         rows.push(record(call, &project, &Workflow::latest(call, listed).await?, schedule, &ids));
     }
     Ok(paging.answer(&rows, found.len()))
 }
 
+pub(super) async fn all(call: &Call) -> Answer {
+    let (project, mut rows) = (Project::of(call).await?, Vec::new());
+    let ids = settings::imported_ids(call, &project).await?;
+    for schedule in list(call, &project.selector()).await? {
+        let Some(listed) = project.workflows.get(&schedule.workflow) else { continue };
+        rows.push(record(call, &project, &Workflow::latest(call, listed).await?, &schedule, &ids));
+    }
+    Ok(success(rows))
+}
+
+/// Reads the schedule in an uploaded export, which may be null.
+pub(super) fn from_export(call: &Call, schedule: &Value) -> Result<Value> {
+    let Some(fields) = schedule.as_object() else { return Ok(Value::Null) };
+    let values = fields.iter().map(|(name, value)| (name.as_str(), text(value)));
+    let call = call.with(values.chain([("schedule", schedule.to_string())]));
+    Ok(merged(read_timing(&call)?, run_settings::requested(&call)?))
+}
+
 /// Finds the schedule of the request's path.
 async fn find<'p>(call: &Call, project: &'p Project) -> Result<(ScheduleView, &'p Listed)> {
-    let (wanted, code) =
-        (call.required_number::<u64>("id")?, call.reference("processDefinitionCode")?);
+    let wanted: u64 = call.required_number("id")?;
     let all = list(call, &project.selector()).await?.into_iter().filter(|one| id(one) == wanted);
     let found = all.filter_map(|one| project.workflows.get(&one.workflow).map(|it| (one, it)));
-    let found = found.filter(|(_, listed)| code.is_none_or(|code| code == listed.code)).collect();
-    only(found, Status::NoSuchSchedule, &format!("schedule {wanted}"), |it| it.0.id.to_string())
+    only(found.collect(), Status::NoSuchSchedule, &format!("schedule {wanted}"), |it| {
+        it.0.id.to_string()
+    })
 }
 
 async fn find_offline<'p>(call: &Call, project: &'p Project) -> Result<&'p Listed> {
@@ -165,12 +183,16 @@ pub(super) async fn delete(call: &Call) -> Answer {
 
 async fn replace(call: &Call, project: &Project, listed: &Listed, status: StatusCode) -> Answer {
     let (ids, earlier) =
-        (run_settings::stored_ids(call, project).await?, Workflow::latest(call, listed).await?);
+        (settings::imported_ids(call, project).await?, Workflow::latest(call, listed).await?);
     let timing = match (call.text("schedule"), earlier.view.schedules.first()) {
         (None, Some(kept)) if kept.dialect.is_some() => exported(&earlier, kept, &ids),
         _ => read_timing(call)?,
     };
-    let schedule = merged(timing, run_settings::requested(call)?);
+    let mut schedule = merged(timing, run_settings::requested(call)?);
+    // An update has another default than a new schedule.
+    if call.text("failureStrategy").is_none() && !earlier.view.schedules.is_empty() {
+        schedule["failureStrategy"] = "END".into();
+    }
     let findings = store(call, project, listed, schedule).await?;
     let project = Project::of(call).await?;
     let workflow = Workflow::latest(call, project.workflow(listed.code)?).await?;
@@ -191,7 +213,7 @@ async fn store(
         let export = merged(posted, json!({"schedule": schedule}));
         return save::export(call, project, Some(&workflow), export).await;
     }
-    // Without a definition to convert again, only the timing can change.
+    // Without a definition to convert again, only keys at the top of the file can change.
     let view = &workflow.view;
     let written = source::get(&view.source, "schedule");
     if !view.schedules.is_empty() && !written.is_string() && written.get("cron").is_none() {
@@ -200,21 +222,15 @@ async fn store(
     let file = if schedule.is_null() {
         source::set(&source::set(&view.source, "catchup", &schedule), "schedule", &schedule)
     } else {
-        let actual = run_settings::effective(view, &run_settings::stored_ids(call, project).await?);
-        let is_silent = schedule["warningType"] == "NONE";
-        for name in actual.as_object().into_iter().flat_map(|fields| fields.keys()) {
-            if call.text(name).is_some() && !(is_silent && name == "warningGroupId") {
-                run_settings::check_same(call, name, &schedule, &actual)?;
-            }
-        }
-        let kept = merged(json!({}), written);
-        source::set(&view.source, "schedule", &merged(kept, in_file(&schedule)))
+        let actual = run_settings::effective(view, &settings::imported_ids(call, project).await?);
+        let file = run_settings::set_in_file(call, &view.source, &schedule, &actual)?;
+        source::set(&file, "schedule", &merged(merged(json!({}), written), in_file(&schedule)))
     };
     save::put(call, &view.name, Some(&workflow), file, view.bundle).await.map(|()| Vec::new())
 }
 
 fn read_timing(call: &Call) -> Result<Value> {
-    let shape = "an object with only startTime, endTime, crontab and timezoneId";
+    let shape = "an object with startTime, endTime, crontab and timezoneId";
     let Timing { start_time, end_time, crontab, timezone_id } =
         call.json("schedule", shape)?.ok_or_else(|| call.invalid("schedule", "is required"))?;
     let start = call.read_time("startTime", &start_time)?;

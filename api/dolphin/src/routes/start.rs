@@ -1,6 +1,9 @@
 //! Starts an instance.
 
+use std::collections::BTreeSet;
+
 use axum::response::Response;
+use quorate_model::Name;
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{RunView, Started};
 use serde_json::{Value, json};
@@ -12,27 +15,36 @@ use crate::project::Project;
 use crate::workflow::Workflow;
 use crate::{instance, run_settings};
 
-pub(super) async fn start(call: &Call) -> Answer {
-    let project = Project::of(call).await?;
+/// Finds the workflow of the request, which must be online with its sub-workflows.
+async fn startable(call: &Call, project: &Project) -> Result<Workflow> {
     let listed = project.workflow(call.required_number("processDefinitionCode")?)?;
     listed.check_online()?;
-    let version = call.number("version")?.unwrap_or(listed.summary.version);
+    let version = if call.options.since(2) { call.number("version")? } else { None };
+    let version = version.filter(|&it| it > 0).unwrap_or(listed.summary.version);
     let workflow = Workflow::version(call, listed, version).await?.ok_or_else(|| {
         Status::NoSuchWorkflow.because(format!("{} has no version {version}", listed.name))
     })?;
-    call.choice("dryRun", &["0"])?;
-    call.choice("testFlag", &["0"])?;
-    call.choice("timeout", &["86400", "0"])?;
-    let ids = run_settings::stored_ids(call, &project).await?;
-    run_settings::check_start(call, &workflow.view, &ids)?;
+    workflow.callees(project).iter().try_for_each(|callee| callee.check_online())?;
+    Ok(workflow)
+}
+
+pub(super) async fn check(call: &Call) -> Answer {
+    startable(call, &Project::of(call).await?).await.map(|_| success(Value::Null))
+}
+
+pub(super) async fn start(call: &Call) -> Answer {
+    let project = Project::of(call).await?;
+    let workflow = startable(call, &project).await?;
+    let mut body = run_settings::of_start(call, &project, &workflow).await?;
+    body["tasks"] = json!(selected(call, &workflow)?);
     if call.choice("execType", &["START_PROCESS", "COMPLEMENT_DATA"])? == "COMPLEMENT_DATA" {
-        let (code, ids) = backfill::start(call, &workflow).await?;
+        let (code, ids) = backfill::start(call, &project, &workflow, body).await?;
         return Ok(receipt(call, code, &ids));
     }
-    let body = json!({"version": version, "priority": run_settings::priority(call)?});
-    let body = merged(body, part(call, &workflow)?);
-    let body = merged(body, start_params::read(call, &workflow, Some(Time(now()))).await?);
-    let uri = format!("/v1/workflows/{}/runs", listed.encoded());
+    let given = start_params::read(call, &project, &workflow, Some(Time(now()))).await?;
+    let own = json!({"version": workflow.view.version, "priority": run_settings::priority(call)?});
+    let body = merged(merged(body, own), given);
+    let uri = format!("/v1/workflows/{}/runs", workflow.listed.encoded());
     let started: Started =
         call.api.post(&uri, &body).await.map_err(|it| it.refused_as(Status::NotStarted))?;
     // This node has applied the start. An election must not turn it into an error.
@@ -49,15 +61,32 @@ fn receipt(call: &Call, trigger_code: u64, ids: &[u64]) -> Response {
     }
 }
 
-/// Returns the fields that select a part of the workflow.
-fn part(call: &Call, workflow: &Workflow) -> Result<Value> {
+/// Returns the start nodes with their upstream or downstream tasks, or nothing for all tasks.
+fn selected<'w>(call: &Call, workflow: &'w Workflow) -> Result<BTreeSet<&'w Name>> {
     let scope = call.choice("taskDependType", &["TASK_POST", "TASK_PRE", "TASK_ONLY"])?;
-    let Some(code) = call.text("startNodeList") else { return Ok(Value::Null) };
+    let codes = call.numbers("startNodeList")?;
+    let mut open =
+        codes.iter().map(|&code| task_id(call, workflow, code)).collect::<Result<Vec<_>>>()?;
+    let (tasks, mut found) = (&workflow.view.tasks, BTreeSet::new());
+    while let Some(id) = open.pop() {
+        if !found.insert(id) {
+            continue;
+        }
+        match scope {
+            "TASK_POST" => {
+                open.extend(tasks.iter().filter(|it| it.needs.contains(id)).map(|it| &it.id))
+            }
+            "TASK_PRE" => {
+                open.extend(tasks.iter().filter(|it| it.id == *id).flat_map(|it| &it.needs))
+            }
+            _ => {}
+        }
+    }
+    Ok(found)
+}
+
+pub(super) fn task_id<'w>(call: &Call, workflow: &'w Workflow, code: u64) -> Result<&'w Name> {
     let mut ids = workflow.view.tasks.iter().map(|task| &task.id);
-    let id = ids.find(|id| workflow.task_code(id).to_string() == code.trim()).ok_or_else(|| {
-        let why = format!("must be the code of one task of the workflow, not `{code:.100}`");
-        call.invalid("startNodeList", &why)
-    })?;
-    let unless = |other: &str| (scope != other).then_some(id);
-    Ok(json!({"from": unless("TASK_PRE"), "until": unless("TASK_POST")}))
+    let why = format!("has the code {code}, which is no task of the workflow");
+    ids.find(|id| workflow.task_code(id) == code).ok_or_else(|| call.invalid("startNodeList", &why))
 }

@@ -1,42 +1,87 @@
 //! Turns `startParams` into the parameters and variables of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use axum::body::to_bytes;
 use quorate_expression::{RunFacts, Zone};
 use quorate_import::live::{self, Posted};
 use quorate_model::plan::Variables;
-use quorate_model::{Json, RunId};
+use quorate_model::{Json, Name, RunId};
+use quorate_wire::encoding::percent_encode;
 use quorate_wire::time::Time;
+use quorate_wire::view::{BundleFileView, WorkflowView};
 use serde_json::{Map, Value, json};
 
-use crate::call::Call;
+use crate::call::{Call, merged};
 use crate::failure::{Failure, Result};
-use crate::save;
+use crate::project::Project;
 use crate::workflow::{Workflow, items, property, text};
+use crate::{instance, save};
 
 const NAME: &str = "startParams";
 
-/// Returns the fields `params` and `vars`. `at` is the time of the run, or `None` for a backfill.
-pub(super) async fn read(call: &Call, workflow: &Workflow, at: Option<Time>) -> Result<Value> {
-    let (view, definition) = (&workflow.view, workflow.definition());
-    let (mut params, mut vars) = (Map::new(), Map::new());
-    for (name, value) in given(call)? {
+/// The limits on the labels that record parameters which no task reads.
+const LABELS_MAX: usize = 32;
+const LABEL_BYTES_MAX: usize = 256;
+
+/// The folder in which an import keeps long scripts.
+const SCRIPTS: &str = "scripts/";
+
+/// Returns the fields of a start that hold the values. `at` is the time of the run, or `None` for a
+/// backfill.
+pub(super) async fn read(
+    call: &Call,
+    project: &Project,
+    workflow: &Workflow,
+    at: Option<Time>,
+) -> Result<Value> {
+    let (view, definition, given) = (&workflow.view, workflow.definition(), given(call)?);
+    let [mut params, mut vars, mut placeholders, mut labels] = [(); 4].map(|()| Map::new());
+    let is_declared = |name: &str| view.params.contains_key(live::parameter_name(name).as_str());
+    let has_undeclared = given.iter().any(|(name, _)| !is_declared(name));
+    let beyond = if has_undeclared {
+        Beyond::read(call, project, workflow).await?
+    } else {
+        Beyond::default()
+    };
+    for (name, value) in given {
         let refuse = |why: &str| call.invalid(NAME, &format!("cannot set `{name:.100}`: {why}"));
         // From 3.2.1, a start overrides the parameters of tasks, which the importer has filled in.
-        if call.options.since(2) && live::is_shadowed(&view.source, &name) {
+        if call.options.since(2) && is_shadowed(workflow, &name, &value) {
             return Err(refuse("a task has its own parameter with that name; rename one of them"));
         }
         let is_default = |one: &Value| one["prop"] == name && text(&one["value"]) == value;
         if !value.is_empty() && items(&definition["globalParamList"]).iter().any(is_default) {
             continue;
         }
-        if live::has_password(&name, &value) {
-            return Err(refuse("a run stores its parameters unencrypted; use a secret"));
-        }
         let new = live::parameter_name(&name);
-        let declared = view.params.get(new.as_str());
-        if declared.is_none() && !reads_variable(&view.source, &new) {
-            return Err(refuse("declare it as a global parameter of the workflow"));
+        let (declared, has_password) = (view.params.get(&*new), live::has_password(&name, &value));
+        if declared.is_none() {
+            if items(&definition["globalParamList"]).iter().any(|one| one["prop"] == name) {
+                return Err(refuse("its value was filled in when the workflow was stored"));
+            } else if beyond.needs_declaration(&name, &new) {
+                return Err(refuse(
+                    "a sub-workflow or a long script reads it; declare it as global",
+                ));
+            } else if mentions(view, &name) {
+                placeholders.insert(name.clone(), new.clone().into());
+            } else if !beyond
+                .callees
+                .iter()
+                .chain([view])
+                .any(|it| reads_variable(&it.source, &new))
+            {
+                // A variable would set the run apart from the other runs of its date.
+                let label = format!("{}{name}", instance::PARAM_LABEL);
+                let fits = label.parse::<Name>().is_ok() && value.len() <= LABEL_BYTES_MAX;
+                if fits && !has_password && labels.len() < LABELS_MAX {
+                    labels.insert(label, value.into());
+                }
+                continue;
+            }
+        }
+        if has_password {
+            return Err(refuse("a run stores its parameters unencrypted; use a secret"));
         }
         let default = declared.and_then(|param| param.default.as_ref());
         let value = if value.contains("$[") || value.contains("${") {
@@ -53,7 +98,57 @@ pub(super) async fn read(call: &Call, workflow: &Workflow, at: Option<Time>) -> 
             None => vars.insert(new, value.into()),
         };
     }
-    Ok(json!({"params": params, "vars": vars}))
+    let fields = json!({"params": params, "vars": vars, "placeholders": placeholders});
+    Ok(merged(fields, at.map(|_| json!({"labels": labels})).unwrap_or_default()))
+}
+
+fn is_shadowed(workflow: &Workflow, name: &str, value: &str) -> bool {
+    let tasks = workflow.posted_tasks().iter();
+    let mut locals = tasks.flat_map(|task| items(&task["taskParams"]["localParams"]));
+    let is_other = |own: String| own != value && own != format!("${{{name}}}");
+    live::is_shadowed(&workflow.view.source, name)
+        || locals
+            .any(|it| it["prop"] == name && it["direct"] != "OUT" && is_other(text(&it["value"])))
+}
+
+/// Whether the importer has left `${name}` in the workflow, because no parameter had that name.
+fn mentions(view: &WorkflowView, name: &str) -> bool {
+    let placeholder = format!("${{{name}}}");
+    let defaults = view.params.values().filter_map(|param| param.default.as_ref());
+    let mut documents = view.tasks.iter().map(|task| &task.params).chain(defaults);
+    documents.any(|document| document.to_string().contains(&placeholder))
+        || view.tasks.iter().flat_map(|task| task.env.values()).any(|it| it.contains(&placeholder))
+}
+
+/// The parts of a run in which a start cannot replace a placeholder.
+#[derive(Default)]
+struct Beyond {
+    /// The sub-workflows of all levels.
+    callees: Vec<WorkflowView>,
+    scripts: Vec<String>,
+}
+
+impl Beyond {
+    async fn read(call: &Call, project: &Project, workflow: &Workflow) -> Result<Self> {
+        let (callees, mut scripts) = (workflow.descendants(call, project).await?, Vec::new());
+        let bundles: BTreeSet<_> =
+            callees.iter().chain([&workflow.view]).filter_map(|view| view.bundle).collect();
+        for bundle in bundles {
+            let (base, selector) = (format!("/v1/bundles/{bundle}/files"), project.selector());
+            let files: Vec<BundleFileView> = call.api.all(&format!("{base}?{selector}")).await?;
+            for file in files.iter().filter(|file| file.path.starts_with(SCRIPTS)) {
+                let uri = format!("{base}/{}?{selector}", percent_encode(&file.path));
+                let bytes = to_bytes(call.api.open(&uri).await?.into_body(), usize::MAX).await;
+                scripts.push(String::from_utf8_lossy(&bytes.map_err(Failure::internal)?).into());
+            }
+        }
+        Ok(Self { callees, scripts })
+    }
+
+    fn needs_declaration(&self, name: &str, new: &str) -> bool {
+        self.callees.iter().any(|view| view.params.contains_key(new) || mentions(view, name))
+            || self.scripts.iter().any(|script| script.contains(&format!("${{{name}}}")))
+    }
 }
 
 fn given(call: &Call) -> Result<Vec<(String, String)>> {

@@ -98,7 +98,7 @@ async fn records(call: &Call, instance: &Instance<'_>) -> Result<Vec<Value>> {
     {
         return Ok(rows);
     }
-    let workflow = match Workflow::version(call, listed, run.version).await? {
+    let workflow = match Workflow::version(call, listed, instance.version()).await? {
         Some(workflow) => workflow,
         None => Workflow::latest(call, listed).await?,
     };
@@ -116,21 +116,25 @@ async fn records(call: &Call, instance: &Instance<'_>) -> Result<Vec<Value>> {
         let is_wanted = call.text("stateType").is_none_or(|wanted| wanted == state)
             && call.text("taskName").is_none_or(|wanted| wanted == task.title)
             && call.finds("searchVal", &task.title)
+            && call.finds("host", &host(task).unwrap_or_default())
             && wanted_code.is_none_or(|wanted| wanted == code)
             && period.contains(&task.started_at.unwrap_or(executor.created_at).0);
         if !is_wanted {
             continue;
         }
+        // The tasks of a dry run have lost their kind.
+        let defined = workflow.view.tasks.iter().find(|it| it.id == task.id);
+        let kind = defined.map_or(&task.kind, |it| &it.kind);
         rows.push(call.record(json!({
             "id": id(executor, task), "name": task.title, "state": state, "flag": "YES",
-            "taskType": workflow.task_type(call, &task.id, &task.kind), "taskExecuteType": "BATCH",
-            "taskCode": code, "taskDefinitionVersion": run.version, "projectCode": project.code,
+            "taskType": workflow.task_type(call, &task.id, kind), "taskExecuteType": "BATCH",
+            "taskCode": code, "taskDefinitionVersion": instance.version(), "projectCode": project.code,
             "processInstanceId": instance::id(run), "processInstanceName": instance.name(),
             "processDefinitionName": listed.name, "submitTime": submitted.map(|at| call.time(at)),
             "startTime": task.started_at.map(|at| call.time(at)),
             "endTime": task.ended_at.map(|at| call.time(at)), "duration": task.duration,
             "host": host(task), "retryTimes": task.attempts_begun.saturating_sub(1),
-            "maxRetryTimes": task.retries_max, "dryRun": 0,
+            "maxRetryTimes": task.retries_max, "dryRun": u8::from(instance::is_dry(run)),
         })));
     }
     Ok(rows)
@@ -150,6 +154,7 @@ pub(super) async fn of_instance(call: &Call) -> Answer {
 pub(super) async fn page(call: &Call) -> Answer {
     let (paging, project, mut rows) = (call.paging()?, Project::of(call).await?, Vec::new());
     call.choice("stateType", &STATES)?;
+    call.refuse_filters(&["executorName"])?;
     // Every task is a batch task.
     if call.choice("taskExecuteType", &["BATCH", "STREAM"])? == "STREAM" {
         return Ok(paging.answer(&[], 0));
