@@ -5,6 +5,7 @@ export QUORATE_CI_TOOLS
 QUORATE_CI_TOOLS=$(realpath -m "${QUORATE_CI_TOOLS:-${QUORATE_CI_CACHE:-target}/tools}")
 export PYTHONPATH=$QUORATE_CI_TOOLS/python
 export QUORATE_TEST_AIRFLOW=$QUORATE_CI_TOOLS/airflow/bin/python
+export QUORATE_TEST_AIRFLOW_MIDDLE=$QUORATE_CI_TOOLS/airflow-middle/bin/python
 export QUORATE_TEST_AIRFLOW_OLDEST=$QUORATE_CI_TOOLS/airflow-oldest/bin/python
 export QUORATE_TEST_DBT=$QUORATE_CI_TOOLS/dbt/bin/dbt
 export QUORATE_TEST_DATA_PYTHON=$QUORATE_CI_TOOLS/data/bin/python

@@ -97,7 +97,30 @@ impl Client {
     pub async fn catch_up_schedule(&self, id: &ScheduleId) -> Result<ScheduleAccepted, Error> {
         let mut body = quorate_wire::request::ResumeScheduleRequest::default();
         body.catch_up = true;
-        self.view(Request::write(Method::POST, format!("{}/resume", path(id))).json(&body)).await
+        self.resume_schedule_with(id, &body).await
+    }
+
+    /// Like [`schedule`](Self::schedule), with the catch-up of a resume that skips the times before
+    /// `from`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn schedule_from(&self, id: &ScheduleId, from: &str) -> Result<ScheduleView, Error> {
+        self.view(self.read(path(id)).query("resume_from", &from)).await
+    }
+
+    /// Resumes a schedule with options.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn resume_schedule_with(
+        &self,
+        id: &ScheduleId,
+        options: &quorate_wire::request::ResumeScheduleRequest,
+    ) -> Result<ScheduleAccepted, Error> {
+        self.view(Request::write(Method::POST, format!("{}/resume", path(id))).json(options)).await
     }
 
     /// Triggers a run of a schedule, with the current time as its logical date.

@@ -173,6 +173,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "count_items": bool,
     "teardown_of": object,
     "may_skip": object,
+    "links": Sequence[Link],
     "when": str | int,
     "depends_on_past": bool,
     "disabled": bool,
@@ -309,6 +310,13 @@ Limits = TypedDict("Limits", {
     "pids": int,
 }, total=False)
 
+Link = TypedDict("Link", {
+    "relation": Literal['waits_for', 'starts', 'started_by'],
+    "workflow": str,
+    "task": str,
+    "seconds": Sequence[int],
+}, total=False)
+
 Origin = TypedDict("Origin", {
     "project": str,
     "project_code": int,
@@ -419,6 +427,7 @@ StepKeys = TypedDict("StepKeys", {
     "count_items": bool,
     "teardown_of": object,
     "may_skip": object,
+    "links": Sequence[Link],
     "when": str | int,
     "depends_on_past": bool,
     "disabled": bool,
@@ -479,6 +488,7 @@ Term = TypedDict("Term", {
     "workflow": str,
     "task": str,
     "logical_time": str,
+    "require": Literal['every', 'latest'],
     "state": Literal['succeeded', 'failed', 'ended'],
     "all": Sequence[Duration | str | Term],
     "any": Sequence[Duration | str | Term],
@@ -513,6 +523,7 @@ Wait = TypedDict("Wait", {
     "workflow": str,
     "task": str,
     "logical_time": str,
+    "require": Literal['every', 'latest'],
     "state": Literal['succeeded', 'failed', 'ended'],
     "all": Sequence[Duration | str | Term],
     "any": Sequence[Duration | str | Term],

@@ -58,6 +58,7 @@ mod injection;
 mod input;
 mod kind;
 mod limits;
+mod links;
 mod name;
 mod needs;
 mod nested;

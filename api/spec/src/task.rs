@@ -131,6 +131,7 @@ pub(crate) fn read<'n>(
             .get("for_each")
             .and_then(|item| nested::for_each(reader, item, index, &mut rules)),
         env: variable::env(reader, &fields, Role::Env(index)),
+        links: Since(crate::links::read(reader, &fields).into()),
         ..task
     };
     if let (Some(item), Action::Switch(_)) = (fields.get("for_each"), &task.action) {

@@ -43,6 +43,9 @@ pub(crate) static TASK: Schema = Schema {
         "teardown_of": {"$ref": "#/$defs/task/properties/needs"},
         /// Downstream tasks that this task can skip, by listing them in its output `skip`.
         "may_skip": {"$ref": "#/$defs/task/properties/needs"},
+        /// Workflows that the task's own code waits for or starts. The dependency map, staleness and
+        /// repairs follow them, but they delay and start nothing.
+        "links": {"type": "array", "maxItems": 100, "items": {"$ref": "#/$defs/link"}},
         /// Condition for running the task; if it is false, the task is skipped. With `failure()` or
         /// `always()` the task also runs after a failure, and the run still fails. A condition that
         /// reads `tasks.ID.state` handles the failure of that task.

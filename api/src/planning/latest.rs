@@ -61,7 +61,8 @@ pub(crate) fn params(
         others.extend(scheduled.get(name).map(|value| (name.clone(), value.clone())));
         let written = with_params(app, start.clone(), old, &others);
         let was_written = written.is_ok_and(|found| found.params.value().get(name) == Some(value));
-        if !was_written || (param.default.is_none() && !given.contains_key(name)) {
+        let is_explicit = run.explicit_defaults.iter().any(|it| it.as_str() == name);
+        if !was_written || is_explicit || (param.default.is_none() && !given.contains_key(name)) {
             given.insert(name.clone(), value.clone());
         }
     }

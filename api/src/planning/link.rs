@@ -10,7 +10,7 @@ use quorate_model::{Name, UnixMs};
 /// No window on another workflow reaches further from its logical date than this.
 const REACH_MS: u64 = 70 * 24 * 3_600_000;
 
-/// A wait or a workflow trigger.
+/// A wait, a workflow trigger, or an entry of a task's `links`.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
     pub(crate) upstream: Name,
@@ -40,6 +40,10 @@ impl Link {
             for read in task.wait().into_iter().flat_map(|wait| wait.dependencies()) {
                 let kind = LinkKind::Wait(at, read.task.clone());
                 links.push(link(&read.workflow, &read.window, kind));
+            }
+            for declared in task.links.iter() {
+                let kind = LinkKind::Wait(at, declared.task.clone());
+                links.extend(declared.read().map(|(name, window)| link(name, &window, kind)));
             }
         }
         for (at, trigger) in definition.triggers.iter().enumerate() {

@@ -3,6 +3,7 @@
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::SettingKind;
 use quorate_model::command::{ResolvedParams, StartRun};
+use quorate_model::format::FormatVersion;
 use quorate_model::plan::Variables;
 use quorate_model::workflow::{Definition, ParamKind};
 use quorate_spec::Diagnostic;
@@ -77,4 +78,17 @@ pub(crate) fn read(
         Ok((name, value))
     };
     given.into_iter().map(read).collect()
+}
+
+/// Adds to the run's record the parameters among `given` that equal their default.
+pub(crate) fn note_explicit_defaults(
+    app: &AppState,
+    start: &mut StartRun,
+    definition: &Definition,
+    mut given: Map<String, Value>,
+) {
+    if app.backend.cluster_version() >= FormatVersion::V4 {
+        given.extend(start.explicit_defaults.iter().map(|name| (name.to_string(), Value::Null)));
+        start.explicit_defaults.0 = definition.explicit_defaults(&given.into(), &start.params);
+    }
 }

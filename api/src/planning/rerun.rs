@@ -48,8 +48,9 @@ pub(crate) fn checked_rerun(
         } else {
             start.params.value().as_object().cloned().unwrap_or_default()
         };
-        given.extend(overrides);
+        given.extend(overrides.clone());
         start = params::with_params(app, start, &earlier.definition, &given).map_err(refused)?;
+        params::note_explicit_defaults(app, &mut start, &earlier.definition, overrides);
     }
     let mut outdated = Outdated::find(app, original, &start, &earlier.definition)?;
     marks.keys().for_each(|&marked| outdated.except(marked));

@@ -40,6 +40,11 @@ pub const PARAMETERS: &[Parameter] = &[
         "Follow a reused result to its run, and accept an item such as `load[3]` as `task`. Status \
          204 then means that the file was never saved, and 404 that it is gone.",
     ),
+    (
+        "resume_from",
+        "String",
+        "Count the backlog as if the schedule were resumed from this date or time.",
+    ),
     ("max_age", "Span", "Maximum age of a current count, measured from its start."),
     ("wait", "Span", "Maximum time to block when `index` is set, up to `5m`. Default: `30s`."),
     (
@@ -88,6 +93,15 @@ pub const PARAMETERS: &[Parameter] = &[
     ("created_before", "Time", "Return only runs created before this time."),
     ("logical_after", "Time", "Return only runs with a logical date at or after this time."),
     ("logical_before", "Time", "Return only runs with a logical date before this time."),
+    (
+        "logical_from",
+        "String",
+        "Return only runs with a logical date on or after this day, such as `2026-11-20`, in the \
+         time zone of their workflow.",
+    ),
+    ("logical_to", "String", "Like `logical_from`, for the last day."),
+    ("skip_imported", "bool", "Leave out results that were imported from another scheduler."),
+    ("/v1/runs/{run}/artifacts?task", "Name", "List only the artifacts of this task."),
     (
         "order_by",
         "-created_at|created_at|-logical_time|logical_time|-duration|duration",

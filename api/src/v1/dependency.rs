@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use quorate_model::workflow::{Action, Definition, Wait};
+use quorate_model::workflow::{Action, Definition, Relation, Wait};
 use quorate_model::{Name, Run, RunId, RunSelection, State, WorkflowUse};
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
@@ -169,6 +169,15 @@ fn targets(definition: &Definition) -> BTreeSet<(WorkflowUse, &Name)> {
         }
         let awaited = task.action.wait().into_iter().flat_map(Wait::dependencies);
         targets.extend(awaited.map(|awaited| (WorkflowUse::WaitsFor, &awaited.workflow)));
+        targets.extend(task.links.iter().filter_map(|link| {
+            let relation = match link.relation {
+                Relation::WaitsFor => WorkflowUse::WaitsFor,
+                Relation::Starts => WorkflowUse::Calls,
+                // The starting task has the link that the map shows.
+                Relation::StartedBy => return None,
+            };
+            Some((relation, link.workflow.as_ref()?))
+        }));
     }
     for trigger in &definition.triggers {
         for workflow in trigger.source.upstreams() {

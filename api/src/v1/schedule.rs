@@ -186,7 +186,12 @@ async fn one(
 }
 
 pub(super) async fn get(Path(id): Path<ScheduleId>, context: RequestContext) -> ApiResult {
-    let (index, (schedule, pause)) = one(&context, &id, &[]).await?;
+    let (index, (mut schedule, pause)) = one(&context, &id, &["resume_from"]).await?;
+    let query = context.query(&[&["resume_from"], &READ_PARAMETERS[..]].concat())?;
+    if let Some(text) = query.one("resume_from")? {
+        let from = starting_time(&schedule, "resume_from", text)?;
+        Arc::make_mut(&mut schedule.schedule).resumes_from.0 = from;
+    }
     let is_paused = pause.is_some();
     let mut view = ScheduleView::of(&schedule, pause).ok_or_else(|| no_such_schedule(&id))?;
     view.backlog = is_paused.then(|| Backlog::of(&schedule, now()));
@@ -315,7 +320,17 @@ pub(super) async fn pause(Path(schedule): Path<ScheduleId>, write: WriteRequest)
 }
 
 pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
-    let ResumeScheduleRequest { catch_up, .. } = write.read()?;
+    let ResumeScheduleRequest { catch_up, from, .. } = write.read()?;
+    let app = &write.context.app;
+    let mut from_time = quorate_model::format::Since(None);
+    if let Some(text) = from {
+        app.backend.catch_up().await?;
+        let found = app.with_state(|state| {
+            let found = DueSchedule::find(state, &resolve(state, &schedule));
+            found.ok_or_else(|| missing_schedule(state, &schedule))
+        })?;
+        from_time.0 = Some(starting_time(&found, "from", &text)?);
+    }
     let done = if catch_up {
         Some(date::done_in_pause(&write.context.app, &schedule).await?)
     } else {
@@ -323,7 +338,19 @@ pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest
     };
     let catch_up = quorate_model::format::Since(done);
     change(&write, &schedule, |schedule| {
-        Command::ResumeSchedule(ResumeSchedule { schedule, catch_up })
+        Command::ResumeSchedule(ResumeSchedule { schedule, catch_up, from: from_time })
     })
     .await
+}
+
+/// Reads the time from which a schedule resumes.
+fn starting_time(schedule: &DueSchedule, field: &str, text: &str) -> Result<UnixMs, ApiError> {
+    let zone = schedule.definition().and_then(|it| it.timezone.as_deref()).and_then(Zone::named);
+    let from =
+        crate::resource::schedule::point(field, text, zone.unwrap_or_default().unix_ms(text))?;
+    if from > now() {
+        let why = format!("{text} is in the future; resume the schedule then, or set its `start`");
+        return Err(crate::server::body::invalid(field, why));
+    }
+    Ok(from)
 }

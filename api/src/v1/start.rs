@@ -204,6 +204,7 @@ async fn plan_run(
         StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
     match with_params(app, start, definition, &params) {
         Ok(mut start) if found.is_empty() => {
+            crate::planning::params::note_explicit_defaults(app, &mut start, definition, params);
             plan::claim_date(&mut start, definition, app.backend.cluster_version());
             Safeguard::of(&write.context).check_start(&start, definition, None)?;
             return Ok(start);

@@ -18,6 +18,7 @@ from ..client._results import Json
 from ..client._settings import resolve
 from ..client._transport import ATTEMPT_TOKEN_PREFIX, Request, Transport, encode, new_key, route
 from . import settings
+from .host.contract import stored_id
 
 __all__ = ["ApiError", "ClientError", "Cluster", "Expired", "Json", "Lost", "Unavailable"]
 
@@ -113,14 +114,14 @@ class Cluster:
         return self._items(route("runs"), {"workflow": workflow, "limit": 100, **filters})
 
     def tasks(self, run_id: str) -> list[Json]:
-        return list(self._items(route("runs", run_id, "tasks"), {}))
+        return list(map(_with_whole_id, self._items(route("runs", run_id, "tasks"), {})))
 
     def task(self, run_id: str, task_id: str) -> Json | None:
-        return self._get(route("runs", run_id, "tasks", task_id), "no-such-task")
+        return self._get(route("runs", run_id, "tasks", stored_id(task_id)), "no-such-task")
 
     def items(self, run_id: str, task_id: str) -> list[Json]:
         """Return the items of a loop in order, also if its result was reused."""
-        task = self.task(run_id, task_id)
+        task, task_id = self.task(run_id, task_id), stored_id(task_id)
         while task and (origin := task.get("done_by")):
             earlier = self._get(route("runs", origin, "tasks", task_id), "no-such-run")
             if earlier is None:
@@ -132,6 +133,7 @@ class Cluster:
         self, run_id: str, task_id: str, path: str, index: int | None = None
     ) -> bytes | None:
         """Return a file of the last finished attempt of a task or an item."""
+        task_id = stored_id(task_id)
         task = task_id if index is None else f"{task_id}[{index}]"
         target = f"{route('runs', run_id, 'artifacts')}/{quote(path)}"
         try:
@@ -209,6 +211,11 @@ class Cluster:
             if error.status == 401:
                 raise Expired(str(error)) from None
             raise
+
+
+def _with_whole_id(task: Json) -> Json:
+    title = task.get("title", "")
+    return {**task, "id": title} if stored_id(title) == task["id"] else task
 
 
 def _local(view: Json) -> str:

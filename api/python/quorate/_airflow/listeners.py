@@ -9,8 +9,12 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-# The listener that Airflow's scheduler calls for each result of a run.
-ENDINGS = {"success": "on_dag_run_success", "failure": "on_dag_run_failed"}
+# The listener that Airflow's scheduler calls in place of each hook.
+EVENTS = {
+    "start": "on_dag_run_running",
+    "success": "on_dag_run_success",
+    "failure": "on_dag_run_failed",
+}
 
 
 def find(root: Path, event: str) -> list[Any]:

@@ -1,4 +1,4 @@
-"""Fixtures: the two Airflow versions, and one server with a namespace for each test."""
+"""Fixtures: the Airflow versions, and one server with a namespace for each test."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from cluster import BINARY, Node, started
 
 from .harness import Airflow, Quorate
 
-VARIABLES = {"newest": "QUORATE_TEST_AIRFLOW", "oldest": "QUORATE_TEST_AIRFLOW_OLDEST"}
+VARIABLES = {
+    "newest": "QUORATE_TEST_AIRFLOW",
+    "middle": "QUORATE_TEST_AIRFLOW_MIDDLE",
+    "oldest": "QUORATE_TEST_AIRFLOW_OLDEST",
+}
 Find = Callable[[str], Airflow]
 
 
@@ -39,7 +43,7 @@ def airflow(request: pytest.FixtureRequest, find_airflow: Find) -> Airflow:
     return find_airflow(request.param)
 
 
-@pytest.fixture(scope="session", params=list(VARIABLES))
+@pytest.fixture(scope="session", params=["newest", "oldest"])
 def each_airflow(request: pytest.FixtureRequest, find_airflow: Find) -> Airflow:
     return find_airflow(request.param)
 

@@ -55,13 +55,6 @@ REFUSED = {
             consume_1_or_both_2_and_3_with_asset_expressions consumes_asset_decorator
             example_asset_with_watchers
         """,
-        "has assets in": """
-            asset1_producer asset2_producer asset_alias_example_alias_producer
-            asset_alias_example_alias_producer_with_no_taskflow asset_produces_1 asset_produces_2
-            asset_s3_bucket_producer asset_s3_bucket_producer_with_no_taskflow
-            asset_with_extra_by_context asset_with_extra_by_yield
-            asset_with_extra_from_classic_operator read_asset_event read_asset_event_from_classic
-        """,
         "needs Airflow 3.": "dags/example_asset_sensor.py",
         "depends_on_past": "example_branch_dop_operator_v3",
         "custom `weight_rule`": "example_custom_weight",
@@ -75,11 +68,6 @@ REFUSED = {
             regional_stats_breakdown scatter_live_region_to_segments
             segment_region_stats_early_rollup segment_region_stats_rollup
             summarize_live_region_stats team_ml_consumer trailing_week_inference
-        """,
-        "has assets in": """
-            example_asset_state_store_producer ingest_region_stats ingest_regional_sales
-            ingest_team_a_player_stats live_region_player_stats multi_region_player_stats
-            team_analytics_producer team_b_player_stats team_c_player_stats train_weekly_model
         """,
         "human input": "example_hitl_operator example_hitl_request_input",
     },

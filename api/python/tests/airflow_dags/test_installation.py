@@ -22,6 +22,8 @@ class Pager:
     def on_dag_run_failed(self, dag_run, msg): note("failed", dag_run.dag_id, msg)
     @hookimpl
     def on_dag_run_success(self, dag_run): note("succeeded", dag_run.dag_id)
+    @hookimpl
+    def on_dag_run_running(self, dag_run, msg): note(msg, dag_run.dag_id)
 class Plugin(AirflowPlugin):
     name, listeners = "pager", [Pager()]
 """
@@ -114,7 +116,13 @@ def test_listeners_and_callbacks_learn_how_a_run_ended(tmp_path: Path, airflow: 
     user.cli("airflow", "run", "repo", "fails", code=3)
     user.cli("airflow", "run", "repo", "works")
     assert "no effect: plugins/" in user.cli("airflow", "check", "repo/dags", code=1)
-    assert user.notes() == ["True", "failed fails task_failure", "succeeded works"]
+    assert user.notes() == [
+        "True",
+        "failed fails task_failure",
+        "started fails",
+        "started works",
+        "succeeded works",
+    ]
 
 
 @pytest.mark.long

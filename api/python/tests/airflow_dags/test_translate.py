@@ -71,7 +71,6 @@ REFUSED = [
     ("", "bash(retries=1001)", "1001 retries"),
     ("", "bash(wait_for_downstream=True)", "`wait_for_downstream`"),
     ("", "bash(depends_on_past=True)", "does not catch up"),
-    ("", "bash(outlets=[Asset('a')])", "assets in `outlets`"),
     ("default_args={'run_as_user': 'a'}", "bash('a'), bash('b')", "`a` (and 1 more) sets `run_as"),
     ("", "echo.override(executor_config={'a': 1}).expand(x=[1])", "`executor_config`"),
     ("", "echo.expand(x=[0] * 10001)", "10001 items"),

@@ -33,6 +33,7 @@ static WORKFLOW: &[&Schema] = &[
     &nested::CALL,
     &nested::EACH,
     &crate::rules::PREREQUISITE,
+    &crate::links::LINK,
     &wait::WAIT,
     &wait::TERM,
     &sensor::ARRIVAL,

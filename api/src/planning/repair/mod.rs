@@ -52,6 +52,7 @@ pub(crate) fn plan(
     if !request.downstream && !planner.steps.is_empty() {
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }
+    warnings.extend(scope.links_left_out(&context.caller, &planner.upstream.recomputed));
     let mut segments = segments(&planner.steps)?;
     let digest = format!("{:016x}", xxh3_64(json!(segments).to_string().as_bytes()));
     if request.digest.as_ref().is_some_and(|previewed| *previewed != digest) {

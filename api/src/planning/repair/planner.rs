@@ -44,7 +44,7 @@ pub(super) struct Step {
 
 pub(super) struct Planner<'a> {
     guard: Safeguard<'a>,
-    upstream: Upstream<'a>,
+    pub(super) upstream: Upstream<'a>,
     artifacts: Artifacts<'a>,
     task_count: usize,
     warnings: BTreeSet<String>,

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use quorate_expression::Zone;
 use quorate_model::plan::{Dates, DueSchedule};
-use quorate_model::workflow::Definition;
+use quorate_model::workflow::{Definition, Relation};
 use quorate_model::{BACKFILL_TIMES_MAX, Date, Json, Name, ScheduleId, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::time::now;
 
 use super::unreadable;
+use super::upstream::Recomputed;
 use crate::planning::link::Link;
 use crate::planning::{latest, params};
 use crate::resource::schedule::{point, workflow_zone};
@@ -191,6 +192,36 @@ impl Scope {
             }
         }
         found
+    }
+
+    /// Names the tasks whose links to the `repeated` tasks, or from them, the plan cannot follow.
+    pub(super) fn links_left_out(&self, caller: &Caller, repeated: &Recomputed) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let readable = self.workflows.values().filter(|it| caller.may_read(&it.name));
+        for Workflow { name, definition, .. } in readable.filter(|_| !repeated.is_empty()) {
+            let tasks = definition.tasks.iter().filter(|task| !task.disabled);
+            for (id, link) in tasks.flat_map(|it| it.links.iter().map(|link| (&it.id, link))) {
+                let other = link.workflow.as_ref();
+                let runs =
+                    || repeated.get(name).is_some_and(|it| it.values().any(|it| it.contains(id)));
+                let is_unknown =
+                    || link.read().is_none() && other.is_none_or(|it| repeated.contains_key(it));
+                let target = other.map_or("a workflow that its code chooses", Name::as_str);
+                match link.relation {
+                    Relation::Starts if runs() => {
+                        warnings
+                            .push(format!("task {id} of {name} runs again, and starts {target}"));
+                    }
+                    Relation::WaitsFor if is_unknown() => warnings.push(format!(
+                        "task {id} of {name} waits for {target}, on dates that this plan cannot \
+                         follow; if they are affected, repair {name} with --task {id}"
+                    )),
+                    Relation::Starts | Relation::WaitsFor | Relation::StartedBy => {}
+                }
+            }
+        }
+        warnings.dedup();
+        warnings
     }
 
     /// Says what happens to the readers of `root` in a repair that does not include them.

@@ -17,11 +17,14 @@ use crate::planning::link::{Link, LinkKind};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
+/// The tasks that a repair runs, by workflow and date.
+pub(super) type Recomputed = BTreeMap<Name, BTreeMap<UnixMs, BTreeSet<Name>>>;
+
 pub(super) struct Upstream<'a> {
     pub(super) app: &'a AppState,
     pub(super) dates: &'a Dates<'a>,
     /// The tasks that the repair runs on the dates planned so far.
-    pub(super) recomputed: BTreeMap<Name, BTreeMap<UnixMs, BTreeSet<Name>>>,
+    pub(super) recomputed: Recomputed,
     /// The dates of `recomputed`.
     pub(super) planned: PlannedDates,
 }

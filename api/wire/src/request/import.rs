@@ -45,4 +45,8 @@ pub struct ResumeScheduleRequest {
     /// Run every scheduled time of the pause that has no run and is later than the last imported
     /// result, whatever the catch-up policy says.
     pub catch_up: bool,
+    /// Skip the scheduled times before this past time. A date without an offset is in the
+    /// schedule's time zone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }

@@ -316,6 +316,10 @@ pub struct RunView {
     /// Whether that backfill is part of a repair.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repair: bool,
+    /// The parameters that were set to the value of their default. Only a workflow with
+    /// `api_access` records them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub explicit_defaults: Vec<Name>,
 }
 
 impl RunView {
@@ -375,6 +379,7 @@ impl RunView {
                 None
             },
             repair: *run.is_repair,
+            explicit_defaults: run.explicit_defaults.to_vec(),
         }
     }
 

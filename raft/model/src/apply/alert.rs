@@ -14,12 +14,14 @@ use crate::state::State;
 use crate::types::alert::{
     ALERTS_KEPT_MAX, AlertFacts, AlertKind, AlertRule, Notification, Subject,
 };
+use crate::types::failure::FailedTask;
 use crate::types::id::{Name, RunId, TaskId, UnixMs};
 use crate::types::namespace::Namespace;
 use crate::types::reason::Reason;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::schedule::ScheduleId;
 use crate::types::setting::{SettingKind, SettingValue};
+use crate::types::workflow::Hook;
 
 impl State {
     /// Returns the channels to notify. Uses the workflow's `rules` if there are any, and otherwise
@@ -159,6 +161,15 @@ pub(crate) fn task_timed_out(state: &mut State, task: TaskId) {
     }
 }
 
+/// Raises the alert for a failed hook that follows the run's result, which it cannot change.
+pub(crate) fn if_closing_hook_failed(state: &mut State, task: TaskId) {
+    let hook = state.task_definition(task).ok().and_then(|spec| spec.hook);
+    if hook.is_some_and(|hook| hook != Hook::Start) && state.cluster_version() >= FormatVersion::V4
+    {
+        for_task(state, task, AlertKind::Failure, "");
+    }
+}
+
 /// Raises an alert about a remote job whose end cannot be confirmed.
 pub(crate) fn job_stranded(state: &mut State, task: TaskId, kind: AlertKind) {
     let name = state.task_definition(task).ok().map(|spec| spec.id.clone());
@@ -181,6 +192,12 @@ fn for_run(
     detail: impl FnOnce(&State, &Run) -> Reason,
 ) {
     let Some(inner) = state.runs.get(&id) else { return };
+    let position =
+        task.as_ref().and_then(|it| state.definition(inner.definition).position(it.as_str()));
+    let failed = task.as_ref().zip(position.and_then(|at| inner.tasks.get(at)));
+    let failed = failed
+        .filter(|_| kind == AlertKind::Failure)
+        .map(|(name, it)| FailedTask::of(id, name, it));
     let Some((id, run, about)) = outermost(state, id, task) else { return };
     let definition = state.definition(run.definition);
     let to = state.recipients(&definition.namespace, definition.alerts.as_deref(), kind, &about);
@@ -191,7 +208,9 @@ fn for_run(
     let facts = AlertFacts {
         logical_time: run.logical_time,
         timezone: state.definition(run.definition).timezone.clone(),
-        cause: child::failure_cause(state, id, run).filter(|_| kind == AlertKind::Failure),
+        cause: failed
+            .or_else(|| child::failure_cause(state, id, run))
+            .filter(|_| kind == AlertKind::Failure),
     };
     let queued = state.notify(&to, kind, about, &detail, Some(facts));
     let alerts = &mut state.run_mut(id).alerts;

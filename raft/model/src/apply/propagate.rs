@@ -335,6 +335,9 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     if end == TaskEnd::TimedOut {
         alert::task_timed_out(state, task);
     }
+    if end.is_failure() && end != TaskEnd::Cancelled {
+        alert::if_closing_hook_failed(state, task);
+    }
     output.events.push(Event::Task(task));
     wait::mark_task_ended(state, output, task);
     gate::on_ended(state, output, task.run, Some(task.position()));

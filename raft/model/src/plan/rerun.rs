@@ -121,6 +121,7 @@ fn start_with(run: RunId, earlier: &ArchivedRun, head_start: ReusedTasks) -> Opt
         head_start,
         earlier_serial: past.serial,
         is_foreign_call: past.is_foreign_call,
+        explicit_defaults: past.explicit_defaults.clone(),
         ..StartRun::new(run, source)
     })
 }

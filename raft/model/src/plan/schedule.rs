@@ -210,6 +210,7 @@ impl DueSchedule {
             .or_else(|| self.calendar_skip(timeline.ticks, at))
             .or_else(|| self.already_ran(timeline.ticks, at))
             .or_else(|| self.schedule.not_owed.contains(&at).then_some(SkipReason::HasRun(())))
+            .or_else(|| (at < *self.schedule.resumes_from).then_some(SkipReason::Paused))
     }
 
     /// Decides the scheduled times up to `now`, in order. Stops after `turns_max` decisions or once

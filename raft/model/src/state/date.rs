@@ -107,7 +107,7 @@ fn outline(definition: &Definition) -> Outline {
         id: spec.id.clone(),
         is_hook: spec.hook.is_some(),
         needs: spec.needs.iter().copied().filter(is_task).collect(),
-        inputs: inputs(spec).into_iter().chain(call(spec)).collect(),
+        inputs: inputs(spec).into_iter().chain(call(spec)).chain(links(spec)).collect(),
     };
     let tasks = definition.tasks.iter().map(task).collect();
     let separate =
@@ -129,6 +129,15 @@ fn inputs(spec: &TaskDefinition) -> Vec<DateInput> {
         is_call: false,
     })
     .collect()
+}
+
+/// The task's code decides what it does about a missing date, so these inputs are optional.
+fn links(spec: &TaskDefinition) -> impl Iterator<Item = DateInput> {
+    spec.links.iter().filter_map(|link| {
+        let (workflow, window) = link.read()?;
+        let (workflow, task) = (workflow.clone(), link.task.clone());
+        Some(DateInput { workflow, task, window, is_optional: true, is_call: false })
+    })
 }
 
 fn call(spec: &TaskDefinition) -> Option<DateInput> {

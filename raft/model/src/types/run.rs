@@ -89,6 +89,9 @@ pub struct Run {
     /// date.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_foreign_call: Since<4, bool>,
+    /// The parameters that a user set to the value of their default.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub explicit_defaults: Since<4, Box<[Name]>>,
 }
 
 /// The status of a run.
@@ -295,6 +298,7 @@ impl Run {
             is_repair: Since(false),
             gate: Since(None),
             is_foreign_call: Since(false),
+            explicit_defaults: Since::default(),
         }
     }
 

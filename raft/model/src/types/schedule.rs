@@ -158,6 +158,9 @@ pub struct Schedule {
     /// repeat the ids of a deleted workflow with the same name.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub generation: Since<3, u64>,
+    /// Unprocessed times before this one are skipped, whatever the catch-up policy says.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub resumes_from: Since<4, UnixMs>,
 }
 
 /// The first scheduled time after the cursor.
@@ -282,6 +285,7 @@ impl Schedule {
             ticks: Vec::new(),
             owed_until: Since::default(),
             not_owed: Since::default(),
+            resumes_from: Since::default(),
             generation: Since::default(),
         }
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorate_client::Client;
-use quorate_model::Name;
+use quorate_model::{FormatVersion, Name};
 use quorate_wire::view::EnvironmentDefinition;
 
 use super::folder::{Folder, FolderArgs, Request, WorkerArgs};
@@ -69,6 +69,7 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         settings: vec![super::settings::snapshot(&client).await?],
         declared: declared.variables(),
         exports: Some(args.exports.read(&args.folder.python())?.snapshot()),
+        omits_links: client.upgrade_status().await?.cluster_version < FormatVersion::V4.0.into(),
     })?;
     folder.choose(&args.dags, dir)?;
     folder.report(dir);
@@ -86,6 +87,9 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         if !args.dry_run {
             confirm(global, "Replace them?")?;
         }
+    }
+    if args.workers.environment.is_none() {
+        warn_of_lost_environment(&client, &workflows, &selector).await?;
     }
     let commits = {
         let (mut commits, both) = (Commits::default(), documents.iter().zip(&workflows));
@@ -177,4 +181,22 @@ async fn namesakes(
         workflows.iter().any(|it| it.parsed.name.as_str() == name) && !dags.contains(name)
     });
     Ok(all)
+}
+
+/// Warns if the DAGs were last applied with `--environment`. All DAGs of an apply get the same one.
+async fn warn_of_lost_environment(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+    selector: &[(Name, String)],
+) -> anyhow::Result<()> {
+    let stored = undefined(client, &[], selector).await?;
+    let is_applied = |name: &&String| workflows.iter().any(|it| it.parsed.name.as_str() == *name);
+    let Some(name) = stored.iter().find(is_applied) else { return Ok(()) };
+    if let Some(environment) = client.workflow(name).await?.environment {
+        eprint_warning(format_args!(
+            "the tasks lose the variables of environment {environment}, which {name} had; to keep \
+             them, pass --environment {environment}"
+        ));
+    }
+    Ok(())
 }

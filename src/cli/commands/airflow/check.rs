@@ -74,6 +74,7 @@ pub async fn check(global: &Global, args: CheckArgs) -> anyhow::Result<Exit> {
         settings,
         exports: Some(exports.snapshot()),
         declared: exports.over(declared.variables()),
+        omits_links: false,
     })?;
     folder.choose(&args.dags, dir)?;
     let mut out = stdout();

@@ -92,6 +92,8 @@ pub(super) struct Request {
     pub(super) declared: BTreeMap<Name, Value>,
     /// A snapshot of the export files, which supplies the values that only tasks may read.
     pub(super) exports: Option<Value>,
+    /// Whether the cluster is too old for the task key `links`.
+    pub(super) omits_links: bool,
 }
 
 /// A failure that concerns no single file.

@@ -20,6 +20,9 @@ use crate::session::connect::now_ms;
 /// With more scheduled workflows than this, one listing of all schedules replaces their requests.
 const SINGLE_LOOKUPS_MAX: usize = 20;
 
+/// More paused schedules than this are summarized, so that they do not bury the warnings.
+const PAUSED_SHOWN_MAX: usize = 5;
+
 /// Warns about the schedules and triggers that a file removes, and about a change of its
 /// `retention`. Returns whether it warned.
 pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&DeployedWorkflow>) -> bool {
@@ -70,17 +73,29 @@ pub(crate) async fn report(
     let declared = declared.iter().map(|(name, calendar)| (name.clone(), calendar.clone()));
     Arc::make_mut(&mut calendars).extend(declared);
     let shared = if uses_calendar { shared_with(client, "calendar").await? } else { Vec::new() };
+    let is_own = |id: &&ScheduleId| all.iter().any(|parsed| parsed.name == id.workflow);
+    let count = paused.keys().filter(is_own).count();
+    let is_brief = count > PAUSED_SHOWN_MAX;
     for (parsed, before) in files {
         let is_held = before.is_some_and(|before| before.paused);
-        print_next_times(parsed, &calendars, &shared, |id| is_held || paused.contains_key(id));
+        let is_paused = |id: &ScheduleId| is_held || paused.contains_key(id);
+        print_next_times(parsed, &calendars, &shared, is_paused, is_brief);
         for schedule in &parsed.definition.schedules {
             let id = ScheduleId { workflow: parsed.name.clone(), name: schedule.name.clone() };
-            let Some(&scope) = paused.get(&id).filter(|_| !is_dry_run) else { continue };
+            let Some(&scope) = paused.get(&id).filter(|_| !is_dry_run && !is_brief) else {
+                continue;
+            };
             let view = client.schedule(&id).await?;
             if view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
                 print_backlog(&view, Some(&recovery_hint(&id, scope)));
             }
         }
+    }
+    if is_brief {
+        eprint_line(format_args!(
+            "{count} schedules are paused; `quorate schedule ls` lists them, and `quorate schedule \
+             resume NAME --dry-run` counts the runs that one would catch up"
+        ));
     }
     Ok(())
 }
@@ -116,6 +131,7 @@ fn print_next_times(
     calendars: &Settings,
     shared: &[Name],
     is_paused: impl Fn(&ScheduleId) -> bool,
+    omits_paused: bool,
 ) {
     for upcoming in forecast(&parsed.definition, calendars, UnixMs(now_ms()), 1) {
         let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
@@ -127,6 +143,7 @@ fn print_next_times(
                 "{id} uses missing calendar {name}; run `quorate calendar set {}`",
                 parsed.name.namespace().resolve(&name)
             )),
+            (None, Some(_)) if omits_paused && is_paused(&id) => {}
             (None, Some(next)) => {
                 let state =
                     if is_paused(&id) { "is paused; it would next run" } else { "next runs" };

@@ -110,6 +110,9 @@ pub struct ResumeArgs {
     /// Run the times of the pause that have no run, whatever `catchup` says
     #[arg(long)]
     catch_up: bool,
+    /// Skip the times before this date or time, in the schedule's time zone
+    #[arg(long, value_name = "DATE")]
+    from: Option<String>,
     /// Report the catch-up runs without resuming
     #[arg(long)]
     dry_run: bool,
@@ -182,13 +185,17 @@ fn answer(
 
 /// Reports a schedule's catch-up runs, then resumes it.
 async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
-    let ResumeArgs { schedule, catch_up, dry_run, output } = args;
+    let ResumeArgs { schedule, catch_up, from, dry_run, output } = args;
     let client = connect::client(global).await?;
-    let mut view = client.schedule(&schedule).await?;
+    let mut view = match &from {
+        Some(from) => client.schedule_from(&schedule, from).await?,
+        None => client.schedule(&schedule).await?,
+    };
     if let Some(Backlog { starts, leaves_out, more }) = view.backlog.take_if(|_| catch_up) {
+        let since = from.as_ref().map(|from| format!(" from {from}")).unwrap_or_default();
         let (least, count) = (if more { "at least " } else { "" }, starts + leaves_out);
         eprint_line(format_args!(
-            "{} catch-up on resume: {least}{count} due; those without a run start",
+            "{} catch-up on resume: {least}{count} due; those{since} without a run start",
             view.id
         ));
     }
@@ -201,8 +208,10 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     if dry_run {
         return Ok(Exit::Done);
     }
-    let accepted = if catch_up {
-        client.catch_up_schedule(&schedule).await?
+    let accepted = if catch_up || from.is_some() {
+        let mut options = quorate_wire::request::ResumeScheduleRequest::default();
+        (options.catch_up, options.from) = (catch_up, from);
+        client.resume_schedule_with(&schedule, &options).await?
     } else {
         client.resume_schedule(&schedule).await?
     };

@@ -6,17 +6,27 @@ inherit, says how the other dates follow, so that no DAG file is needed to read 
 """
 
 from .cron import Unsupported
-from .runs import NO_DATE_LABEL, RUN_ID_LABEL, RunDates, logical_times, of_run
+from .runs import (
+    NO_DATE_LABEL,
+    RUN_ID_LABEL,
+    TRIGGERED_LABEL,
+    RunDates,
+    logical_times,
+    of_run,
+    plain,
+)
 from .timetable import Plan, plan, summary
 
 __all__ = [
     "NO_DATE_LABEL",
     "RUN_ID_LABEL",
+    "TRIGGERED_LABEL",
     "Plan",
     "RunDates",
     "Unsupported",
     "logical_times",
     "of_run",
+    "plain",
     "plan",
     "summary",
 ]

@@ -16,6 +16,8 @@ Run = Mapping[str, Any]
 INTERVAL_LABEL = "airflow-dates"
 RUN_ID_LABEL = "airflow-run-id"
 NO_DATE_LABEL = "airflow-no-date"
+# When a task triggered the run. Airflow derives the data interval from that, not from the date.
+TRIGGERED_LABEL = "airflow-triggered-at"
 
 _RUN_TYPES = {"schedule": "scheduled", "backfill": "backfill"}
 
@@ -41,7 +43,7 @@ def interval_labels(interval: Cron | timedelta) -> dict[str, str]:
     return {INTERVAL_LABEL: f"{seconds} s"} if interval else {}
 
 
-def _interval(labels: Mapping[str, str]) -> Cron | timedelta:
+def interval_of(labels: Mapping[str, str]) -> Cron | timedelta:
     first, _, rest = labels.get(INTERVAL_LABEL, "0 s").partition(" ")
     return timedelta(seconds=float(first)) if rest == "s" else Cron(rest, first)
 
@@ -85,22 +87,25 @@ def of_run(run: Run, same_date: Callable[[], Iterable[Run]] = tuple) -> RunDates
     if run_type == "manual":
         # Runs can start in the same millisecond, and their ids must differ.
         run_after += INSTANT * (int(run["id"][-8:], 16) % 1000)
+    basis = time
+    if TRIGGERED_LABEL in labels:
+        basis = run_after = _time(labels[TRIGGERED_LABEL])
     run_id = labels.get(RUN_ID_LABEL) or f"{run_type}__{run_after.isoformat()}"
     if NO_DATE_LABEL in labels:
         return RunDates(run_id, run_type, run_after)
-    interval = _interval(labels)
+    interval = interval_of(labels)
     if isinstance(interval, Cron):
-        end = interval.before(time + INSTANT) or time
+        end = interval.before(basis + INSTANT) or basis
         start = interval.before(end) or end
     else:
-        start, end = time - interval, time
+        start, end = basis - interval, basis
     is_whole_interval = run_type != "manual" and end == time
     return RunDates(run_id, run_type, run_after, start if is_whole_interval else time, start, end)
 
 
 def logical_times(labels: Mapping[str, str], logical_date: datetime) -> list[datetime]:
     """Return each `logical_time` at which a run can have this Airflow logical date."""
-    interval, date = _interval(labels), plain(logical_date)
+    interval, date = interval_of(labels), plain(logical_date)
     end = interval.after(date) if isinstance(interval, Cron) else date + interval
     return sorted({date, end or date})
 

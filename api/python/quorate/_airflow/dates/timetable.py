@@ -29,6 +29,8 @@ class Plan:
     keys: dict[str, Any] = field(default_factory=dict)
     labels: dict[str, str] = field(default_factory=dict)
     warnings: list[tuple[str, str]] = field(default_factory=list)
+    # Returns a time near the given one at which a run can start.
+    after: Callable[[datetime], datetime | None] = plain
 
 
 @dataclass(frozen=True)
@@ -166,7 +168,9 @@ def _every(period: timedelta, start: datetime, end: datetime | None, catchup: bo
         start = _EPOCH + (start - _EPOCH) % period
     if end and end < start:
         return _never()
-    return _scheduled({"every": f"{period // _SECOND}s", **_range(start, end)}, catchup)
+    found = _scheduled({"every": f"{period // _SECOND}s", **_range(start, end)}, catchup)
+    found.after = lambda time: time + (start - time) % period
+    return found
 
 
 def _delta_trigger(timetable: Any, bounds: _Bounds) -> Plan:
@@ -256,7 +260,7 @@ def _on_cron(cron: Cron, bounds: _Bounds, **options: str) -> Plan:
         return _never()
     timing = {"cron": pattern(cron.expression), "dialect": "posix", "dst": cron.dst}
     found = _scheduled({**timing, **_range(bounds.start, bounds.end)}, bounds.catchup, **options)
-    found.keys["timezone"] = cron.zone
+    found.keys["timezone"], found.after = cron.zone, cron.after
     return found
 
 

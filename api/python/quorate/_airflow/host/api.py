@@ -14,7 +14,8 @@ from functools import cached_property
 from typing import Any
 from urllib.parse import parse_qs
 
-from .contract import API_VERSIONS, Json, group_members
+from . import sdk
+from .contract import API_VERSIONS, Json, group_members, stored_id
 from .handover import Handover
 from .instance import NotYet, Refused, now, parse_time
 from .launch import Launcher
@@ -78,6 +79,9 @@ class Api:
         self.xcoms = XComs(runs)
         self.handover = Handover(runs)
         self.launcher = Launcher(runs, self.handover)
+        # The rendered templates that are not in the log yet, and the rendered map index.
+        self.rendered: Json = {}
+        self.label = ""
         self._run_fields = run_fields
         self._map_length_max = map_length_max
 
@@ -118,11 +122,19 @@ class Api:
     @_route("PATCH", "task-instances/ID/state")
     def report(self, request: Request) -> None:
         self.instance.report = self.instance.report or request.body
+        self.label = request.body.get("rendered_map_index") or self.label
 
-    @_route("PUT", "task-instances/ID/(?:heartbeat|rtif)")
-    @_route("PATCH", "task-instances/ID/rendered-map-index")
+    @_route("PUT", "task-instances/ID/heartbeat")
     def acknowledge(self, _: Request) -> None:
-        """The lease replaces heartbeats, and only Airflow's UI shows the rendered values."""
+        """The lease replaces heartbeats."""
+
+    @_route("PUT", "task-instances/ID/rtif")
+    def keep_rendered(self, request: Request) -> None:
+        self.rendered = request.body
+
+    @_route("PATCH", "task-instances/ID/rendered-map-index")
+    def keep_label(self, request: Request) -> None:
+        self.label = request.body
 
     @_route("GET", "task-instances/ID/validate-inlets-and-outlets")
     def validate_lineage(self, _: Request) -> Json:
@@ -270,11 +282,12 @@ class Api:
             if not members:
                 raise NotYet(f"DAG {dag} has no task group {group}; correct the id")
             names.update(members)
+        names = set(map(stored_id, names))
         return [
             (run.run_id, task["id"] if index < 0 else f"{task['id']}_{index}", task_state(view))
             for run in self._selected(request)
             for task in self.cluster.tasks(run.id)
-            if not names or task["id"] in names
+            if not names or stored_id(task["id"]) in names
             for index, view in self.runs.instances(run, task)
             if request.number("map_index") in (None, index)
         ]
@@ -368,5 +381,7 @@ class Api:
             "consumed_asset_events": [],
             "partition_key": None,
         }
+        if run.is_triggered:
+            fields["run_type"] = getattr(sdk.models.DagRunType, "OPERATOR_TRIGGERED", "manual")
         # Each version rejects the fields that later versions require.
         return {name: value for name, value in fields.items() if name in self._run_fields}

@@ -35,7 +35,9 @@ def main(task: str) -> None:
     try:
         instance = Instance.from_environment(task)
         limit = sdk.conf.getint("core", "max_map_length")
-        attempt = Attempt(Api(Runs(cluster, instance), sdk.models.DagRun.model_fields, limit), log)
+        runs = Runs(cluster, instance)
+        instance.keep_defaults(runs.own.view.get("explicit_defaults", []))
+        attempt = Attempt(Api(runs, sdk.models.DagRun.model_fields, limit), log)
         code = attempt.run_callbacks() if instance.callback else attempt.run_task()
     except Exception as error:  # noqa: BLE001
         code = _fail(explain(error, log), log)
@@ -75,6 +77,8 @@ class Attempt:
                 notes["pause"] = 0
             else:
                 notes = self.supervisor.run()
+        if self.api.label:
+            self.log.label(self.api.label)
         if notes["stopped"]:
             return _fail({"cause": "the task was stopped by SIGTERM"}, self.log)
         if notes.get("aborted") == "task":
@@ -119,6 +123,7 @@ class Attempt:
         me.task_id, me.try_number = task["id"], try_number(view)
         reasons = {"succeeded": "success", "timed_out": "timed_out"}
         reason = reasons.get(runs.own.view.get("ending", ""), "task_failure")
+        reason = "started" if me.callback == "start" else reason
         me.saved.update(reason=reason, state=task_state(view))
         notes = self.supervisor.run()
         if notes.get("called") and "cause" not in notes:
@@ -180,7 +185,7 @@ class Attempt:
         skip -= set(json.loads(os.environ.get("DAG_UNSKIPPABLE", "[]")))
         outputs: Json = {"pushed": RETURN_VALUE in xcoms.own}
         if self.me.map_index < 0:
-            outputs.update(length=xcoms.length, skip=sorted(skip))
+            outputs.update(length=xcoms.length, skip=sorted(map(contract.stored_id, skip)))
         # A later mapping has one item for each item that has outputs.
         if self.me.map_index < 0 or outputs["pushed"]:
             self.output.write_text(json.dumps(outputs))

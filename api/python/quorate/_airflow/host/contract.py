@@ -42,12 +42,23 @@ def version_problem(release: str, api_version: str) -> str | None:
     )
 
 
+def stored_id(task_id: str) -> str:
+    """Shorten an id that is too long for a workflow. Airflow allows 250 characters."""
+    data = task_id.encode()
+    if len(task_id) <= 128 and len(data) <= 240:
+        return task_id
+    # The start keeps the task in its groups, and the end tells it from its neighbours.
+    start, end = (it.decode(errors="ignore") for it in (data[:72], data[-38:]))
+    return f"{start}-{hashlib.sha256(data).hexdigest()[:10]}-{end}"
+
+
 def workflow_env(dag: Any, file: str, schedule: str) -> dict[str, str]:
     """Return the workflow's `env`. `file` is relative to the DAG folder."""
     spec: Json = {"id": dag.dag_id, "file": file, "structure": structure(dag), "schedule": schedule}
     for name, group in dag.task_group.get_task_group_dict().items():
         members = {task.task_id for task in group.iter_tasks()}
-        if name and members != {one for one in dag.task_dict if one.startswith(f"{name}.")}:
+        prefixed = {one for one in dag.task_dict if stored_id(one).startswith(f"{name}.")}
+        if name and members != prefixed:
             spec.setdefault("groups", {})[name] = sorted(members)
     return {"DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
 
@@ -82,7 +93,7 @@ def task_keys(task: Any, length_of: Callable[[str], Formula]) -> Json:
 
 
 def hook_keys(result: str) -> Json:
-    """Return the keys of a hook that runs the DAG's callbacks for `success` or `failure`."""
+    """Return the keys of a hook that runs the DAG's callbacks and listeners."""
     return {**_script({"callback": result}), "env": {}}
 
 

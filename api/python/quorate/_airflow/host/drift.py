@@ -26,7 +26,7 @@ def since_apply(instance: Instance, dag: Any) -> Iterator[str]:
             if default is not None and default != applied:
                 yield (
                     f"The run shows {applied!r} for the param {name}, but the task gets the DAG "
-                    "file's present default. To set that value, pass it in -p conf=JSON."
+                    "file's present default. To get that value, set it with -p."
                 )
 
 

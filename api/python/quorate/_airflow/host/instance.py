@@ -71,6 +71,10 @@ class Instance:
             saved={"started": now().isoformat(), **_object("QUORATE_STATE")},
         )
 
+    def keep_defaults(self, names: list[str]) -> None:
+        """Add the params that a user set to their stored default. The file's may have changed."""
+        self.conf = {it: self.defaults[it] for it in names if it in self.defaults} | self.conf
+
     @property
     def is_new(self) -> bool:
         """Whether this attempt begins a try, instead of continuing a sensor or a deferral."""

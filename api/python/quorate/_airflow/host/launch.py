@@ -50,7 +50,8 @@ class Launcher:
         if "conf" in declared:
             required = [name for name in declared if declared[name].get("default") is None]
             params = {**{name: conf[name] for name in required if name in conf}, "conf": conf}
-        return self._start(dag_id, run_id, run_id, params, date, request.get("note") or "")
+        labels = {dates.TRIGGERED_LABEL: request.get("run_after") or now().isoformat()}
+        return self._start(dag_id, run_id, run_id, params, date, request.get("note") or "", labels)
 
     def reset(self, dag_id: str, run_id: str) -> None:
         """Run all tasks of a run again. As in Airflow, it keeps its date and its conf."""
@@ -65,7 +66,9 @@ class Launcher:
         if run.dates["run_type"] != "manual":
             raise Refused(f"cannot reset the scheduled run {run_id}; use `quorate repair {dag_id}`")
         key = f"{run_id} after {run.id}"
-        self._start(dag_id, run_id, key, self.runs.params(run), run.dates["logical_date"], "")
+        labels = {it: run.view["labels"][it] for it in [dates.TRIGGERED_LABEL] if run.is_triggered}
+        params, date = self.runs.params(run), run.dates["logical_date"]
+        self._start(dag_id, run_id, key, params, date, "", labels)
 
     def rename(self, body: bytes) -> bytes:
         """Put the adopted run's id into an XCom or into the arguments of a trigger."""
@@ -80,9 +83,16 @@ class Launcher:
         return time.microsecond % 1000 == 0 and self.runs.on_date(dag_id, time) is not None
 
     def _start(
-        self, dag_id: str, run_id: str, key: str, params: Json, date: str | None, note: str
+        self,
+        dag_id: str,
+        run_id: str,
+        key: str,
+        params: Json,
+        date: str | None,
+        note: str,
+        labels: Json,
     ) -> bool:
-        labels = {dates.RUN_ID_LABEL: run_id, ORIGIN_LABEL: self._origin}
+        labels = {**labels, dates.RUN_ID_LABEL: run_id, ORIGIN_LABEL: self._origin}
         if date is None:
             labels[dates.NO_DATE_LABEL] = "true"
         cluster = self.runs.cluster

@@ -6,13 +6,18 @@ import json
 import linecache
 import re
 import sys
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from typing import Any
 from urllib.parse import quote
 
 from .contract import Json
 
 SECRET_LENGTH_MIN = 4
+
+# The event whose fields the console shows beside the log.
+DETAILS = "quorate.details"
+# The console looks for details in the first 500 lines.
+_DETAIL_LINES_MAX = 400
 
 # Quorate's log already has the time and the task.
 _HIDDEN_FIELDS = {
@@ -45,6 +50,7 @@ class Log:
         self._forms: tuple[int, list[str]] = (0, [])
         self.last_exception = ""
         self.last_error = ""
+        self._detailed: list[str] = []
 
     def mask(self, text: str) -> str:
         if self._forms[0] != len(self._secrets):
@@ -59,6 +65,9 @@ class Log:
         stream = event.get("chan") or str(event.get("logger")).removeprefix("task.")
         if stream in ("stdout", "stderr"):
             self.write(text, is_error=stream == "stderr")
+            return
+        if text == DETAILS:
+            self.details({k: v for k, v in event.items() if k not in _HIDDEN_FIELDS})
             return
         if text.startswith(_NOISE):
             return
@@ -78,15 +87,48 @@ class Log:
         self.write(f"{level.upper()} {text}", is_error)
 
     def write(self, text: str, is_error: bool = False) -> None:
+        _print(self._plain(text), is_error)
+
+    def details(self, fields: Json) -> None:
+        """Write each value once. It is not quoted, so that the worker still finds its secrets."""
+        for name, value in _leaves("", self._redact(fields)):
+            word = "_".join(self._plain(name).split())
+            if word not in self._detailed:
+                room = _DETAIL_LINES_MAX - len(self._detailed)
+                for line in self._plain(value).strip("\n").splitlines()[:room]:
+                    self._detailed.append(word)
+                    _print(f"::detail {word} {line}")
+
+    def label(self, text: str) -> None:
+        """Name this item of a mapped task in the console."""
+        for line in self._plain(str(text)).strip().splitlines()[:1]:
+            _print(f"::label {line}")
+
+    def _plain(self, text: str) -> str:
         # The worker would read such a line as a command, such as `::output`.
-        text = _COMMAND.sub(" ", self.mask(text))
-        stream = (sys.stderr if is_error else sys.stdout).buffer
-        stream.write(f"{text}\n".encode(errors="replace"))
-        stream.flush()
+        return _COMMAND.sub(" ", self.mask(text))
 
     def cause(self, text: str) -> None:
         """Write the last line of stderr, which Quorate shows as the cause of the failure."""
         self.write(" ".join(self.mask(text).split())[:2000], is_error=True)
+
+
+def _print(text: str, is_error: bool = False) -> None:
+    stream = (sys.stderr if is_error else sys.stdout).buffer
+    stream.write(f"{text}\n".encode(errors="replace"))
+    stream.flush()
+
+
+def _leaves(name: str, value: Any) -> Iterator[tuple[str, str]]:
+    """Flatten a value into names such as `env.REGION`, and leave out what is unset."""
+    if isinstance(value, (dict, list, tuple)):
+        for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _leaves(f"{name}.{key}" if name else str(key), inner)
+    elif isinstance(value, str) and value.startswith("Truncated. "):
+        # Airflow cuts a long value anywhere, and the start of a secret would not be masked.
+        yield name, value.rstrip().rpartition(" ")[0] + " ..."
+    elif value is not None:
+        yield name, str(value)
 
 
 def _forms(secret: str) -> list[str]:

@@ -52,7 +52,8 @@ _LAZY_MODULES = (
 def _find_problem() -> str | None:
     if find_spec("airflow") is None or find_spec("airflow.sdk") is None:
         return (
-            f"{sys.executable} has no Airflow 3; apply the DAG with --worker-venv or --requirements"
+            f"{sys.executable} has no Airflow 3; apply the DAG with --requirements, or with a "
+            "--worker-venv that exists on this worker, outside the folders that isolation hides"
         )
     models = import_module("airflow.sdk.api.datamodels._generated")
     return contract.version_problem(import_module("airflow").__version__, models.API_VERSION)

@@ -25,7 +25,7 @@ from typing import IO, Any
 from urllib.parse import quote
 
 from .. import listeners
-from . import contract, deferral, drift, sdk
+from . import contract, deferral, drift, logs, sdk
 from .contract import Json
 from .instance import Instance, now
 
@@ -67,6 +67,7 @@ class Runner:
             ti.end_date = now()
             return ti.state, None, sdk.exception("AirflowException")(self._failure["cause"])
         self._note(parsed=True)
+        log.critical(logs.DETAILS, operator=ti.task.operator_name, owner=ti.task.owner)
         if contract.structure(ti.task.dag) != me.structure:
             cause = (
                 f"on this worker, {me.file} gives DAG {me.dag_id} other tasks or dependencies than "
@@ -114,7 +115,7 @@ class Runner:
 
     def _call_dag_callbacks(self, ti: Any, context: Any, log: Any) -> None:
         me = self._instance
-        callbacks = getattr(ti.task.dag, f"on_{me.callback}_callback") or []
+        callbacks = getattr(ti.task.dag, f"on_{me.callback}_callback", None) or []
         context["reason"] = me.saved["reason"]
         ti.state = me.saved["state"] and sdk.models.TaskInstanceState(me.saved["state"])
         ti.hostname = ti.hostname or sdk.client.get_hostname()
@@ -122,7 +123,7 @@ class Runner:
         calls, root = [partial(it, context) for it in callbacks], Path(os.environ["AIRFLOW_HOME"])
         if listeners.may_exist(root):
             given = {"dag_run": context["dag_run"], "msg": me.saved["reason"]}
-            found = listeners.find(root, listeners.ENDINGS[str(me.callback)])
+            found = listeners.find(root, listeners.EVENTS[str(me.callback)])
             calls += [partial(it.function, *(given[name] for name in it.argnames)) for it in found]
         for call in calls:
             try:
@@ -138,5 +139,5 @@ def _console_url(instance: Instance) -> str:
     env = os.environ
     base = env.get("AIRFLOW__API__BASE_URL") or env["QUORATE_ADDR"].split(",")[0]
     base = base.rstrip("/") if "://" in base else f"http://{base}"
-    task = instance.task_id if instance.callback else env["QUORATE_TASK"]
+    task = contract.stored_id(instance.task_id) if instance.callback else env["QUORATE_TASK"]
     return f"{base}/runs/{env['QUORATE_RUN_ID']}/tasks/{quote(task)}"

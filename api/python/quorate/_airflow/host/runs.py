@@ -53,6 +53,10 @@ class DagRun:
         return str(self.view["id"])
 
     @property
+    def is_triggered(self) -> bool:
+        return dates.TRIGGERED_LABEL in self.view.get("labels", {})
+
+    @property
     def state(self) -> str:
         return _RUN_STATES.get(self.view.get("ending") or self.view["state"], "failed")
 
@@ -169,7 +173,8 @@ class Runs:
         declared = (self.cluster.workflow(run.dag_id) or {}).get("params", {})
         params = self.params(run)
         conf = params.pop("conf", None) or {}
-        return conf_of(params, {name: one.get("default") for name, one in declared.items()}, conf)
+        unset = declared.keys() - run.view.get("explicit_defaults", [])
+        return conf_of(params, {name: declared[name].get("default") for name in unset}, conf)
 
     def _history(self, dag_id: str, **filters: Any) -> Iterator[DagRun]:
         views = _top(self.cluster.runs(dag_id, order_by="-logical_time", **filters))

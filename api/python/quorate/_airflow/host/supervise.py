@@ -119,6 +119,9 @@ class Supervisor:
             response = self.api.answer(
                 version, request.method, url.path, url.query.decode(), request.read()
             )
+            if self.api.rendered:
+                self.log.details(self.api.rendered)
+                self.api.rendered = {}
         except Exception as error:
             if self._process is None:
                 raise

@@ -11,10 +11,10 @@ from typing import Any
 
 from ..._compiler import emit
 from .. import layout, listeners
-from ..translate import translate
+from ..translate import links, translate
 from . import errors, installation, shell
 from .lookups import Lookups
-from .report import Dag, Problem, Report
+from .report import Dag, Draft, Problem, Report
 from .request import Request
 from .secrets import Secrets
 from .watch import Watch, is_installed
@@ -50,6 +50,7 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
         report.dags.append(entry)
         if not is_loaded:
             continue
+        entry.awaited_assets = sorted(links.awaited_assets(dag))
         result = translate(dag, str(path.relative_to(folder)), watch.line_of, awaited)
         for severity, found in (("error", result.refusals), ("warning", result.warnings)):
             report.problems += [
@@ -62,7 +63,9 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
             comment = f"Generated from the Airflow DAG in {emit.scalar(watch.file)}. Do not edit."
             keys = complete(document, shared, dag, watch)
             entry.yaml, entry.lines = emit.write(comment, keys, entry.line)
-            entry.suspects = secrets.found_in(document)
+            entry.draft = Draft(comment, keys, result.links, links.updated_assets(dag))
+            targets = [[it.dag, *it.tasks] for it in result.links]
+            entry.suspects = secrets.found_in({**document, "links": targets})
             if request.command == "check" and not request.keeps_dates and keys.get("schedule"):
                 watch.problems.append(dates_note(entry))
     return report
@@ -90,15 +93,11 @@ def dates_note(dag: Dag) -> Problem:
 
 
 def check_listeners(watch: Watch) -> list[str]:
-    """Return the results of a run for which a plugin has a listener."""
+    """Return the hooks for which a plugin has a listener."""
     root = watch.request.root
     if not listeners.may_exist(root):
         return []
-    if listeners.find(root, "on_dag_run_running"):
-        message = "a plugin listens to on_dag_run_running, which Quorate does not call"
-        advice = "use on_task_instance_running, or a notification"
-        watch.problems.append(Problem("", None, message, advice, "warning"))
-    return [result for result, event in listeners.ENDINGS.items() if listeners.find(root, event)]
+    return [hook for hook, event in listeners.EVENTS.items() if listeners.find(root, event)]
 
 
 def check_rest_api(watch: Watch) -> None:

@@ -23,7 +23,7 @@ from typing import Any
 
 from ..._compiler.templates import escape
 from .. import layout
-from . import config, file, installation, lookups, shell
+from . import config, file, installation, links, lookups, shell
 from .report import Dag, Fatal, Problem, Report
 from .request import Request
 from .secrets import DECOY, Secrets
@@ -63,6 +63,11 @@ def parse(request: Request) -> dict[str, Any]:
     if not whole.dags and all(problem.severity != "error" for problem in whole.problems):
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
+    whole.problems += links.check_assets(whole.dags)
+    if not request.omits_links:
+        links.connect(whole.dags)
+    for dag in whole.dags:
+        dag.draft = None
     whole.problems += problems + lookups.check_declared(request) + siblings(request)
     if folder != request.root:
         whole.problems += strays(request.root, request.relative(folder))
@@ -99,11 +104,11 @@ def refuse_stored_secrets(
     again = Report()
     if suspects and request.command != "run":
         again = Child(request, path, shared, Secrets(suspects), "decoys").result()
-    clean = {it.id for it in again.dags if it.yaml and DECOY not in it.yaml}
+    clean = {it.id for it in again.dags if it.yaml and DECOY not in f"{it.yaml} {it.draft}"}
     for dag in report.dags:
         sources, dag.suspects = ", ".join(sorted(set(dag.suspects.values()))), {}
         if sources and request.command != "run" and dag.id not in clean:
-            dag.yaml = None
+            dag.yaml = dag.draft = None
             message = f"its workflow would show viewers a secret from {sources}"
             advice = "use the value only in tasks, and not in a param, an id or a description"
             report.problems.append(Problem(dag.file, dag.line, message, advice, dag=dag.id))

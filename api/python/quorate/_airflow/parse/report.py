@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from ..._compiler.emit import Keys
+from ..translate.report import Link
+
 
 class Fatal(Exception):
     """No file can be parsed."""
@@ -26,6 +29,16 @@ class Problem:
 
 
 @dataclass
+class Draft:
+    """A workflow before its links are added."""
+
+    comment: str
+    keys: Keys
+    links: list[Link]
+    updated_assets: set[str]
+
+
+@dataclass
 class Dag:
     id: str
     file: str
@@ -36,6 +49,9 @@ class Dag:
     reads: list[str] = field(default_factory=list)
     # The secrets whose text is in the workflow, with their sources. Empty in the parser's output.
     suspects: dict[str, str] = field(default_factory=dict)
+    awaited_assets: list[str] = field(default_factory=list)
+    # `None` in the parser's output.
+    draft: Draft | None = None
 
 
 @dataclass

@@ -22,6 +22,7 @@ class Request:
     settings: list[Any]
     declared: dict[str, Any]
     exports: dict[str, Any] | None
+    omits_links: bool
     # Whether the configuration says how DAGs get their dates. Set by the parser.
     keeps_dates: bool = False
 

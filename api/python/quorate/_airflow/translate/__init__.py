@@ -13,7 +13,7 @@ from typing import Any, Callable
 
 from .. import dates
 from ..host import contract
-from . import attributes, execution, mapping, text
+from . import attributes, execution, links, mapping, text
 from .conditions import Conditions
 from .graph import Graph, is_empty
 from .params import translate_params
@@ -33,7 +33,7 @@ def translate(
 ) -> Translation:
     """`file` is relative to the DAG folder. `line_of` finds the line of a DAG or a task.
 
-    `awaited` has the results of a run for which a listener waits.
+    `awaited` has the hooks for which a plugin has a listener.
     """
     report = Report(line_of)
     if len(dag.task_dict) > TASKS_MAX:
@@ -43,7 +43,7 @@ def translate(
     release = importlib.import_module("airflow").__version__
     graph = Graph(dag, tuple(int(it) for it in re.findall(r"\d+", release)[:3]))
     document = _workflow(dag, awaited, report)
-    document["result_from"] = graph.deciders()
+    document["result_from"] = list(map(contract.stored_id, graph.deciders()))
     document["tasks"] = _tasks(graph, bool(dag.catchup and dag.schedule), report)
     result = report.finish()
     try:
@@ -57,6 +57,7 @@ def translate(
         document["env"].update(contract.workflow_env(dag, file, dates.summary(dag)))
         document.update(plan.keys, tasks=document.pop("tasks"))
         result.documents.append(document)
+        result.links = links.find(graph, dag, plan)
     return result
 
 
@@ -73,8 +74,8 @@ def _workflow(dag: Any, awaited: Collection[str], report: Report) -> Keys:
     document["decide_early"] = True
     if dag.dagrun_timeout:
         document["timeout"] = text.duration(dag.dagrun_timeout.total_seconds())
-    for result in ("success", "failure"):
-        if getattr(dag, f"on_{result}_callback") or result in awaited:
+    for result in ("start", "success", "failure"):
+        if getattr(dag, f"on_{result}_callback", None) or result in awaited:
             document.setdefault("hooks", {})[result] = contract.hook_keys(result)
     return document
 
@@ -114,8 +115,20 @@ def _tasks(graph: Graph, catches_up: bool, report: Report) -> list[Keys]:
             keys.update(execution.retry_keys(task, graph, report))
             keys.update(execution.placement_keys(task, report))
             keys.update(_invocation(task, loops, skips))
-        tasks.append(keys)
+        tasks.append(_with_stored_ids(keys))
     return tasks
+
+
+def _with_stored_ids(keys: Keys) -> Keys:
+    """A task whose id is shortened has the whole id as its name, where `Cluster` finds it."""
+    if (stored := contract.stored_id(keys["id"])) != keys["id"]:
+        keys.update(name=keys["id"], id=stored)
+    lists = [(keys, it) for it in ("needs", "teardown_of", "may_skip")]
+    lists += [(it, "tasks") for it in keys.get("requires", ())]
+    for owner, key in [*lists, (keys.get("for_each", {}), "paired_with")]:
+        if key in owner:
+            owner[key] = list(map(contract.stored_id, owner[key]))
+    return keys
 
 
 def _invocation(task: Any, loops: mapping.Loops, skips: Skips) -> Keys:

@@ -9,6 +9,7 @@ import functools
 import inspect
 from typing import Any
 
+from ..host.contract import stored_id
 from . import calls, text
 from .graph import inherits, operator_class
 from .report import Report
@@ -20,7 +21,7 @@ _DAG_TRANSLATED = """dag_id description doc_md dag_display_name tags default_arg
 _TASK_TRANSLATED = """task_id task_display_name task_group dag default_args trigger_rule retries
     retry_delay retry_exponential_backoff max_retry_delay start_date end_date depends_on_past
     ignore_first_depends_on_past priority_weight weight_rule queue pool pool_slots executor
-    max_active_tis_per_dag max_active_tis_per_dagrun inlets outlets"""
+    max_active_tis_per_dag max_active_tis_per_dagrun"""
 
 # Applied by Airflow's own task runner, inside the attempt.
 _DAG_AT_RUN_TIME = """template_searchpath template_undefined user_defined_macros
@@ -33,7 +34,7 @@ _TASK_AT_RUN_TIME = """params execution_timeout pre_execute post_execute on_exec
 # These do not change the outcome of a run. Airflow 3 itself ignores SLAs and `resources`.
 _DAG_WITHOUT_EFFECT = """owner_links auto_register is_paused_upon_creation sla_miss_callback
     disable_bundle_versioning"""
-_TASK_WITHOUT_EFFECT = "owner sla resources doc doc_md doc_json doc_yaml doc_rst"
+_TASK_WITHOUT_EFFECT = "owner sla resources doc doc_md doc_json doc_yaml doc_rst inlets outlets"
 
 _DAG_IGNORED = {
     "access_control": "apply the DAG to a namespace, and give roles in that namespace",
@@ -61,13 +62,13 @@ KNOWN_OF_TASK = frozenset(
     f"{_TASK_TRANSLATED} {_TASK_AT_RUN_TIME} {_TASK_WITHOUT_EFFECT}".split()
 ).union(_TASK_REFUSED)
 
-_NAME_RULE = f"use up to {text.NAME_CHARS_MAX} letters, digits, '_', '-' and '.'"
+_NAME_PARTS = "letters, digits, '_', '-' and '.'"
 _PLAIN_EXECUTORS = ("LocalExecutor", "CeleryExecutor")
 
 
 def check_dag(dag: Any, report: Report) -> None:
     if not text.is_name(dag.dag_id) or dag.dag_id.startswith("_"):
-        fix = f"{_NAME_RULE}, and start with a letter or a digit"
+        fix = f"use up to {text.NAME_CHARS_MAX} {_NAME_PARTS}, and start with a letter or a digit"
         report.refuse(dag, "has an id that cannot name a workflow", fix)
     if not dag.task_dict:
         report.refuse(dag, "has no tasks", "add a task, or list the file in .airflowignore")
@@ -79,15 +80,11 @@ def check_dag(dag: Any, report: Report) -> None:
 
 
 def check_task(task: Any, report: Report) -> None:
-    if not text.is_name(task.task_id):
-        fix = f"{_NAME_RULE}, and do not start with '-' or '.'"
+    if not text.is_name(stored_id(task.task_id)) or not text.is_label(task.task_id):
+        fix = f"use up to {text.LABEL_BYTES_MAX} bytes of {_NAME_PARTS}, and no '-' or '.' first"
         report.refuse(task, "has an id that Quorate cannot use", fix)
     unknown = unknown_arguments(operator_class(task), "BaseOperator", KNOWN_OF_TASK)
     _check(task, _TASK_REFUSED, unknown, report)
-    for name in ("inlets", "outlets"):
-        if any(inherits(type(it), "BaseAsset") for it in _as_list(getattr(task, name))):
-            fix = "remove the assets, and link DAGs with TriggerDagRunOperator"
-            report.refuse(task, f"has assets in `{name}`, which are not supported", fix)
     if task.executor and not str(task.executor).endswith(_PLAIN_EXECUTORS):
         fix = "remove `executor`, and select workers with `queue`"
         report.refuse(task, f"needs the executor `{task.executor}`", fix)
@@ -125,7 +122,3 @@ def _check(it: Any, refused: dict[str, str], unknown: dict[str, object], report:
         if (value(name) or None) != (default or None):
             fix = "remove it, or use an Airflow release that this Quorate release supports"
             report.refuse(it, f"sets `{name}`, which Quorate does not know", fix)
-
-
-def _as_list(value: object) -> list[object]:
-    return list(value) if isinstance(value, (list, tuple, set)) else [value]

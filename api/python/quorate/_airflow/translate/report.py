@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, Callable
 
 Keys = dict[str, Any]
@@ -16,12 +17,28 @@ class Problem:
 
 
 @dataclass
+class Link:
+    """A task's use of another DAG. `None` means that the task's code chooses the value."""
+
+    task: str
+    relation: str
+    dag: str | None
+    # The tasks that a sensor reads, or those that precede a trigger.
+    tasks: list[str] = field(default_factory=list)
+    # How much earlier a sensor's logical date is.
+    delta: timedelta | None = None
+    # How long after a triggered date the triggering run is.
+    offsets: tuple[int, int] | None = None
+
+
+@dataclass
 class Translation:
     """`documents` holds the DAG's workflow, or nothing if there are `refusals`."""
 
     documents: list[Keys] = field(default_factory=list)
     refusals: list[Problem] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
+    links: list[Link] = field(default_factory=list)
 
 
 class Report:

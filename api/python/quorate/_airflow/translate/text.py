@@ -7,6 +7,8 @@ import math
 import re
 import unicodedata
 
+from ..host.contract import stored_id
+
 NAME_CHARS_MAX = 128
 NAME_BYTES_MAX = 240
 LABEL_BYTES_MAX = 256
@@ -41,7 +43,7 @@ def quote(name: str) -> str:
 
 
 def task_ref(task_id: str) -> str:
-    return f"tasks[{quote(task_id)}]"
+    return f"tasks[{quote(stored_id(task_id))}]"
 
 
 def template(expression: str) -> str:

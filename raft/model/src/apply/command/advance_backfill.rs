@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
 use crate::apply::reason;
-use crate::format::Since;
+use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::backfill::Variant;
 use crate::types::id::BackfillId;
@@ -44,17 +44,17 @@ impl AdvanceBackfill {
         };
 
         output.schedules_advanced = true;
-        let (schedule, vars, own_labels, head_start) = match repair.0.map(|step| *step) {
+        let (schedule, chosen, vars, own_labels, head_start) = match repair.0.map(|step| *step) {
             Some(RepairStep::Done) => {
                 state.change_backfill(backfill, |found| found.begun = position.saturating_add(1));
                 return Ok(Reply::Done);
             }
-            Some(RepairStep::Run(RunValues { schedule, vars, labels, .. }, results)) => {
-                (schedule, vars, labels, results)
+            Some(RepairStep::Run(RunValues { schedule, params, vars, labels }, results)) => {
+                (schedule, params, vars, labels, results)
             }
             None => {
                 let (schedule, vars) = (found.schedule.name.clone(), found.vars.0.clone());
-                (schedule, vars, BTreeMap::new(), found.runs.head_start())
+                (schedule, found.params.clone(), vars, BTreeMap::new(), found.runs.head_start())
             }
         };
         let run = found.run(backfill, position);
@@ -73,8 +73,13 @@ impl AdvanceBackfill {
                     }
                     Some(_) | None => WorkflowSource::Stored { name, version },
                 };
+                let explicit =
+                    spec.as_ref().filter(|_| state.cluster_version() >= FormatVersion::V4);
+                let explicit =
+                    explicit.map(|spec| spec.explicit_defaults(&chosen.value(), &params));
                 let labels = spec.map(|spec| spec.labels.clone());
                 let start = StartRun {
+                    explicit_defaults: Since(explicit.unwrap_or_default()),
                     params,
                     vars,
                     head_start,

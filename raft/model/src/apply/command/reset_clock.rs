@@ -219,7 +219,7 @@ impl Shift {
         let ticks = schedule.ticks.iter_mut().map(|tick| &mut tick.last);
         let versions = schedule.before.iter_mut().map(|before| &mut before.until);
         let rested = schedule.rested.iter_mut().flat_map(|rest| [&mut rest.from, &mut rest.to]);
-        let own = [&mut schedule.cursor, &mut schedule.owed_until.0];
+        let own = [&mut schedule.cursor, &mut schedule.owed_until.0, &mut schedule.resumes_from.0];
         for at in ticks.chain(versions).chain(rested).chain(&mut schedule.rests_since).chain(own) {
             self.within(None, at);
         }

@@ -76,6 +76,9 @@ pub struct StartRun {
     /// Set for a rerun of a [call from another namespace](Run::is_foreign_call).
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_foreign_call: Since<4, bool>,
+    /// See [`Run::explicit_defaults`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub explicit_defaults: Since<4, Box<[Name]>>,
 }
 
 /// The inputs of a run that depend on its logical date. Like all templates, they are evaluated
@@ -172,6 +175,7 @@ impl StartRun {
             earlier_serial: Since::default(),
             options: Since::default(),
             is_foreign_call: Since(false),
+            explicit_defaults: Since::default(),
         }
     }
 
@@ -269,6 +273,7 @@ impl StartRun {
         let Self {
             run, source: _, params, vars, labels, priority, trigger, logical_time, concurrency_key,
             head_start, note, must_queue: _, earlier_serial: serial, options, is_foreign_call,
+            explicit_defaults,
         } = self;
         if state.runs.contains_key(&run) {
             return Err(Rejection::RunExists { run });
@@ -304,7 +309,7 @@ impl StartRun {
         #[rustfmt::skip]
         let mut new = Run {
             params, vars, labels, priority, trigger, logical_time, turn, pause, first, serial,
-            is_foreign_call, ..new
+            is_foreign_call, explicit_defaults, ..new
         };
         if let Trigger::Backfill { backfill, .. } = &new.trigger {
             new.is_repair.0 = state.backfills.get(backfill).is_some_and(|it| it.repair.is_some());

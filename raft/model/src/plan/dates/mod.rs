@@ -355,6 +355,9 @@ pub fn window_ranges(
     if window == PREVIOUS {
         return vec![instant(since)];
     }
+    if let Some(times) = crate::types::workflow::TaskLink::times(window, at) {
+        return vec![times];
+    }
     let zone = timezone.and_then(Zone::named).unwrap_or_default();
     let found = Window::read(window).map(|it| it.stretches(at.0, &zone)).unwrap_or_default();
     found.into_iter().map(|(from, to)| UnixMs(from)..UnixMs(to)).collect()

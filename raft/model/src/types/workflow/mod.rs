@@ -10,6 +10,7 @@ mod for_each;
 mod graph;
 pub(crate) mod kind;
 mod limits;
+mod link;
 mod origin;
 mod references;
 mod requirements;
@@ -50,6 +51,7 @@ pub use graph::Graph;
 #[doc(hidden)]
 pub use kind::{KindFacts, WorkKind};
 pub use limits::{LimitReached, Limits};
+pub use link::{LINK_SECONDS_MAX, LINKS_MAX, Relation, TaskLink};
 pub use origin::WorkflowOrigin;
 pub use requirements::{
     POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
@@ -222,6 +224,22 @@ impl Definition {
         waits.flat_map(Wait::dependencies).any(|found| found.workflow == *workflow)
     }
 
+    /// Returns the parameters among `given` whose value in `params` equals their default. Only a task
+    /// with `api_access` can learn of them, so other workflows have none.
+    #[must_use]
+    pub fn explicit_defaults(&self, given: &serde_json::Value, params: &Json) -> Box<[Name]> {
+        let Some(given) = given.as_object().filter(|it| !it.is_empty() && self.has_api_access())
+        else {
+            return Box::default();
+        };
+        let values = params.value();
+        let explicit = self.params.iter().filter(|(name, param)| {
+            let default = param.default.as_ref().map(Json::value);
+            given.contains_key(name.as_str()) && default.as_ref() == values.get(name.as_str())
+        });
+        explicit.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Returns the position of the task with this id.
     #[must_use]
     pub fn position(&self, id: &str) -> Option<usize> {
@@ -379,6 +397,9 @@ pub struct TaskDefinition {
     /// Set if the task needs named connections.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub connections: Since<3, Option<Box<ConnectionUse>>>,
+    /// The workflows that the task's own code waits for or starts.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub links: Since<4, Box<[TaskLink]>>,
 }
 
 impl TaskDefinition {
@@ -432,6 +453,7 @@ impl TaskDefinition {
             has_new_action: Since(false),
             api_access: Since(false),
             connections: Since(None),
+            links: Since::default(),
         }
     }
 

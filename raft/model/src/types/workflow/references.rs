@@ -37,6 +37,7 @@ impl Definition {
                 Action::Work { .. } | Action::Noop | Action::Switch(_) | Action::Approval(_) => {}
             }
             task.past.0.iter_mut().for_each(|wait| visit_wait(wait));
+            task.links.0.iter_mut().flat_map(|link| &mut link.workflow).for_each(&visit);
             task.demand.pool.iter_mut().for_each(|pool| visit(&mut pool.name));
         }
         for trigger in &mut self.triggers {

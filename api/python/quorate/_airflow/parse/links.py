@@ -1,0 +1,75 @@
+"""Writes the links between the DAGs of a folder into their workflows.
+
+The dates that a sensor reads depend on the other DAG's intervals, and the dates that a triggered
+DAG reads depend on its caller. So this happens after all files are parsed.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+from ..._compiler import emit
+from ..dates.offsets import Offsets, of_sensor
+from ..dates.runs import interval_of
+from ..translate.report import Link
+from .report import Dag, Draft, Problem
+
+LINKS_MAX = 100
+
+
+def connect(dags: list[Dag]) -> None:
+    drafts = {dag.id: dag.draft for dag in dags if dag.draft}
+    # For each DAG, the entries of each task.
+    entries: dict[str, dict[str, list[dict[str, Any]]]] = defaultdict(lambda: defaultdict(list))
+    for name, draft in drafts.items():
+        for link in draft.links:
+            other = drafts.get(link.dag or "")
+            if link.relation == "waits_for":
+                offsets = _read_offsets(link, draft, other or draft)
+                entries[name][link.task] += _entries("waits_for", link.dag, link.tasks, offsets)
+                continue
+            entries[name][link.task] += _entries("starts", link.dag, [], None)
+            if other and other is not draft and link.offsets and link.tasks:
+                callers = _entries("started_by", name, link.tasks, link.offsets)
+                for task in (it for it in other.keys["tasks"] if not it.get("needs")):
+                    entries[str(link.dag)][task["id"]] += callers
+    for dag in dags:
+        if dag.yaml and dag.draft and (own := entries.get(dag.id)):
+            for task in (it for it in dag.draft.keys["tasks"] if it["id"] in own):
+                task["links"] = own[task["id"]][:LINKS_MAX]
+            dag.yaml, dag.lines = emit.write(dag.draft.comment, dag.draft.keys, dag.line)
+
+
+def check_assets(dags: list[Dag]) -> list[Problem]:
+    """Warn about a DAG whose assets another DAG's schedule needs."""
+    awaited = {name for dag in dags for name in dag.awaited_assets}
+    reason = "assets that a schedule waits for, but Quorate sends no asset events"
+    advice = "start the other DAG with a TriggerDagRunOperator"
+    return [
+        Problem(
+            *(dag.file, dag.line, f"the DAG updates {reason}", advice, "warning", dag.id),
+            listed=(f"these DAGs update {reason}", dag.id),
+        )
+        for dag in dags
+        if dag.yaml and dag.draft and dag.draft.updated_assets & awaited
+    ]
+
+
+def _read_offsets(link: Link, own: Draft, other: Draft) -> Offsets | None:
+    """A DAG from another folder is assumed to have the same intervals as this one."""
+    if link.delta is None or link.dag is None:
+        return None
+    return of_sensor(interval_of(own.keys["labels"]), interval_of(other.keys["labels"]), link.delta)
+
+
+def _entries(
+    relation: str, dag: str | None, tasks: list[str], offsets: Offsets | None
+) -> list[dict[str, Any]]:
+    entry: dict[str, Any] = {"relation": relation}
+    if dag:
+        entry["workflow"] = dag
+    if not dag or not offsets:
+        return [entry]
+    entry["seconds"] = list(offsets)
+    return [{**entry, "task": it} for it in tasks] if 0 < len(tasks) <= LINKS_MAX // 5 else [entry]
