@@ -49,6 +49,7 @@ mod schedules;
 mod slow_clients;
 mod slow_machines;
 mod storage;
+mod strain;
 mod submit;
 mod tasks;
 mod traces;

@@ -1,6 +1,7 @@
 //! A real Prometheus loads the shipped rules, and each fires once a test causes its condition.
 //!
-//! The rules run without their `for`, and with seconds in place of the minutes in [`WAITS`].
+//! The rules run without their `for`, with seconds in place of the minutes in [`WAITS`], and with a
+//! tenth of the lag in entries.
 
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -26,28 +27,12 @@ use crate::harness::disk::Disk;
 use crate::harness::{Cluster, Gate, Options, Request, skip, skipped, within};
 use crate::history_damage;
 use crate::storage::{outcome, start_worker_on};
+use crate::strain::{self, Cgroup};
 
 const RULES: &str = include_str!("../../examples/monitoring/alerts.yml");
 
 /// The thresholds that are times.
 const WAITS: [&str; 3] = ["> 600\n", "> 120\n", "> 1800\n"];
-
-/// These need a bug, or a load that would stop other tests, so `promtool` checks them on made-up series.
-const MADE_UP: [(&str, &[(&str, &str)]); 4] = [
-    (
-        "WorkerMemory",
-        &[
-            ("quorate_machine_memory_bytes", "100x29"),
-            ("quorate_machine_memory_available_bytes", "1x29"),
-        ],
-    ),
-    ("StatesDiffer", &[("quorate_state_different_voters", "1x9")]),
-    (
-        "ApplyLag",
-        &[("quorate_raft_committed_index", "20000x9"), ("quorate_raft_applied_index", "5x9")],
-    ),
-    ("Overloaded", &[("quorate_proposals_overloaded_total", "0+10x9")]),
-];
 
 struct Watch {
     _prometheus: Running,
@@ -61,6 +46,7 @@ impl Watch {
         let lines = RULES.lines().filter(|line| !line.trim_start().starts_with("for:"));
         let rules: String = lines.map(|line| format!("{line}\n")).collect();
         let rules = WAITS.iter().fold(rules, |rules, wait| rules.replace(wait, "> 4\n"));
+        let rules = rules.replace("applied_index > 10000", "applied_index > 1000");
         fs::write(place.join("alerts.yml"), rules).unwrap();
         let targets: Vec<_> = cluster.nodes.iter().map(|node| node.address().to_string()).collect();
         let config = json!({
@@ -241,6 +227,38 @@ fn three_servers() -> Result<BTreeSet<String>, String> {
     Ok(watch.seen.take())
 }
 
+/// Causes the faults of memory and of load.
+fn strained() -> Result<BTreeSet<String>, String> {
+    let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &options(&[]));
+    cluster.start_worker("small", &[]);
+    let watch = Watch::start(&cluster);
+    let memory = Cgroup::with_full_memory(cluster.workers[0].pid().unwrap())?;
+    watch.fires("WorkerMemory");
+    drop(memory);
+
+    let first = cluster.await_leader();
+    let (leader, pid) = (cluster.nodes[first].address(), cluster.nodes[first].pid().unwrap());
+    let (damaged, late) = ((first + 1) % 3, (first + 2) % 3);
+    run(&cluster, "variable set fragile held-in-memory-only");
+    // A third voter would outvote the damaged one, which would then stop.
+    cluster.nodes[late].freeze();
+    strain::write_entries(leader, 10);
+    assert!(strain::flip_bit(cluster.nodes[damaged].pid().unwrap(), "held-in-memory-only") > 0);
+    strain::write_entries(leader, 4_100);
+    watch.fires("StatesDiffer");
+
+    let quota = Cgroup::with_little_cpu(cluster.nodes[late].pid().unwrap())?;
+    cluster.nodes[late].thaw();
+    watch.fires("ApplyLag");
+    drop(quota);
+
+    let slow = Tracer::attach(pid, "delay_exit=2000000", cluster.folder())?;
+    strain::flood(leader);
+    drop(slow);
+    watch.fires("Overloaded");
+    Ok(watch.seen.take())
+}
+
 /// Causes the faults that other servers would repair or outvote.
 fn one_server() -> BTreeSet<String> {
     let limits = [("QUORATE_MAX_LIVE_RUNS", "100"), ("QUORATE_MAX_WORKFLOWS", "1")];
@@ -281,33 +299,12 @@ fn each_shipped_rule_fires() {
         return skipped();
     }
     let mut fired = one_server();
-    for caused in [wrong_clocks(3), wrong_clocks(1), three_servers()] {
+    for caused in [strained(), wrong_clocks(3), wrong_clocks(1), three_servers()] {
         match caused {
             Ok(names) => fired.extend(names),
             Err(reason) => return skip(&reason),
         }
     }
-    fired.extend(MADE_UP.map(|(name, _)| name.to_owned()));
     let names = RULES.lines().filter_map(|line| line.split_once("- alert: Quorate"));
     assert_eq!(fired, names.map(|(_, name)| name.to_owned()).collect());
-}
-
-#[test]
-fn rules_without_a_real_cause_fire_on_made_up_series() {
-    let Some(promtool) = which("promtool").or_else(|| missing("promtool")) else {
-        return skipped();
-    };
-    let place = folder();
-    let case = |(name, series): (&str, &[(&str, &str)])| {
-        let series = series.iter().map(|(name, values)| json!({"series": name, "values": values}));
-        let expr = format!("count(ALERTS{{alertname='Quorate{name}', alertstate='firing'}})");
-        let check = json!({"expr": expr, "eval_time": "9m", "exp_samples": [{"value": 1}]});
-        json!({"interval": "1m", "input_series": series.collect::<Vec<_>>(), "promql_expr_test": [check]})
-    };
-    fs::write(place.path().join("alerts.yml"), RULES).unwrap();
-    let tests = json!({"rule_files": ["alerts.yml"], "tests": MADE_UP.map(case)});
-    fs::write(place.path().join("tests.yml"), tests.to_string()).unwrap();
-    Running::of(Command::new(promtool).args(["test", "rules", "tests.yml"]).current_dir(&place))
-        .ends()
-        .exits(0);
 }

@@ -1,22 +1,59 @@
 //! Reads the memory and the CPU use of the machine.
 
 use std::fs;
+use std::path::Path;
 
 /// One second of one CPU.
 const TICKS_MIN: u64 = 100;
 
-/// Returns the size of the memory and the part that is available, in bytes. A container's limit
-/// counts if it is lower.
+/// The names of a memory limit and of its use in one version of cgroups.
+struct Controller {
+    /// Precedes the path of the process's group in `/proc/self/cgroup`.
+    marker: &'static str,
+    root: &'static str,
+    limit: &'static str,
+    usage: &'static str,
+    /// The lines of `memory.stat` that count cached files, which the kernel can drop.
+    cached: [&'static str; 2],
+}
+
+const CONTROLLERS: [Controller; 2] = [
+    Controller {
+        marker: "0::/",
+        root: "/sys/fs/cgroup",
+        limit: "memory.max",
+        usage: "memory.current",
+        cached: ["inactive_file ", "active_file "],
+    },
+    Controller {
+        marker: ":memory:/",
+        root: "/sys/fs/cgroup/memory",
+        limit: "memory.limit_in_bytes",
+        usage: "memory.usage_in_bytes",
+        cached: ["total_inactive_file ", "total_active_file "],
+    },
+];
+
+/// Returns the size of the memory and the part that is available, in bytes. The limit of a
+/// container or of a service counts if it leaves less.
 pub(super) fn memory() -> (u64, u64) {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let machine = read("/proc/meminfo");
+    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    let (machine, own) = (read("/proc/meminfo".as_ref()), read("/proc/self/cgroup".as_ref()));
     let bytes = |name| number_after(&machine, name).unwrap_or(0).saturating_mul(1_024);
-    let (total, available) = (bytes("MemTotal:"), bytes("MemAvailable:"));
-    let limit = number_after(&read("/sys/fs/cgroup/memory.max"), "");
-    let Some(limit) = limit.filter(|limit| *limit < total) else { return (total, available) };
-    let used = number_after(&read("/sys/fs/cgroup/memory.current"), "").unwrap_or(0);
-    let cached = number_after(&read("/sys/fs/cgroup/memory.stat"), "inactive_file ").unwrap_or(0);
-    (limit, limit.saturating_sub(used.saturating_sub(cached)).min(available))
+    let (mut total, mut available) = (bytes("MemTotal:"), bytes("MemAvailable:"));
+    for names in &CONTROLLERS {
+        let group = own.lines().find_map(|line| Some(line.split_once(names.marker)?.1));
+        for folder in Path::new(group.unwrap_or_default()).ancestors() {
+            let file = |name| read(&Path::new(names.root).join(folder).join(name));
+            let limit = number_after(&file(names.limit), "").filter(|it| *it < bytes("MemTotal:"));
+            let Some(limit) = limit else { continue };
+            let stat = file("memory.stat");
+            let cached = names.cached.iter().filter_map(|name| number_after(&stat, name)).sum();
+            let used = number_after(&file(names.usage), "").unwrap_or(0).saturating_sub(cached);
+            (total, available) = (total.min(limit), available.min(limit.saturating_sub(used)));
+        }
+    }
+    (total, available)
 }
 
 fn number_after(text: &str, name: &str) -> Option<u64> {
