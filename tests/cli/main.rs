@@ -25,6 +25,7 @@ mod files;
 mod hostile;
 mod https;
 mod import;
+mod import_language;
 mod interface;
 mod isolated_tools;
 mod isolation;

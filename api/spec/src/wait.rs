@@ -94,6 +94,9 @@ pub(crate) static TERM: Schema = Schema {
             "pattern": "^(same|same_hour|last_hour|last_([1-9][0-9]?|1[0-5][0-9]|16[0-8])_hours|same_day|today|last_day|yesterday|last_([1-9]|[1-5][0-9]|6[0-2])_days|(this|last)_(week|month)|last_(mon|tues|wednes|thurs|fri|satur|sun)day|(this|last)_month_(begin|end))$",
             "default": "same_day", "examples": ["same", "same_day", "last_3_hours", "last_month"],
         },
+        /// Whether the period needs `every` scheduled time, or only the `latest` run of each hour
+        /// or day.
+        "require": {"enum": ["every", "latest"]},
         /// State that the upstream runs must reach.
         "state": {"enum": ["succeeded", "failed", "ended"], "default": "succeeded"},
         /// True when all of these conditions are met.
@@ -259,7 +262,7 @@ fn kind_of(
         reader.report.error_with_help(Code::MissingKey, place, path, message, help);
     }
     if first != Some("workflow") {
-        for key in ["task", "logical_time", "state"] {
+        for key in ["task", "logical_time", "require", "state"] {
             refuse(reader, fields, key, "`workflow`");
         }
     }
@@ -362,8 +365,12 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
     };
     let (wanted, window) = (wanted.unwrap_or_default(), window.to_owned());
     let place = fields.get("logical_time").unwrap_or(item);
-    let is_whole = window == "same" || reader.has(edition::EVERY_SCHEDULED_TIME, place);
-    let every_time = Since(reader.has(edition::STRICT_WAIT, item) && is_whole);
+    let every_time = Since(if let Some(item) = fields.get("require") {
+        reader.one_of(item, &[("every", true), ("latest", false)], "value for `require`")
+    } else {
+        let is_whole = window == "same" || reader.has(edition::EVERY_SCHEDULED_TIME, place);
+        reader.has(edition::STRICT_WAIT, item) && is_whole
+    });
     Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time }))
 }
 

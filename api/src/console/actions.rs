@@ -57,7 +57,9 @@ impl<'a> Action<'a> {
         label: &'static str,
         explanation: &'static str,
     ) -> Self {
-        let path = format!("/{kind}/{id}/{}", label.to_lowercase());
+        // A prefix, as in `run|Cancel`, only selects the translation.
+        let verb = label.rsplit('|').next().unwrap_or(label);
+        let path = format!("/{kind}/{id}/{}", verb.to_lowercase());
         let (what, is_destructive, key, reason_field, only) = ("", false, "", "reason", None);
         Self {
             context,

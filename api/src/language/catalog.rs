@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::fmt;
 
+use quorate_wire::placeholder::{capture, fill};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-
-use super::placeholder::{capture, fill};
 
 /// Longer sentences and deeper parts stay English, because users control the size of an error.
 const SENTENCE_BYTES_MAX: usize = 2_048;

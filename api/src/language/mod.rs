@@ -7,10 +7,10 @@
 //! Never pass a user's text as a key or a sentence. Arguments are copied unchanged.
 
 mod catalog;
-mod placeholder;
 
 use std::sync::LazyLock;
 
+use quorate_wire::placeholder;
 use quorate_wire::view::ReasonView;
 
 use catalog::Catalog;

@@ -31,6 +31,7 @@ export const TASK_KEYS = [
   "count_items",
   "teardown_of",
   "may_skip",
+  "links",
   "when",
   "depends_on_past",
   "disabled",

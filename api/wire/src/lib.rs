@@ -24,6 +24,8 @@ pub mod error;
 pub mod graph;
 pub mod header;
 pub mod page;
+#[doc(hidden)]
+pub mod placeholder;
 pub mod pkce;
 #[doc(hidden)]
 pub mod read;

@@ -157,7 +157,7 @@ fn week(start: Option<&str>) -> Result<Period, Error> {
 }
 
 /// The run's time zone.
-fn zone(state: &State<'_, '_>) -> Zone {
+pub(crate) fn zone(state: &State<'_, '_>) -> Zone {
     let zone = state.lookup(ZONE);
     zone.and_then(|zone| zone.downcast_object_ref::<Zone>().cloned()).unwrap_or_default()
 }

@@ -31,6 +31,7 @@ pub const FILTERS: &[&str] = &[
     "day_of_year",
     "default",
     "dictsort",
+    "dolphin_placeholders",
     "e",
     "escape",
     "first",
@@ -92,6 +93,7 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("json", json);
     engine.add_filter("from_json", from_json);
     engine.add_filter("shell_quote", shell_quote);
+    engine.add_filter("dolphin_placeholders", crate::dolphin_filter::fill);
     date_filters::add(engine);
     engine.remove_filter("tojson");
     engine.remove_filter("pprint");

@@ -28,6 +28,9 @@ mod cron_words;
 mod date_filters;
 mod date_format;
 mod days;
+mod dolphin_filter;
+#[doc(hidden)]
+pub mod dolphin_time;
 mod engine;
 mod explain;
 mod filter;

@@ -2,11 +2,15 @@
 //! that their tasks write.
 
 mod cut_over;
+mod exact;
 mod projects;
 mod results;
 mod scripts;
 mod settings;
+mod shells;
 mod stand_in;
+mod waits;
+mod worker;
 
 use std::fs;
 use std::path::Path;
@@ -36,7 +40,7 @@ struct Rig {
 impl Rig {
     fn new(workflows: &[Value]) -> Self {
         let (gate, mut user) = (Gate::light(), User::new());
-        let server = Server::start_with(&mut user, &["--trust-namespace", "*"]);
+        let server = Server::start_with(&mut user, &["--trust-namespace", "*", "--group", "etl"]);
         let text = json!(workflows).to_string().replace("LEDGER", &user.file("ledger", ""));
         let dolphin = Dolphin::start(serde_json::from_str(&text).unwrap());
         Self { _server: server, user, dolphin, _gate: gate }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_expression::Zone;
-use quorate_test_support::site::{self, RecordedRequest, Site};
+use quorate_test_support::site::{RecordedRequest, Site};
 use serde_json::{Value, json};
 
 pub(super) const TOKEN: &str = "0123456789abcdef";
@@ -38,6 +38,8 @@ pub(super) struct State {
     pub(super) instances: Vec<Value>,
     /// The other paged lists, by route.
     pub(super) lists: BTreeMap<&'static str, Vec<Value>>,
+    /// The files of the resource center, by full name.
+    pub(super) resources: BTreeMap<String, &'static str>,
     /// The next second to fire.
     pub(super) next: u64,
     /// The code and the scheduled time of each fired instance.
@@ -147,6 +149,9 @@ impl State {
         if request.method != method || request.headers.get("token")? != TOKEN {
             return None;
         }
+        if path == "resources/download" {
+            return self.resources.get(query.get("fullName")?).map(|text| (*text).to_owned());
+        }
         let payload = match path.split('/').collect::<Vec<_>>()[..] {
             ["projects"] => {
                 let all = self.workflows.iter().map(|it| &it["processDefinition"]);
@@ -161,6 +166,9 @@ impl State {
             ["projects", "analysis", "command-state-count"] => json!([{"normalCount": 0}]),
             ["projects", code, ref rest @ ..] => {
                 self.project_route(code.parse().ok()?, rest, &query)?
+            }
+            ["resources", "list"] => {
+                self.resources.keys().map(|it| json!({"fullName": it})).collect()
             }
             ["monitor", kind] if kind == if self.is_renamed { "MASTER" } else { "masters" } => {
                 json!([{"lastHeartbeatTime": local(now())}])
@@ -198,7 +206,14 @@ impl Dolphin {
         let shared = Arc::clone(&state);
         let site = Site::start(move |request| {
             let reply = shared.lock().unwrap().respond(request);
-            reply.map_or_else(|| (404, Vec::new(), String::new()), |text| site::ok(&text))
+            let file = request
+                .path
+                .contains("/download")
+                .then(|| ("content-disposition", "attachment".to_owned()));
+            reply.map_or_else(
+                || (404, Vec::new(), String::new()),
+                |text| (200, Vec::from_iter(file), text),
+            )
         });
         Self { state, site }
     }

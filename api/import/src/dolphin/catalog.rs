@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use quorate_expression::dolphin_time::BUILT_IN_TIMES;
 use serde_json::Value;
 
+use super::environment::RunEnvironment;
 use super::fields::{self, Fields};
 use super::model::{Installation, Param, Task, Version, Workflow};
 use super::read::read_params;
@@ -16,13 +18,6 @@ use crate::password;
 
 /// Quorate's limit on the nesting of runs. No parameter travels further.
 const NESTING_MAX: usize = 10;
-
-/// The built-in parameters that depend only on the logical date.
-pub(super) const BUILT_IN_TIMES: [(&str, &str); 3] = [
-    ("system.biz.date", "ds | add_days(-1) | date(\"yyyyMMdd\")"),
-    ("system.biz.curdate", "ds_nodash"),
-    ("system.datetime", "run.logical_time | date(\"yyyyMMddHHmmss\")"),
-];
 
 /// One workflow and what is known about it.
 #[derive(Debug)]
@@ -52,6 +47,12 @@ pub(super) struct Entry<'a> {
     pub(super) params: BTreeMap<String, String>,
     /// The values that parents give to each name.
     pub(super) given: BTreeMap<String, Shape>,
+    /// The passwords that parents give to each name. `None` is any other value.
+    passwords: BTreeMap<String, BTreeSet<Option<&'a str>>>,
+    /// Whether a task runs it as a sub-workflow.
+    pub(super) is_called: bool,
+    /// The environments that its schedule and its parents give to its runs.
+    pub(super) run_environments: BTreeSet<RunEnvironment>,
 }
 
 impl<'a> Entry<'a> {
@@ -87,6 +88,9 @@ impl<'a> Entry<'a> {
             returned: BTreeSet::new(),
             params: BTreeMap::new(),
             given: BTreeMap::new(),
+            passwords: BTreeMap::new(),
+            is_called: false,
+            run_environments: [workflow.run_environment()].into(),
         }
     }
 
@@ -99,6 +103,11 @@ impl<'a> Entry<'a> {
         self.workflow.params.iter().rfind(|param| param.name == name)
     }
 
+    /// The password that all parents give to a name.
+    pub(super) fn inherited_password(&self, name: &str) -> Option<&'a str> {
+        *self.passwords.get(name).filter(|all| all.len() == 1)?.first()?
+    }
+
     /// Whether the whole value of a parameter is a password.
     pub(super) fn is_password(&self, param: &Param) -> bool {
         (password::is_sensitive(&param.name) || self.sensitive.contains(&param.name))
@@ -107,7 +116,7 @@ impl<'a> Entry<'a> {
             && text::names(&param.value).is_empty()
     }
 
-    fn has_password(&self, param: &Param) -> bool {
+    pub(super) fn has_password(&self, param: &Param) -> bool {
         let is_password = |token: &Token<'_>| matches!(token, Token::Password(_));
         self.is_password(param) || text::tokens(&param.value).iter().any(is_password)
     }
@@ -178,6 +187,7 @@ impl<'a> Catalog<'a> {
             catalog.add(workflow, home, taken);
         }
         catalog.exchange_params();
+        catalog.pass_environments();
         catalog.entries.iter_mut().for_each(Entry::choose_params);
         catalog
     }
@@ -262,6 +272,7 @@ impl<'a> Catalog<'a> {
                 let Some(child) = self.child(workflow, task) else { continue };
                 let returned = self.outputs(workflow, task).into_iter().map(|param| param.name);
                 self.entries[child].returned.extend(returned);
+                self.entries[child].is_called = true;
                 calls.push((parent, child));
                 offered.entry(parent).or_insert_with(|| self.output_shapes(workflow));
             }
@@ -292,8 +303,37 @@ impl<'a> Catalog<'a> {
                 Some((name.clone(), shape))
             };
             let given: Vec<_> = to.mentions.iter().filter_map(give).collect();
+            let passwords = |(name, _): &(String, bool)| {
+                let own = from.global(name).map(|it| from.is_password(it).then_some(&*it.value));
+                let all = own.map(|it| [it].into()).or_else(|| from.passwords.get(name).cloned());
+                (name.clone(), all.unwrap_or_else(|| BTreeSet::from([None])))
+            };
+            for (name, all) in Vec::from_iter(inherited.iter().map(passwords)) {
+                self.entries[child].passwords.entry(name).or_default().extend(all);
+            }
             self.entries[child].inherited.extend(inherited);
             self.entries[child].given.extend(given);
+        }
+    }
+
+    fn pass_environments(&mut self) {
+        let (mut calls, mut has_environments) = (Vec::new(), false);
+        for (parent, entry) in self.entries.iter().enumerate() {
+            let (workflow, run_environments) = (entry.workflow, &entry.run_environments);
+            let own = workflow.tasks.iter().map(|task| &task.environment);
+            has_environments |=
+                own.chain(run_environments.iter().flatten()).any(|it| !it.is_empty());
+            let call = |task| Some((parent, task, self.child(workflow, task)?));
+            calls.extend(workflow.tasks.iter().filter_map(call));
+        }
+        calls.retain(|&(.., child)| {
+            has_environments && self.entries[child].workflow.stored_as.is_none()
+        });
+        for &(parent, task, child) in calls.iter().cycle().take(calls.len() * NESTING_MAX) {
+            let Entry { workflow, run_environments, .. } = &self.entries[parent];
+            let passed = run_environments.iter().map(|run| workflow.passed_environment(task, run));
+            let passed = Vec::from_iter(passed);
+            self.entries[child].run_environments.extend(passed);
         }
     }
 
@@ -322,7 +362,7 @@ fn all_params(workflow: &Workflow) -> impl Iterator<Item = Param> {
     workflow.tasks.iter().flat_map(locals).chain(workflow.params.iter().cloned())
 }
 
-fn strings<'v>(value: &'v Value, found: &mut Vec<&'v str>) {
+pub(super) fn strings<'v>(value: &'v Value, found: &mut Vec<&'v str>) {
     match value {
         Value::String(text) => found.push(text),
         Value::Array(items) => items.iter().for_each(|item| strings(item, found)),

@@ -1,5 +1,5 @@
 //! The state of one workflow's conversion, and the things that its tasks refer to: secrets,
-//! resources and environments.
+//! resources and pools.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -24,7 +24,7 @@ const INLINE_LINES_MAX: usize = 40;
 #[derive(Default)]
 pub(super) struct Shared<'a> {
     secret_names: Unique,
-    /// Secret names by owner and password.
+    /// Secret names by kind and by password or other key.
     secrets: HashMap<(String, String), String>,
     pub(super) source_names: Unique,
     pub(super) connection_names: Unique,
@@ -32,9 +32,9 @@ pub(super) struct Shared<'a> {
     pub(super) sources: HashMap<String, (String, String)>,
     /// Resources by id and by path.
     resources: HashMap<String, &'a Resource>,
-    environment_names: Unique,
-    /// By code: the new name, the definition and the secrets that its script reads.
-    pub(super) environments: BTreeMap<String, (String, Map, Vec<String>)>,
+    pub(super) environment_names: Unique,
+    /// By code: the new name and the definition.
+    pub(super) environments: BTreeMap<String, (String, Map)>,
     pool_names: Unique,
     /// By id: the new name and the number of slots.
     pub(super) pools: BTreeMap<String, (String, u32)>,
@@ -128,7 +128,7 @@ impl<'a> Context<'_, 'a> {
         }
     }
 
-    /// Replaces a password with a secret. Within a workflow, equal passwords share one secret.
+    /// Replaces a password with a secret. Within a namespace, equal passwords share one secret.
     pub(super) fn secret(&mut self, password: &str, label: &str, purpose: String) -> String {
         if self.catalog.installation.is_live {
             match super::vault::secret_of(password) {
@@ -139,7 +139,7 @@ impl<'a> Context<'_, 'a> {
         let owner = self.scope.owner.as_ref().unwrap_or(&self.entry.name);
         let readable = owner.trim_start_matches(|c: char| !c.is_ascii_alphabetic());
         let wanted = format!("{} {label}", readable.chars().take(40).collect::<String>());
-        self.named_secret((owner.clone(), password.to_owned()), &wanted, purpose)
+        self.named_secret(("password".to_owned(), password.to_owned()), &wanted, purpose)
     }
 
     pub(super) fn named_secret(
@@ -182,6 +182,7 @@ impl<'a> Context<'_, 'a> {
     ) -> Result<String, String> {
         let found = self.find_resource(reference, all);
         let (path, content) = found.ok_or("a resource has no usable name")?;
+        self.scope.resources.insert(path.clone());
         let Some(content) = content else {
             self.notes.need(NeedKind::File, &path, "from the resource center");
             self.needs_work(format!(
@@ -198,11 +199,21 @@ impl<'a> Context<'_, 'a> {
                 "a password in {path} was replaced with ***; read it from a secret instead"
             ));
         }
-        let file =
-            if bytes.starts_with(b"#!") { File::executable(bytes) } else { File::new(bytes) };
+        let is_executable = self.workflow.since(3, 2, 1);
+        let file = if is_executable { File::executable(bytes) } else { File::new(bytes) };
         self.files.insert(path.clone(), file);
         self.listed.insert(path.clone());
         Ok(path)
+    }
+
+    /// Ships the resources of the current task, except those that became a part of it.
+    pub(super) fn resources(&mut self, params: &Fields) -> Result<(), String> {
+        let all = params.objects("resourceList");
+        for resource in all.iter().skip(self.scope.shipped_resources) {
+            self.resource(resource, &all)?;
+        }
+        self.scope.shipped_resources = all.len();
+        Ok(())
     }
 
     /// Writes a long script to a file, and returns the path.
@@ -214,43 +225,6 @@ impl<'a> Context<'_, 'a> {
         // `sql.file` is shipped without being listed.
         self.listed.extend((extension != "sql").then_some(folder));
         Some(path)
-    }
-
-    /// Returns the new name of an environment, and the secrets that its script reads.
-    pub(super) fn environment(&mut self, code: &str) -> (String, Vec<String>) {
-        if let Some(name) = self.stored_name("environments", code) {
-            let secrets =
-                fields::list(&self.catalog.installation.stored_ids["environment_secrets"][code]);
-            return (name, secrets.iter().map(fields::text).collect());
-        }
-        let known = self.catalog.installation.environments.get(code);
-        let script = known.map(|one| one.script.replace("\r\n", "\n")).unwrap_or_default();
-        let name = self.shared.environments.get(code).map(|(name, ..)| name.clone());
-        let name = name.unwrap_or_else(|| {
-            let name = known.map_or_else(|| format!("environment-{code}"), |one| one.name.clone());
-            self.shared.environment_names.claim(&names::workflow(&name))
-        });
-        let (mut definition, mut secrets) = (Map::new(), Vec::new());
-        if script.trim().is_empty() {
-            let purpose = "its script is not in the input; add it as `setup` in the project file";
-            self.notes.need(NeedKind::Environment, &name, purpose);
-            self.needs_work(format!("the environment {name} is empty until you add its script"));
-            definition.set("env", Map::new());
-        } else {
-            self.scope.owner = Some(name.clone());
-            let setup = crate::password::hide_in_shell(&script, &mut |password| {
-                let purpose = format!("a password in the environment {name}");
-                let secret = self.secret(password, "password", purpose);
-                secrets.push(secret.clone());
-                secret
-            });
-            self.scope.owner = None;
-            definition.set("setup", setup);
-        }
-        self.shared
-            .environments
-            .insert(code.to_owned(), (name.clone(), definition, secrets.clone()));
-        (name, secrets)
     }
 
     /// Returns the name of the pool for a task group.

@@ -99,6 +99,11 @@ fn sort(context: &mut Context<'_, '_>, properties: &[Fields]) -> Result<[Map; 3]
         }
         maps[at].set(name, value.template());
     }
+    let names =
+        properties.iter().filter(|it| it.variant("httpParametersType", &PLACES) != "HEADERS");
+    if !names.map(|it| it.word("prop")).is_sorted() {
+        context.note("the parameters are sent in the order of their names");
+    }
     Ok(maps)
 }
 

@@ -42,7 +42,16 @@ impl Node {
     }
 
     fn number(&self) -> String {
-        if self.kind == Kind::Number { self.code.clone() } else { format!("{} | float", self.code) }
+        match self.kind {
+            Kind::Number => self.code.clone(),
+            Kind::Text => format!("{} | float", self.or_zero()),
+            Kind::Bool | Kind::NumberText => format!("{} | float", self.code),
+        }
+    }
+
+    /// An empty string is 0.
+    fn or_zero(&self) -> String {
+        format!("({} | trim or \"0\")", self.code)
     }
 
     /// JavaScript compares two strings as text, even if both look like numbers.
@@ -69,7 +78,7 @@ impl Node {
 
 pub(super) fn translate(context: &mut Context<'_, '_>, condition: &str) -> Result<String, String> {
     let shown = text::redact(condition);
-    let mut parser = Parser { context, rest: condition, depth: 0 };
+    let mut parser = Parser { context, rest: condition, depth: 0, numbers: Vec::new() };
     let node = Some(()).filter(|()| condition.len() <= BYTES_MAX && shown == condition);
     let node = node.and_then(|()| parser.binary(0));
     let is_whole = matches!(parser.rest.trim(), "" | ";");
@@ -84,6 +93,8 @@ struct Parser<'p, 'c, 'a> {
     context: &'p mut Context<'c, 'a>,
     rest: &'p str,
     depth: usize,
+    /// The strings that are read as numbers, and that no comparison has checked yet.
+    numbers: Vec<String>,
 }
 
 impl<'p> Parser<'p, '_, '_> {
@@ -100,18 +111,46 @@ impl<'p> Parser<'p, '_, '_> {
 
     fn binary(&mut self, level: usize) -> Option<Node> {
         let Some(operators) = LEVELS.get(level) else { return self.unary() };
+        let unchecked = self.numbers.len();
         let mut left = self.binary(level + 1)?;
         while let Some(operator) = operators.iter().find(|operator| self.eat(operator)) {
             let right = self.binary(level + 1)?;
             left = self
                 .combine(&left, operator, &right)
+                .map(|node| self.guarded(node, operator, unchecked))
                 .filter(|it| it.code.len() <= 4 * BYTES_MAX)?;
         }
         Some(left)
     }
 
+    /// JavaScript reads a string such as `null` as NaN, for which only `!=` is true. Quorate would
+    /// fail, so a comparison first checks the strings from position `from` on.
+    fn guarded(&mut self, node: Node, operator: &str, from: usize) -> Node {
+        if node.kind != Kind::Bool || self.numbers.len() == from {
+            return node;
+        }
+        // `float` alone would accept `nan` and `true`.
+        let check = |text| {
+            format!("{text} | float(\"\") != \"\" and {text} | trim(\"0123456789.eE+-\") == \"\"")
+        };
+        let checks = Vec::from_iter(self.numbers.drain(from..).map(check)).join(" and ");
+        Node::new(
+            Kind::Bool,
+            format!("({} if {checks} else {})", node.code, operator.starts_with('!')),
+        )
+    }
+
+    fn read_as_numbers(&mut self, nodes: &[&Node]) {
+        let texts = nodes.iter().filter(|node| node.kind == Kind::Text);
+        self.numbers.extend(texts.map(|node| node.or_zero()));
+    }
+
     fn combine(&mut self, left: &Node, operator: &str, right: &Node) -> Option<Node> {
         let has = |kind: Kind| left.kind == kind || right.kind == kind;
+        let is_order = operator.starts_with(['<', '>']) && left.kind != right.kind;
+        if is_order || matches!(operator, "-" | "*" | "/" | "%") {
+            self.read_as_numbers(&[left, right]);
+        }
         Some(match operator {
             "||" | "&&" if left.kind == Kind::Bool && right.kind == Kind::Bool => {
                 let word = if operator == "||" { "or" } else { "and" };
@@ -152,10 +191,7 @@ impl<'p> Parser<'p, '_, '_> {
         let operand = |node: &Node, other: &Node| match node.kind {
             // JavaScript compares a string with a boolean as numbers, so `"true" == true` is false.
             Kind::Bool if is_quoted && other.kind == Kind::Text => format!("({}) | int", node.code),
-            // An empty string is 0.
-            Kind::Text if is_quoted && other.kind != Kind::Text => {
-                format!("({} | trim or \"0\")", node.code)
-            }
+            Kind::Text if is_quoted && other.kind != Kind::Text => node.or_zero(),
             Kind::NumberText if other.kind != Kind::Number => node.number(),
             Kind::Text
                 if is_ordered && other.kind == Kind::Text && !other.code.starts_with('"') =>

@@ -1,8 +1,18 @@
-//! The bash code that starts a script as DolphinScheduler does, and reads its `setValue` markers.
+//! The bash code that starts a script as DolphinScheduler does: in a folder that holds only its own
+//! resources, after its environment, and with a reader for its `setValue` markers.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::context::Context;
+use super::environment::EVALUATE;
+use super::task::Body;
+use super::text::escape;
 use crate::names;
 use crate::output::shell_quote;
+use crate::yaml::Map;
+
+/// The folder of a task whose workflow ships files for other tasks.
+const FOLDER: &str = ".task";
 
 /// The output that says that a script printed a marker. Before 3.2.2, the declared values of the
 /// `OUT` parameters apply only if it printed none.
@@ -62,19 +72,78 @@ pub(super) fn output_reader(context: &Context<'_, '_>) -> Option<String> {
     ))
 }
 
-/// Returns code that runs the script at `path`, a shell word, with `program`. With `copy`, it runs
-/// a copy of that name in the working directory, where DolphinScheduler keeps the script beside its
-/// resources.
-pub(super) fn launch(
-    context: &Context<'_, '_>,
-    program: &str,
-    path: &str,
-    copy: Option<&str>,
-) -> String {
-    let start = match copy {
-        Some(name) => format!("cp {path} {name} && exec {program} \"$PWD/{name}\""),
-        None => format!("exec {program} {path}"),
-    };
-    let code = output_reader(context).unwrap_or_default() + &start;
-    if code.contains('\n') { code + "\n" } else { code }
+/// The start of a script. The code is written once the files of all tasks are known.
+#[derive(Debug, Default)]
+pub(super) struct Launch {
+    /// The interpreter, as shell text.
+    pub(super) program: String,
+    /// The shipped file that holds the script, if `run` does not.
+    pub(super) file: Option<String>,
+    /// The name of a copy of the script in the task's folder, where DolphinScheduler keeps it.
+    pub(super) copy: Option<&'static str>,
+    pub(super) reader: Option<String>,
+    /// The code that comes before the environment, if that runs in the parent of the interpreter.
+    pub(super) parent: Option<&'static str>,
+    /// The paths of the task's resources.
+    pub(super) resources: BTreeSet<String>,
+    /// The script, with the defaults of its values.
+    pub(super) outline: String,
+    pub(super) is_shell: bool,
+}
+
+impl Launch {
+    /// Sets `workdir`, `shell` and `run`. `shipped` has the paths of all files of the workflow.
+    pub(super) fn write(&self, shipped: &BTreeSet<String>, body: &mut Body) {
+        let has_folder = !shipped.is_subset(&self.resources);
+        let mut code = if has_folder { self.moves() } else { String::new() };
+        let shipped = |path: &String| format!("\"$QUORATE_PROJECT_DIR\"/{}", shell_quote(path));
+        let mut path = self.file.as_ref().map_or_else(|| "\"$0\"".to_owned(), shipped);
+        if let Some(name) = self.copy {
+            code += &format!("cp {path} {name} || exit\n");
+            path = format!("\"$PWD/{name}\"");
+        }
+        code.extend(self.reader.as_deref());
+        let program = &self.program;
+        code += &match self.parent {
+            None => format!("exec {program} {path}"),
+            Some(head) => {
+                // The environment may replace PATH.
+                let program = if program == "bash" { "\"$BASH\"" } else { program };
+                let parent = format!("{head}{EVALUATE}\n{program} \"$0\"");
+                let is_alone = code.is_empty() && self.file.is_none();
+                if is_alone {
+                    parent
+                } else {
+                    format!("exec bash -c {} {path}", shell_quote(&parent))
+                }
+            }
+        };
+        body.is_plain_bash = self.file.is_some() || code == "exec bash \"$0\"";
+        let code = escape(&if code.contains('\n') { code + "\n" } else { code });
+        let mut keys = Map::new();
+        keys.set_nonempty("workdir", has_folder.then_some(FOLDER));
+        if self.file.is_some() {
+            body.keys.set("run", code);
+        } else if !body.is_plain_bash {
+            keys.set("shell", vec!["bash", "-c", &code]);
+        }
+        keys.extend(std::mem::take(&mut body.keys));
+        body.keys = keys;
+    }
+
+    /// Code that moves the resources into the task's folder. Each attempt has its own copy of them.
+    fn moves(&self) -> String {
+        let mut by_folder = BTreeMap::<_, Vec<_>>::new();
+        for path in &self.resources {
+            let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+            by_folder.entry(folder).or_default().push(shell_quote(&format!("../{path}")));
+        }
+        let line = |(folder, paths): (&str, Vec<String>)| {
+            let to = shell_quote(&format!("./{folder}"));
+            let create =
+                if folder.is_empty() { String::new() } else { format!("mkdir -p {to} && ") };
+            format!("{create}mv {} {to} || exit\n", paths.join(" "))
+        };
+        by_folder.into_iter().map(line).collect()
+    }
 }

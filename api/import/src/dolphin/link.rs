@@ -5,6 +5,7 @@ use quorate_model::Access;
 use super::branch::is_or;
 use super::catalog::{Entry, child_code};
 use super::context::Context;
+use super::environment::is_default_group;
 use super::fields::{self, Fields};
 use super::model::{Task, Version};
 use super::task::{Body, Converted, is_stopped_on_timeout};
@@ -35,11 +36,15 @@ const WINDOWS: [(&str, &str); 25] = [
     ("lastSunday", "last_sunday"),
     ("thisMonth", "this_month"),
     ("thisMonthBegin", "this_month_begin"),
-    ("thisMonthEnd", "this_month_end"),
+    // DolphinScheduler computes the first day for this period too.
+    ("thisMonthEnd", "this_month_begin"),
     ("lastMonth", "last_month"),
     ("lastMonthBegin", "last_month_begin"),
     ("lastMonthEnd", "last_month_end"),
 ];
+
+/// DolphinScheduler waits without a limit, and a `wait` would end after a week.
+const NO_TIMEOUT: &str = "3650d";
 
 pub(super) fn sub_workflow(
     context: &mut Context<'_, '_>,
@@ -74,18 +79,42 @@ pub(super) fn sub_workflow(
     }
     let own = child.workflow.params.iter().map(|param| &param.name);
     for name in own.chain(child.inherited.keys()).filter(|name| !child.params.contains_key(*name)) {
-        if context.entry.global(name).is_some() || context.entry.inherited.contains_key(name) {
+        let shares_secret = child.inherited_password(name).is_some();
+        let is_given =
+            context.entry.global(name).is_some() || context.entry.inherited.contains_key(name);
+        if is_given && !shares_secret {
             context.changed(format!(
                 "`{name}` is not passed; {} uses its own value or secret",
                 child.name
             ));
         }
     }
+    context.pass_environment(task, child, &mut passed);
+    report_run_settings(context, child);
     let name = context.reach(child, Access::Call);
     if passed.is_empty() {
         return Ok(Body::of("workflow", name));
     }
     Ok(Body::of("workflow", Map::new().with("name", name).with("params", passed)))
+}
+
+/// In DolphinScheduler, a sub-workflow runs with the settings of its parent. Here it has its own.
+fn report_run_settings(context: &mut Context<'_, '_>, child: &Entry<'_>) {
+    let [own, theirs] = [context.workflow, child.workflow].map(|workflow| {
+        let schedule = workflow.schedule.clone().unwrap_or_default();
+        let tenant = if schedule.tenant == "default" { String::new() } else { schedule.tenant };
+        let group = Some(schedule.worker_group).filter(|group| !is_default_group(group));
+        (tenant, schedule.end_on_failure, group)
+    });
+    for (differs, setting) in [
+        (own.0 != theirs.0, "the tenant"),
+        (own.1 != theirs.1 && child.workflow.tasks.len() > 1, "the failure strategy"),
+        (theirs.2.is_some() && own.2 != theirs.2, "the worker group"),
+    ] {
+        if differs {
+            context.changed(format!("the sub-workflow does not inherit {setting} of this run"));
+        }
+    }
 }
 
 /// Names a workflow that is not in the input. The task fails until a workflow has that name.
@@ -116,7 +145,8 @@ pub(super) fn dependent(context: &mut Context<'_, '_>, params: &Fields, task: &T
     let mut wait = combine(groups, is_or(&dependence)).ok_or("it waits for nothing")?;
     let policy = dependence.variant("failurePolicy", &["", "DEPENDENT_FAILURE_WAITING"]);
     dependence.ignore(&["checkInterval", "failureWaitingTime"]);
-    if policy == "DEPENDENT_FAILURE_WAITING" || task.retries > 0 {
+    let is_patient = policy == "DEPENDENT_FAILURE_WAITING" || task.retries > 0;
+    if is_patient {
         wait.set("on_failure", "wait");
         context.changed(
             "after an awaited run fails, the task waits for a rerun until its timeout, instead of \
@@ -126,13 +156,9 @@ pub(super) fn dependent(context: &mut Context<'_, '_>, params: &Fields, task: &T
     if task.timeout > 0 && is_stopped_on_timeout(task) {
         wait.set("timeout", duration(task.timeout.saturating_mul(60)));
     } else {
-        context
-            .changed("the task waits for at most a week; set `timeout` in `wait` to change that");
+        // Only the timeout ends a wait for a failed run that is never rerun.
+        wait.set("timeout", if is_patient { "7d" } else { NO_TIMEOUT });
     }
-    context.changed(
-        "a period requires every scheduled time of the awaited workflow; `edition: 1` requires \
-         the newest run of each hour or day instead",
-    );
     context.report_unknown(&dependence.unread());
     context.uses_time = true;
     Ok(Body::of("wait", wait))
@@ -181,19 +207,23 @@ fn term(context: &mut Context<'_, '_>, item: &Fields) -> Result<Map, String> {
         "logical_time",
         window.ok_or_else(|| format!("the period {period:?} is unknown"))?,
     );
+    term.set("require", "latest");
     match period.as_str() {
         "last24Hours" => {
             context.changed("`last_24_hours` ends at the current hour, not at midnight")
         }
         "thisMonthEnd" => {
-            context.changed("`this_month_end` is the last day of the month, not the first")
+            context.note("as in DolphinScheduler, `thisMonthEnd` is the first day of the month")
         }
         _ => {}
     }
-    if other.is_some_and(|other| std::ptr::eq(other.workflow, context.workflow))
-        && period != "today"
-    {
-        context.changed("the first run also waits for earlier runs; skip this task in that run");
+    if other.is_some_and(|other| std::ptr::eq(other.workflow, context.workflow)) {
+        if matches!(&*period, "currentHour" | "today" | "thisWeek" | "thisMonth") {
+            context.needs_work("a run does not count for its own wait; use `needs` instead");
+        } else {
+            context
+                .changed("the first run also waits for earlier runs; skip this task in that run");
+        }
     }
     if item.flag("parameterPassing") {
         context

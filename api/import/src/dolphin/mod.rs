@@ -10,8 +10,10 @@ mod branch;
 mod catalog;
 mod context;
 mod datax;
+mod environment;
 mod fields;
 mod graph;
+mod hazard;
 mod http;
 mod javascript;
 mod kubernetes;
@@ -37,7 +39,6 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod text;
-mod time;
 mod tools;
 mod upstream;
 mod vault;

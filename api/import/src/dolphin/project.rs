@@ -22,6 +22,11 @@ impl Workflow {
         self.code == self.name && self.project_code == self.project_name
     }
 
+    /// Whether it has a schedule, and not only the settings of runs.
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.schedule.as_ref().is_some_and(|schedule| !schedule.crontab.is_empty())
+    }
+
     /// Whether its codes are those by which DolphinScheduler's API knows it.
     pub(super) fn has_codes(&self) -> bool {
         self.version != Version::V1 && !self.refers_by_name()
@@ -117,11 +122,10 @@ pub(super) fn declare(
         if !home.is_empty() {
             home.clone_into(&mut settings.namespace);
         }
-        for (code, (name, definition, secrets)) in shared.environments {
-            if !secrets.is_empty() {
-                ids["environment_secrets"][&code] = secrets.into();
+        for (code, (name, definition)) in shared.environments {
+            if !code.is_empty() {
+                ids["environments"][code] = name.as_str().into();
             }
-            ids["environments"][code] = name.as_str().into();
             settings.environments.insert(name, definition);
         }
         for (id, (name, slots)) in shared.pools {

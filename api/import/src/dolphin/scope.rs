@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::catalog::{BUILT_IN_TIMES, locals};
+use quorate_expression::dolphin_time::{self as time, BUILT_IN_TIMES, TIME_BYTES_MAX};
+
+use super::catalog::locals;
 use super::context::Context;
 use super::model::{Param, Version};
 use super::shape::{Input, Shape};
 use super::text::{self, Part, Text, Token};
-use super::time;
 use crate::report::NeedKind;
 use crate::{names, password};
 
@@ -36,8 +37,10 @@ pub(super) struct Scope {
     pub(super) extra: Vec<(String, Text)>,
     /// The environment that a new secret belongs to, instead of the workflow.
     pub(super) owner: Option<String>,
-    /// How many of the task's first resources became part of the task, and need not be shipped.
-    pub(super) inlined_resources: usize,
+    /// How many of the task's first resources are shipped, or became part of the task.
+    pub(super) shipped_resources: usize,
+    /// The paths of the task's resources.
+    pub(super) resources: BTreeSet<String>,
     /// The reason why the task cannot be converted.
     pub(super) fault: Option<String>,
     /// The parameters that are being expanded. A local parameter may refer to a weaker one with
@@ -184,7 +187,8 @@ impl Context<'_, '_> {
     fn time(&mut self, source: &str) -> Option<Text> {
         let inner = self.expand(source);
         let expression = match (inner.constant(), inner.parts.as_slice()) {
-            (Some(constant), _) => time::translate(constant).filter(|_| constant.len() <= 200),
+            (Some(constant), _) if constant.len() > TIME_BYTES_MAX => None,
+            (Some(constant), _) => time::translate(constant),
             (None, [Part::Literal(head), Part::Value(days)]) => time::with_days(head, days),
             (None, _) => None,
         };
@@ -196,9 +200,31 @@ impl Context<'_, '_> {
                 "`$[{shown}]` uses ISO 8601 weeks and English names, not the server's locale"
             ));
         }
-        self.uses_time |= expression.is_some();
+        if expression.is_some() {
+            self.use_time(inner.constant().is_some_and(time::has_time_of_day));
+        }
         let shape = Shape::of_time(inner.constant().unwrap_or(source));
         Some(self.tracked(expression?, Input { shape, ..Input::default() }))
+    }
+
+    /// Records that a value depends on the logical date, and reports where DolphinScheduler reads
+    /// the clock instead.
+    fn use_time(&mut self, has_time_of_day: bool) {
+        self.uses_time = true;
+        let (workflow, entry) = (self.workflow, self.entry);
+        let is_manual = !workflow.is_scheduled() && !entry.is_called;
+        let has_no_params = self.declarations().next().is_none()
+            && self.producers.is_empty()
+            && entry.inherited.is_empty();
+        let is_31 = workflow.since(3, 1, 0) && !workflow.since(3, 2, 0);
+        if self.scope.task.is_some() && is_manual && has_time_of_day {
+            self.changed("in a manual run, the time of day is the run's start, not the task's");
+        } else if self.scope.task.is_some() && !is_manual && is_31 && has_no_params {
+            self.changed(
+                "times follow the logical date; DolphinScheduler 3.1 reads the clock in a task \
+                 without parameters, even in a backfill",
+            );
+        }
     }
 
     /// Finds the value of a name.
@@ -247,7 +273,7 @@ impl Context<'_, '_> {
     }
 
     /// The project, global and local parameters, from weakest to strongest.
-    fn declarations(&self) -> impl DoubleEndedIterator<Item = &Param> {
+    pub(super) fn declarations(&self) -> impl DoubleEndedIterator<Item = &Param> {
         let project = self.catalog.installation.project_params.get(&self.workflow.project_code);
         project.into_iter().flatten().chain(&self.workflow.params).chain(&self.scope.locals)
     }
@@ -427,7 +453,9 @@ impl Context<'_, '_> {
         }
         if self.entry.inherited.contains_key(name) {
             let purpose = format!("the value of {name}, which the parent workflow passed");
-            let text = Text::secret(self.secret(&format!("${{{name}}}"), &label(name), purpose));
+            let unknown = format!("${{{name}}} of {}", self.entry.name);
+            let password = self.entry.inherited_password(name).unwrap_or(&unknown);
+            let text = Text::secret(self.secret(password, &label(name), purpose));
             return Some(Resolved { text, kind: String::new(), origin });
         }
         self.inline(param?, origin)
@@ -455,7 +483,7 @@ impl Context<'_, '_> {
             ));
         }
         if let Some((_, expression)) = BUILT_IN_TIMES.iter().find(|(other, _)| *other == name) {
-            self.uses_time = true;
+            self.use_time(name == "system.datetime");
             return Some(Resolved::built_in(Text::value(*expression)));
         }
         let task = self.scope.task.map(|at| self.task(at));

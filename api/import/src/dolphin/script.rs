@@ -2,8 +2,9 @@
 
 use super::catalog::locals;
 use super::context::Context;
+use super::environment::{EVALUATE, IN_TASK};
 use super::fields::Fields;
-use super::launcher::{launch, output_reader};
+use super::launcher::{Launch, output_reader};
 use super::model::Param;
 use super::shell;
 use super::task::{Body, Converted};
@@ -31,25 +32,51 @@ exec(load())"#;
 /// The ways in which a script finds its own folder.
 const OWN_PATH: [&str; 6] = ["$0", "${0", "BASH_SOURCE", "__file__", "argv[0]", "sys.path"];
 
-/// Converts a script that DolphinScheduler runs with `bash` and no options.
-pub(super) fn shell(context: &mut Context<'_, '_>, source: &str) -> Converted {
-    let mut source = unix_lines(source)?;
-    // Up to 3.1, the script is a file of its own. Later it follows a header, which sets BASEDIR.
-    let has_header = context.workflow.since(3, 2, 0);
+pub(super) fn shell(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
+    context.resources(params)?;
+    let source = params.text("rawScript");
+    if context.workflow.since(3, 2, 0) {
+        return command(context, &source);
+    }
+    // Up to 3.1, the script is a file of its own, which the shell of the environment starts.
+    let source = unix_lines(&source)?;
     let first = source.lines().next().and_then(|line| line.strip_prefix("#!"));
-    let words = first.filter(|_| !has_header).unwrap_or("bash").split_whitespace();
-    let program = words.map(shell_quote).collect::<Vec<_>>().join(" ");
-    let is_bash = matches!(&*program, "" | "bash" | "/bin/bash" | "/usr/bin/env bash");
-    if has_header && source.contains("BASEDIR") {
+    let words = first.unwrap_or("bash").split_whitespace();
+    let mut program = words.map(shell_quote).collect::<Vec<_>>().join(" ");
+    if matches!(&*program, "" | "/bin/bash" | "/usr/bin/env bash") {
+        "bash".clone_into(&mut program);
+    }
+    let mut body = Body::default();
+    let is_shell = program.split([' ', '/']).any(|word| matches!(word, "sh" | "bash"));
+    let script =
+        if is_shell { shell::fill(context, &source, &mut body)? } else { context.expand(&source) };
+    let launch =
+        Launch { program, is_shell, parent: parent(context, &source), ..Launch::default() };
+    Ok(start(context, launch, (&script, "sh"), body))
+}
+
+/// Converts code that DolphinScheduler appends to a header and to the environment, and runs with
+/// `bash` and no options.
+pub(super) fn command(context: &mut Context<'_, '_>, source: &str) -> Converted {
+    let mut source = unix_lines(source)?;
+    if context.has_environment() {
+        source.insert_str(0, &format!("BASEDIR=$PWD; {EVALUATE}\n"));
+    } else if source.contains("BASEDIR") || !context.scope.resources.is_empty() {
         source.insert_str(0, "BASEDIR=$PWD\n");
     }
     let mut body = Body::default();
-    let is_shell = is_bash || program.split([' ', '/']).any(|word| matches!(word, "sh" | "bash"));
-    let script =
-        if is_shell { shell::fill(context, &source, &mut body)? } else { context.expand(&source) };
-    let copy = OWN_PATH.iter().any(|word| source.contains(word)).then_some(".task.sh");
-    start(context, if is_bash { "bash" } else { &program }, (&script, "sh"), copy, &mut body);
-    Ok(body)
+    let script = shell::fill(context, &source, &mut body)?;
+    let launch = Launch { program: "bash".to_owned(), is_shell: true, ..Launch::default() };
+    Ok(start(context, launch, (&script, "sh"), body))
+}
+
+/// The value of [`Launch::parent`] for a script that is a file of its own.
+fn parent(context: &Context<'_, '_>, source: &str) -> Option<&'static str> {
+    context.has_environment().then_some(if source.contains("${system.task.execute.path}") {
+        "export param_directory=$PWD; BASEDIR=$PWD; "
+    } else {
+        "BASEDIR=$PWD; "
+    })
 }
 
 fn unix_lines(source: &str) -> Result<String, String> {
@@ -59,25 +86,27 @@ fn unix_lines(source: &str) -> Result<String, String> {
     Ok(source.replace("\r\n", "\n"))
 }
 
-/// Sets `shell` and `run`.
+/// Completes the launch of a script, and adds it to `body`.
 fn start(
     context: &mut Context<'_, '_>,
-    program: &str,
+    mut launch: Launch,
     (script, extension): (&Text, &str),
-    copy: Option<&str>,
-    body: &mut Body,
-) {
-    if let Some(path) = context.script_file(script, extension) {
-        body.is_plain_bash = true;
-        let code = launch(context, program, &shell_quote(&path), copy);
-        return body.keys.set("run", text::escape(&code));
-    }
-    body.is_plain_bash = program == "bash" && copy.is_none() && context.outputs().is_empty();
-    if !body.is_plain_bash {
-        let code = text::escape(&launch(context, program, "\"$0\"", copy));
-        body.keys.set("shell", vec!["bash", "-c", &code]);
-    }
+    mut body: Body,
+) -> Body {
+    launch.outline = context.with_defaults(script);
+    let environment = context.environment_scripts().unwrap_or_default();
+    let finds_folder = |code: &str| OWN_PATH.iter().any(|word| code.contains(word));
+    // Python searches the script's folder for modules, and a sourced resource may read `$0`.
+    let needs_copy = finds_folder(&launch.outline)
+        || finds_folder(&environment)
+        || !context.scope.resources.is_empty();
+    launch.copy = needs_copy.then_some(if extension == "py" { ".task.py" } else { ".task.sh" });
+    launch.file = context.script_file(script, extension);
+    launch.reader = output_reader(context);
+    launch.resources.clone_from(&context.scope.resources);
     body.keys.set("run", block(script));
+    body.env.set_nonempty(IN_TASK, context.has_environment().then_some("1"));
+    Body { launch: Some(launch), ..body }
 }
 
 pub(super) fn python(context: &mut Context<'_, '_>, params: &Fields) -> Converted {
@@ -95,17 +124,15 @@ pub(super) fn python(context: &mut Context<'_, '_>, params: &Fields) -> Converte
         source.insert_str(0, "# coding: utf-8\n");
     }
     context.needs_program("python3");
+    context.resources(params)?;
     let mut body = Body::default();
     let script = python_text(context, &source, &mut body.secrets);
     let mut program = format!("${{{variable}:-python3}}");
     if !body.secrets.is_empty() {
         program = format!("{program} -c {}", shell_quote(PYTHON_WITH_SECRETS));
     }
-    // Python searches the script's folder for modules.
-    let needs_folder = !params.list("resourceList").is_empty()
-        || OWN_PATH.iter().any(|word| source.contains(word));
-    start(context, &program, (&script, "py"), needs_folder.then_some(".task.py"), &mut body);
-    Ok(body)
+    let launch = Launch { program, parent: parent(context, ""), ..Launch::default() };
+    Ok(start(context, launch, (&script, "py"), body))
 }
 
 /// Expands a Python script. Outside a string or a comment, `password=name` is only a variable.

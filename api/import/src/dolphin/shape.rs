@@ -106,6 +106,19 @@ impl Context<'_, '_> {
         Shape { may_be_empty, ..whole }
     }
 
+    /// The text with the default of each value, or a digit if it has no constant one.
+    pub(super) fn with_defaults(&self, text: &Text) -> String {
+        let piece = |part: &Part| match part {
+            Part::Literal(text) => text.clone(),
+            Part::Value(expression) => {
+                let default = self.input(expression).default;
+                default.as_ref().and_then(Text::constant).unwrap_or("0").to_owned()
+            }
+            Part::Secret(name) => name.clone(),
+        };
+        text.parts.iter().map(piece).collect()
+    }
+
     /// Reports a task's output that is passed as data where DolphinScheduler runs it as code.
     pub(super) fn report_open(&mut self, input: &Input) {
         if input.shape.is_open {

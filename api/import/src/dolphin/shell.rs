@@ -19,6 +19,9 @@ const DIRECTORY: &str = "PWD";
 /// How far the text around a value is examined.
 const WORD_BYTES_MAX: usize = 200;
 
+/// The words of a command that sets the variables which follow.
+const SETTERS: [&str; 7] = ["for", "getopts", "mapfile", "read", "readarray", "unset", "-v"];
+
 /// How the shell reads a position in a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quoting {
@@ -41,8 +44,8 @@ pub(super) fn fill(
     let expanded = expand(context, &source);
     let outline: String = expanded.parts.iter().map(outline_of).collect();
     let is_for_read = |rest: &str| rest.split(' ').nth(1) == Some("read");
-    let (quoting, sets_separator) =
-        (scan(&outline), !outline.split("IFS=").skip(1).all(is_for_read));
+    let all = format!("{outline}\n{}", sourced(context));
+    let (quoting, sets_separator) = (scan(&outline), !all.split("IFS=").skip(1).all(is_for_read));
     let (mut script, mut at) = (Text::default(), 0);
     for part in expanded.parts {
         let before = &outline[outline.floor_char_boundary(at - at.min(WORD_BYTES_MAX))..at];
@@ -90,6 +93,33 @@ pub(super) fn fill(
     Ok(script)
 }
 
+/// The other code that may run in the script's shell.
+fn sourced(context: &Context<'_, '_>) -> String {
+    context.environment_scripts().unwrap_or_default() + &context.resource_code("")
+}
+
+/// The script with spaces in place of its quoted text, escapes and comments. A script whose quotes
+/// are not understood keeps its text.
+pub(super) fn commands(script: &str) -> String {
+    keep(script, &[Quoting::None])
+}
+
+/// Like [`commands`], but keeps all text in which the shell expands variables.
+pub(super) fn expansions(script: &str) -> String {
+    keep(script, &[Quoting::None, Quoting::Double])
+}
+
+fn keep(script: &str, places: &[Quoting]) -> String {
+    let (quoting, mut is_escaped) = (scan(script), false);
+    let is_unclear = quoting.iter().all(|place| *place == Quoting::Verbatim);
+    let shown = |(at, c): (usize, char)| {
+        let is_kept = !is_escaped && (c == '\n' || is_unclear || places.contains(&quoting[at]));
+        is_escaped = is_kept && c == '\\';
+        if is_kept && !is_escaped { c } else { ' ' }
+    };
+    script.char_indices().map(shown).collect()
+}
+
 /// Outside single quotes, bash refuses `${setValue(...)}`, so such a marker gets its other spelling.
 fn with_printable_markers(context: &mut Context<'_, '_>, source: &str) -> String {
     let (quoting, mut script, mut from) = (scan(source), String::new(), 0);
@@ -122,7 +152,7 @@ fn expand(context: &mut Context<'_, '_>, source: &str) -> Text {
     let (quoting, markers) = (scan(source), text::markers(source));
     let (mut script, mut at, mut undefined) = (Text::default(), 0, BTreeSet::new());
     if source.contains("${system.task.execute.path}") {
-        script.push_str("param_directory=$PWD\n");
+        script.push_str("param_directory=${param_directory:-$PWD}\n");
     }
     for token in text::tokens(source) {
         let (written, place) = (token.source(), quoting[at]);
@@ -149,7 +179,8 @@ fn expand(context: &mut Context<'_, '_>, source: &str) -> Text {
             Token::Literal(_) | Token::Time(_) | Token::Password(_) => context.expand_token(token),
         });
     }
-    for name in undefined.into_iter().filter(|name| !is_assigned(source, name)) {
+    let all = format!("{source}\n{}", sourced(context));
+    for name in undefined.into_iter().filter(|name| !is_assigned(&all, name)) {
         context.report_undefined(name);
     }
     script
@@ -196,7 +227,10 @@ fn ascii(name: &str) -> String {
 }
 
 /// The text before and after each occurrence of a whole word.
-fn occurrences<'s>(source: &'s str, name: &'s str) -> impl Iterator<Item = (&'s str, &'s str)> {
+pub(super) fn occurrences<'s>(
+    source: &'s str,
+    name: &'s str,
+) -> impl Iterator<Item = (&'s str, &'s str)> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let around =
         source.match_indices(name).map(|(at, _)| (&source[..at], &source[at + name.len()..]));
@@ -204,7 +238,7 @@ fn occurrences<'s>(source: &'s str, name: &'s str) -> impl Iterator<Item = (&'s 
 }
 
 /// Whether the script may give a value to a shell variable with this name.
-fn is_assigned(source: &str, name: &str) -> bool {
+pub(super) fn is_assigned(source: &str, name: &str) -> bool {
     occurrences(source, name).any(|(before, after)| {
         let start = before.floor_char_boundary(before.len().saturating_sub(200));
         let command = before[start..].rsplit(['\n', ';', '&', '|', '(', '{']).next().unwrap_or("");
@@ -214,8 +248,7 @@ fn is_assigned(source: &str, name: &str) -> bool {
                 || word.contains(['=', '-', ')'])
         });
         let is_assignment = starts_command && after.starts_with(['=', '+', '[']);
-        !before.ends_with("${")
-            && (is_assignment || words.any(|word| ["for", "read", "unset", "-v"].contains(&word)))
+        !before.ends_with("${") && (is_assignment || words.any(|word| SETTERS.contains(&word)))
     })
 }
 

@@ -123,6 +123,7 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
         (script.count > 1 && !declared.is_empty()).then_some(main as u64),
     );
     let outputs = if is_query {
+        sql_output::report_rows(context, &requests.concat().concat(), limit);
         sql_output::of_query(context, &source.kind, &requests.concat().concat())
     } else {
         sql_output::of_update(&declared)

@@ -10,6 +10,43 @@ use crate::yaml::Map;
 /// The databases that name columns in upper case, which a `sql` task turns into lower case.
 const FOLDS_UP: [&str; 6] = ["ORACLE", "DB2", "H2", "DAMENG", "SNOWFLAKE", "HANA"];
 
+/// The words before a `(` that change nothing: keywords, types and common functions.
+const HARMLESS: &str = "abs all and any array array_agg as avg between by case cast ceil char \
+    coalesce concat concat_ws convert count curdate current_date date date_add date_format date_sub \
+    date_trunc datediff day decimal dense_rank distinct else exists extract filter floor from \
+    from_unixtime greatest group group_concat having if ifnull in join lag lead least left length like lower \
+    lpad max min month not now nullif numeric nvl on or over rank replace right round row_number select \
+    str_to_date string_agg substr substring sum then to_char to_date trim trunc union unix_timestamp \
+    upper using values varchar when where year";
+
+/// The most rows of a `LIST` output that are sure to fit if each is a short name or a number.
+const LIST_ROWS_MAX: u64 = 1_000;
+
+/// Reports a query whose effect or output can depend on its number of rows. DolphinScheduler reads
+/// `limit` rows.
+pub(super) fn report_rows(context: &mut Context<'_, '_>, query: &str, limit: u64) {
+    let query = query.to_lowercase().split('\'').step_by(2).collect::<Vec<_>>().join(" ");
+    let is_part = |c: char| c.is_alphanumeric() || c == '_';
+    let words = Vec::from_iter(query.split(|c| !is_part(c)).filter(|word| !word.is_empty()));
+    let own = if let [.., "limit", count] = words[..] { count.parse().ok() } else { None };
+    let rows = if words.contains(&"from") { own.unwrap_or(u64::MAX) } else { 1 };
+    if rows.min(limit) > LIST_ROWS_MAX && context.outputs().iter().any(|it| it.kind == "LIST") {
+        context.changed("the task fails if its list exceeds the 64 KiB of a task's outputs");
+    }
+    let called =
+        query.rsplit('(').skip(1).filter_map(|it| it.trim_end().rsplit(|c| !is_part(c)).next());
+    let mut called =
+        called.filter(|name| !name.is_empty() && !HARMLESS.split(' ').any(|it| it == *name));
+    if let Some(function) =
+        called.next().filter(|_| rows > limit && context.workflow.since(3, 2, 0))
+    {
+        context.changed(format!(
+            "`{function}` runs for all rows, and DolphinScheduler stops after {limit}; add `limit` \
+             if it has an effect"
+        ));
+    }
+}
+
 fn entry(param: &Param, expression: &str) -> (String, String) {
     (names::identifier(&param.name), format!("${{{{ {expression} }}}}"))
 }

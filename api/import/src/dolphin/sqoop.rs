@@ -47,7 +47,8 @@ pub(super) fn convert(context: &mut Context<'_, '_>, params: &Fields) -> Convert
     params.ignore(&["sourceType", "sourceParams", "targetType", "targetParams"]);
     params.ignore(&["hadoopCustomParams", "sqoopAdvancedParams"]);
     if params.word("jobType") == "CUSTOM" {
-        return script::shell(context, &params.text("customShell"));
+        context.resources(params)?;
+        return script::command(context, &params.text("customShell"));
     }
     let tool = params.word("modelType");
     let mut conf = Map::new();

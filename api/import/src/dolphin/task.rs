@@ -1,9 +1,11 @@
 //! Selects the converter for a task's type, and adds the settings that all types share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use super::context::Context;
+use super::environment::is_default_group;
 use super::fields::Fields;
+use super::launcher::Launch;
 use super::model::{Schedule, Task, Version};
 use super::text;
 use super::{branch, datax, http, kubernetes, link, script, spark, sql, sqoop, tools};
@@ -26,6 +28,8 @@ pub(super) struct Body {
     pub(super) secrets: Vec<String>,
     /// Whether `run` needs bash without `-euo pipefail`.
     pub(super) is_plain_bash: bool,
+    /// The start of a shell or Python script.
+    pub(super) launch: Option<Launch>,
 }
 
 impl Body {
@@ -41,6 +45,10 @@ impl Body {
     fn has(&self, keys: &[&str]) -> bool {
         keys.iter().any(|key| self.keys.get(key).is_some())
     }
+
+    fn is_process(&self) -> bool {
+        self.has(&["run", "uses", "spark"])
+    }
 }
 
 /// Converts all tasks, upstream tasks first. Also returns the `defaults` that they rely on.
@@ -49,7 +57,7 @@ pub(super) fn convert_all(
     schedule: &Schedule,
     refused: &HashMap<usize, String>,
 ) -> (Vec<Map>, Map) {
-    let mut parts = Vec::new();
+    let (mut parts, mut shipped) = (Vec::new(), BTreeSet::new());
     for &at in &context.graph.order {
         context.enter(Some(at));
         let task = context.task(at);
@@ -72,6 +80,13 @@ pub(super) fn convert_all(
         let tail =
             if is_converted { settings(context, task, schedule, &mut body) } else { Map::new() };
         parts.push((head, body, tail, is_converted));
+        shipped.append(&mut context.scope.resources);
+    }
+    shipped.extend(context.files.keys().cloned());
+    for (_, body, ..) in &mut parts {
+        if let Some(launch) = body.launch.take() {
+            launch.write(&shipped, body);
+        }
     }
     // A template's script and a remote script must keep their own shell.
     let is_default = parts.iter().filter(|(_, body, ..)| body.is_plain_bash).count() > 1
@@ -105,7 +120,7 @@ fn body(context: &mut Context<'_, '_>, at: usize) -> Converted {
     task.fault.clone().map_or(Ok(()), Err)?;
     let params = &Fields::new(task.params.clone());
     let body = match task.kind.as_str() {
-        "SHELL" => script::shell(context, &params.text("rawScript")),
+        "SHELL" => script::shell(context, params),
         "PYTHON" => script::python(context, params),
         "REMOTESHELL" => script::remote(context, params),
         "SQL" => sql::statements(context, params),
@@ -129,9 +144,9 @@ fn body(context: &mut Context<'_, '_>, at: usize) -> Converted {
     if let Some(fault) = context.scope.fault.take() {
         return Err(fault);
     }
-    let resources = params.objects("resourceList");
-    for resource in &resources[context.scope.inlined_resources.min(resources.len())..] {
-        context.resource(resource, &resources)?;
+    context.resources(params)?;
+    if body.is_process() {
+        context.report_hazards(&body);
     }
     // Releases up to 2.x write these for every task type.
     params.ignore(&["localParams", "varPool", "dependence", "conditionResult", "switchResult"]);
@@ -193,14 +208,10 @@ fn settings(
             context.changed("this task uses no worker, so it takes no slot of its task group");
         }
         if body.has(&["workflow"]) {
-            keys.set_nonempty("group", context.worker_group(&task.worker_group));
-            let has_tenant = !matches!(schedule.tenant.as_str(), "" | "default");
-            if has_tenant || schedule.end_on_failure || !schedule.environment.is_empty() {
-                context.changed(
-                    "the sub-workflow does not inherit the schedule's tenant, environment or \
-                     failure strategy",
-                );
-            }
+            // From 3.3, a sub-workflow gets the group of the run, not that of the task.
+            let is_of_run = context.workflow.since(3, 3, 0) || is_default_group(&task.worker_group);
+            let group = if is_of_run { &schedule.worker_group } else { &task.worker_group };
+            keys.set_nonempty("group", context.worker_group(group));
         }
         return keys;
     }
@@ -217,14 +228,11 @@ fn settings(
         "pool",
         (!task.task_group.is_empty()).then(|| context.pool(&task.task_group)),
     );
-    let is_process = body.has(&["run", "uses", "spark"]);
-    let code = [&task.environment, &schedule.environment].into_iter().find(|code| !code.is_empty());
+    let is_process = body.is_process();
     // DolphinScheduler runs requests and statements in its own process, without the environment.
-    if let Some(code) = code.filter(|_| is_process) {
-        let (name, secrets) = context.environment(code);
-        keys.set("environment", name);
-        body.secrets.extend(secrets);
-    } else if code.is_some() && body.has(&["ssh"]) {
+    if context.has_environment() && is_process {
+        keys.set("environment", context.environment_key(task, &mut body.secrets));
+    } else if context.has_environment() && body.has(&["ssh"]) {
         context
             .needs_work("the environment's script is not run on the remote host; add it to `run`");
     }

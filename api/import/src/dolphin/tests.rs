@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use quorate_expression::dolphin_time;
 use serde_json::{Value, json};
 
 use super::{DataSource, Environment, Param, Resource, TaskGroup};
@@ -69,7 +70,7 @@ fn definitions_of_a_live_installation_are_used() {
     for line in [
         "pools: {loads: 4}",
         "export PGPASSWORD=\"$PG_PASSWORD\"",
-        "secrets: [PG_PASSWORD]",
+        "PG_PASSWORD: ${{ secrets.PG_PASSWORD }}",
         "vars: {region: eu}",
         "files: [bin/load.sh]",
         "=== bin/load.sh\nmysql -p***",
@@ -133,11 +134,11 @@ fn time_expressions_give_the_values_of_dolphinscheduler() {
         ("timestamp(yyyyMMddHHmmss)", "1709253000"),
         ("timestamp(yyyyMMdd000000-1)", "1709164800"),
     ] {
-        assert_eq!(evaluate(&super::time::translate(time).unwrap()), value, "{time}");
+        assert_eq!(evaluate(&dolphin_time::translate(time).unwrap()), value, "{time}");
     }
-    assert_eq!(evaluate(&super::time::with_days("MMdd-", "\"2\"").unwrap()), "0228");
+    assert_eq!(evaluate(&dolphin_time::with_days("MMdd-", "\"2\"").unwrap()), "0228");
     for text in ["i+1", "yyyyMMdd-1/0", "no_such(yyyy)", "yyyy%", "yyyy+99999999999"] {
-        assert_eq!(super::time::translate(text), None, "{text}");
+        assert_eq!(dolphin_time::translate(text), None, "{text}");
     }
 }
 

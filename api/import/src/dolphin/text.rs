@@ -4,10 +4,9 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use crate::password;
+use quorate_expression::dolphin_time::TIME_BYTES_MAX;
 
-/// The longest `$[...]` that is taken for a time, and the longest name that contains names.
-const TIME_BYTES_MAX: usize = 200;
+use crate::password;
 
 /// A piece of DolphinScheduler text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

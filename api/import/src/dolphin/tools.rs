@@ -33,7 +33,7 @@ pub(super) fn first_resource(
         context.changed(format!("parameters in {path} are not replaced"));
         return Ok(Err(path));
     };
-    context.scope.inlined_resources = 1;
+    context.scope.shipped_resources = 1;
     Ok(Ok(text.to_owned()))
 }
 

@@ -6,8 +6,16 @@ use super::launcher::ANY_MARKER;
 use super::model::{Param, Task};
 use super::scope::{Origin, Producer, Resolved};
 use super::shape::{Input, Shape};
-use super::text::{Text, bare, quote};
+use super::text::{self, Text, bare, quote};
 use crate::names;
+
+/// The longest local parameter that an output can refer to. Each is copied into the expression.
+const LOCAL_BYTES_MAX: usize = 200;
+
+/// A string literal in which no brace can open or close a template.
+fn literal(text: &str) -> String {
+    quote(text).replace('{', "\\u007b").replace('}', "\\u007d")
+}
 
 impl Context<'_, '_> {
     /// Records the names that the tasks set.
@@ -86,8 +94,30 @@ impl Context<'_, '_> {
                 break;
             }
         }
+        // A condition gets the value as it is. A parent fills the outputs of a run.
+        if shape.is_open && self.scope.task.is_some_and(|at| self.task(at).kind != "SWITCH") {
+            value = self.with_placeholders(&value);
+        }
         let text = self.tracked(value, Input { name: name.to_owned(), shape, default: None });
         Some(Resolved { text, kind: last.param.kind, origin: Origin::Upstream })
+    }
+
+    /// Fills the placeholders in a computed value, such as a row of a configuration table.
+    fn with_placeholders(&self, value: &str) -> String {
+        let mut arguments = vec!["run.logical_time".to_owned()];
+        arguments.extend((!self.entry.params.is_empty()).then(|| "params".to_owned()));
+        let locals = self.scope.locals.iter().filter(|it| {
+            !it.value.is_empty()
+                && it.value.len() <= LOCAL_BYTES_MAX
+                && !self.entry.has_password(it)
+        });
+        // A parameter such as `day = ${day}` only declares that the task takes the value.
+        let locals = locals.filter(|it| !text::names(&it.value).contains(&it.name));
+        let pairs = Vec::from_iter(
+            locals.map(|it| format!("{}: {}", literal(&it.name), literal(&it.value))),
+        );
+        arguments.extend((!pairs.is_empty()).then(|| format!("{{{}}}", pairs.join(", "))));
+        format!("{value} | dolphin_placeholders({})", arguments.join(", "))
     }
 
     fn fallback(&mut self, name: &str, text: &Text) -> String {

@@ -6,6 +6,7 @@ use quorate_spec::{Diagnostic, Severity};
 
 use super::catalog::{Catalog, Entry};
 use super::context::{Context, Shared};
+use super::environment::{self, is_default_group};
 use super::graph::Graph;
 use super::model::Schedule;
 use super::scope::Scope;
@@ -182,6 +183,7 @@ impl Context<'_, '_> {
             let description = format!("`{name}` from the parent workflow");
             params.set(new, Map::new().with("default", "").with("description", description));
         }
+        params.set_nonempty(environment::PARAMETER, self.environment_param());
         params
     }
 
@@ -221,6 +223,13 @@ impl Context<'_, '_> {
             ));
             return None;
         }
+        let servers = self.catalog.installation.timezone.as_deref();
+        if let Some(servers) = servers.filter(|it| self.uses_time && !is_same_zone(it, zone)) {
+            self.changed(format!(
+                "dates are computed in the schedule's zone {zone}; DolphinScheduler may use \
+                 {servers}, the zone of its servers"
+            ));
+        }
         Some(zone).filter(|zone| !matches!(*zone, "" | "UTC"))
     }
 
@@ -244,8 +253,11 @@ impl Context<'_, '_> {
         }
         if schedule.offline {
             self.note("the schedule was offline; resume it only if you want it to fire");
-        } else if self.workflow.since(3, 2, 0) {
-            self.changed("times missed during an outage are not run later; set `catchup` for that");
+        }
+        for name in self.entry.inherited.keys() {
+            self.changed(format!(
+                "in a scheduled run, `{name}` is empty, because no parent sets it"
+            ));
         }
         map
     }
@@ -280,12 +292,21 @@ impl Context<'_, '_> {
 
     /// Returns `None` for the group that all workers belong to.
     pub(super) fn worker_group(&mut self, group: &str) -> Option<Yaml> {
-        if matches!(group, "" | "default") {
+        if is_default_group(group) {
             return None;
         }
         self.notes.need(NeedKind::Worker, &format!("group={group}"), "a worker group");
         Some(group.into())
     }
+}
+
+/// Compares the clocks in January and July 2026, because a zone may have several names.
+fn is_same_zone(one: &str, other: &str) -> bool {
+    let clocks = |name| {
+        let zone = quorate_expression::Zone::named(name)?;
+        Some([1_768_000_000_000, 1_784_000_000_000].map(|at| zone.date_time(at)))
+    };
+    clocks(one) == clocks(other)
 }
 
 fn serial(on_conflict: &str) -> Map {

@@ -47,7 +47,7 @@ const VERBS: [Verb; 3] = [
     },
     Verb {
         route: "cancel",
-        label: "Cancel",
+        label: "run|Cancel",
         past: "Cancelled",
         done: "cancelled",
         explanation: "Stops running tasks and starts no new ones. This cannot be undone.",

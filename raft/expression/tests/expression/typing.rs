@@ -36,7 +36,7 @@ const RESULTS: &str = "N; B; L; R; N; B; B; L; N ~ B; L | join(','); '-' * N; '%
 
 /// These ask for the type itself, or take only dates.
 const WITHOUT_TYPED_INPUT: &str = "json from_json date timestamp day_of_year quarter week weekday \
-    week_year";
+    week_year dolphin_placeholders";
 
 fn inputs(as_text: bool) -> Context {
     let leaf = |value: Value| if as_text { json!(value.to_string()) } else { value };

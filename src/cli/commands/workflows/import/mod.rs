@@ -1,10 +1,12 @@
 //! `import`: converts the definitions of other schedulers to a project.
 
 mod inputs;
+mod language;
 mod report;
 mod results;
 mod script;
 mod server;
+mod waits;
 mod write;
 
 use std::io::Write as _;
@@ -14,6 +16,7 @@ use indicatif::ProgressBar;
 use quorate_expression::Zone;
 use quorate_import::{CrontabForm, Importer, Options};
 
+use self::language::Language;
 use crate::render::output::print_json;
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::exit::{Exit, Failure};
@@ -65,6 +68,15 @@ pub struct ImportArgs {
     /// Output format of the report
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: ReportFormat,
+    /// Language of the report in text form [default: that of LC_ALL, LC_MESSAGES or LANG]
+    #[arg(long, value_name = "LANGUAGE", value_enum, ignore_case = true)]
+    language: Option<Language>,
+}
+
+impl ImportArgs {
+    fn language(&self) -> Language {
+        self.language.unwrap_or_else(Language::of_locale)
+    }
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -123,7 +135,7 @@ pub(crate) fn import(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit>
     }
     let mut out = stdout();
     match args.format {
-        ReportFormat::Text => report::print(&mut out, found)?,
+        ReportFormat::Text => report::print(&mut out, found, args.language())?,
         ReportFormat::Json => print_json(&mut out, found)?,
     }
     out.flush()?;
@@ -133,11 +145,10 @@ pub(crate) fn import(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit>
         return Err(Failure::new(Exit::Error, "found nothing to import").hint(hint).into());
     }
     let dir = dir.display();
-    eprint_line(format_args!("wrote {dir}; store it with `quorate apply -R -f {dir}`"));
+    let say = |text: &str| eprint_line(format_args!("{}", args.language().line(text)));
+    say(&format!("wrote {dir}; store it with `quorate apply -R -f {dir}`"));
     if args.from_url.is_some() {
-        eprint_line(format_args!(
-            "then copy recent results with `quorate import --from-url URL --results`"
-        ));
+        say("then copy recent results with `quorate import --from-url URL --results`");
     }
     Ok(if found.problems.is_empty() && found.summary.invalid == 0 {
         Exit::Done

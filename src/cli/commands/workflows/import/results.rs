@@ -8,7 +8,6 @@ use quorate_expression::Zone;
 use quorate_import::history::{History, Instance};
 use quorate_import::rest;
 use quorate_model::{DateState, Name, UnixMs};
-use quorate_runtime::escape;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::ImportDateRequest;
 use quorate_wire::time::Time;
@@ -17,6 +16,7 @@ use serde::Serialize;
 use tokio::runtime::Runtime;
 
 use super::server::{self, Server};
+use super::waits::{Check, Stored};
 use super::{ImportArgs, ReportFormat};
 use crate::render::output::{counted, print_json};
 use crate::render::stdio::stdout;
@@ -54,6 +54,8 @@ struct Report {
     notes: Vec<String>,
     /// The reasons why DolphinScheduler may still produce results.
     pending: Vec<String>,
+    /// The dependencies that would hold up the next run of their workflow.
+    waits: Vec<String>,
 }
 
 /// The instances of each logical date and workflow code. Each has the project that can read it.
@@ -91,12 +93,14 @@ pub(super) fn copy(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit> {
     match args.format {
         ReportFormat::Json => print_json(&mut out, report)?,
         ReportFormat::Text => {
-            for line in report.notes.iter().chain(&report.pending) {
-                writeln!(out, "{}", escape::line(line))?;
+            let language = args.language();
+            for line in report.notes.iter().chain(&report.waits).chain(&report.pending) {
+                writeln!(out, "{}", language.line(line))?;
             }
             let (workflows, copied) =
                 (counted(report.workflows, "workflow"), counted(report.copied, "result"));
-            writeln!(out, "{workflows}: {copied} copied, {} unchanged", report.unchanged)?;
+            let totals = format!("{workflows}: {copied} copied, {} unchanged", report.unchanged);
+            writeln!(out, "{}", language.line(&totals))?;
         }
     }
     out.flush()?;
@@ -114,7 +118,9 @@ impl Transfer {
     fn run(&mut self, args: &ImportArgs) -> anyhow::Result<()> {
         let theirs = self.history.workflows(&args.project)?;
         self.check_zone(args.timezone.as_deref())?;
-        self.moved = self.runtime.block_on(find_moved(&self.client, &theirs, self.since))?;
+        let mut stored = BTreeMap::new();
+        let finding = find_moved(&self.client, &theirs, self.since, &mut stored);
+        self.moved = self.runtime.block_on(finding)?;
         self.report.workflows = self.moved.len();
         let absent = theirs.iter().filter(|(code, _)| !self.moved.contains_key(code));
         self.report
@@ -136,6 +142,40 @@ impl Transfer {
             let later = dates.split_off(&(at + 1, 0));
             bar.inc(dates.len() as u64);
             self.copy_time(std::mem::replace(&mut dates, later))?;
+        }
+        drop(bar);
+        self.check_waits(stored, args.is_final)
+    }
+
+    fn check_waits(
+        &mut self,
+        mut stored: BTreeMap<Name, Stored>,
+        is_final: bool,
+    ) -> anyhow::Result<()> {
+        let mut views = stored.values().map(|it| &it.view);
+        if !views.any(|view| view.tasks.iter().any(|task| task.kind == "wait")) {
+            return Ok(());
+        }
+        let codes: BTreeMap<_, _> =
+            self.moved.iter().map(|(code, it)| (&it.name, (it.project, *code))).collect();
+        let (mut any_is_paused, mut any_fires) = (false, false);
+        for schedule in self.runtime.block_on(self.client.schedules(None))? {
+            let mut fires = schedule.pause.is_none();
+            if let Some(&(project, code)) = codes.get(&schedule.workflow) {
+                fires = fires || self.history.is_scheduled(project, code)?;
+                (any_is_paused, any_fires) = (any_is_paused || !fires, any_fires || fires);
+            }
+            if let Some(owner) = stored.get_mut(&schedule.workflow).filter(|_| fires) {
+                owner.schedules.push(schedule.id);
+            }
+        }
+        // In the middle of the cut-over, neither system shows which schedules will be resumed.
+        if is_final && any_is_paused && !any_fires {
+            return Ok(());
+        }
+        let check = Check { client: &self.client, stored };
+        for name in codes.into_keys() {
+            self.report.waits.extend(self.runtime.block_on(check.blocked(name))?);
         }
         Ok(())
     }
@@ -258,11 +298,12 @@ impl Transfer {
     }
 }
 
-/// Finds the stored workflows that have the codes of DolphinScheduler's.
+/// Finds the stored workflows that have the codes of DolphinScheduler's. Adds all to `stored`.
 async fn find_moved(
     client: &Client,
     theirs: &BTreeMap<u64, (u64, String)>,
     since: u64,
+    stored: &mut BTreeMap<Name, Stored>,
 ) -> anyhow::Result<BTreeMap<u64, Moved>> {
     let (mut moved, mut token) = (BTreeMap::<u64, Moved>::new(), None);
     loop {
@@ -270,6 +311,7 @@ async fn find_moved(
         for name in page.items.into_iter().map(|summary| summary.name) {
             let client = namespace::owner(client, &name);
             let view = client.workflow(name.as_str()).await?;
+            stored.insert(name.clone(), Stored { view: view.clone(), schedules: Vec::new() });
             let Some(origin) = view.origin else { continue };
             let Some((&code, (project, original))) =
                 origin.code.and_then(|it| theirs.get_key_value(&it))

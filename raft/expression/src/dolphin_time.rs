@@ -1,13 +1,22 @@
-//! Translates `$[...]` to an expression over the logical date.
+//! Translates DolphinScheduler's `$[...]` to an expression over the logical date.
 
-use super::text::quote;
+/// The longest text between the brackets that counts as a time. It bounds the recursion.
+pub const TIME_BYTES_MAX: usize = 200;
+
+/// The built-in parameters that depend only on the logical date, each with its expression.
+pub const BUILT_IN_TIMES: [(&str, &str); 3] = [
+    ("system.biz.date", "ds | add_days(-1) | date(\"yyyyMMdd\")"),
+    ("system.biz.curdate", "ds_nodash"),
+    ("system.datetime", "run.logical_time | date(\"yyyyMMddHHmmss\")"),
+];
 
 const NOW: &str = "run.logical_time";
 const WEEKDAYS: [&str; 6] = ["tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 const MINUTES_PER_DAY: i64 = 24 * 60;
 
 /// Translates the inside of `$[...]`. Returns `None` if it is not a time expression.
-pub(super) fn translate(time: &str) -> Option<String> {
+#[must_use]
+pub fn translate(time: &str) -> Option<String> {
     match call(time) {
         Some(("timestamp", inner)) => {
             // The formatted text is read back as `yyyyMMddHHmmss`, so `yyyyMMdd000000` is midnight.
@@ -33,16 +42,25 @@ pub(super) fn translate(time: &str) -> Option<String> {
 }
 
 /// Translates `FORMAT+` or `FORMAT-`, followed by a number of days that only the run knows.
-pub(super) fn with_days(head: &str, days: &str) -> Option<String> {
+#[must_use]
+pub fn with_days(head: &str, days: &str) -> Option<String> {
     let hours = if head.ends_with('-') { -24 } else { 24 };
     let format = head.strip_suffix(['+', '-'])?;
     formatted(&format!("{NOW} | add_hours({hours} * {days} | int)"), format)
 }
 
 /// Whether the format counts weeks, which Java does by the rules of the server's locale.
-pub(super) fn depends_on_locale(time: &str) -> bool {
+#[must_use]
+pub fn depends_on_locale(time: &str) -> bool {
     let format = moment(time).map_or("", |(_, format)| format);
     !time.starts_with("year_week") && !time.starts_with("timestamp") && has(format, "YweEa")
+}
+
+/// Whether the result changes within a day.
+#[must_use]
+pub fn has_time_of_day(time: &str) -> bool {
+    let time = call(time).filter(|(name, _)| *name == "timestamp").map_or(time, |(_, it)| it);
+    moment(time).is_some_and(|(_, format)| has(format, "HhKkms"))
 }
 
 fn has(format: &str, letters: &str) -> bool {
@@ -53,12 +71,12 @@ fn formatted(moment: &str, format: &str) -> Option<String> {
     if format.contains('%') || !format.contains(|c: char| c.is_ascii_alphabetic()) {
         return None;
     }
-    quorate_expression::check_format(format).ok()?;
+    crate::check_format(format).ok()?;
     Some(match (moment, format) {
         (NOW, "yyyy-MM-dd") => "ds".to_owned(),
         (NOW, "yyyyMMdd") => "ds_nodash".to_owned(),
         (_, "yyyy-MM-dd") => format!("{moment} | date"),
-        _ => format!("{moment} | date({})", quote(format)),
+        _ => format!("{moment} | date({})", serde_json::Value::from(format)),
     })
 }
 

@@ -1,7 +1,8 @@
 //! Templates with `{name}` placeholders. Other braces, as in `${{ params.day }}`, are plain text.
 
 /// Splits a template into its leading text, and each placeholder with the text that follows it.
-pub(super) fn split(template: &str) -> (&str, Vec<(&str, &str)>) {
+#[must_use]
+pub fn split(template: &str) -> (&str, Vec<(&str, &str)>) {
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || "_*".contains(letter);
     let (mut end, mut parts) = (template.len(), Vec::new());
     for (start, _) in template.rmatch_indices('{') {
@@ -18,7 +19,7 @@ pub(super) fn split(template: &str) -> (&str, Vec<(&str, &str)>) {
 }
 
 /// Replaces the placeholders in one pass, so that braces in a value stay text.
-pub(super) fn fill(template: &str, value: impl Fn(&str) -> Option<String>) -> String {
+pub fn fill(template: &str, value: impl Fn(&str) -> Option<String>) -> String {
     let (start, parts) = split(template);
     let mut filled = start.to_owned();
     for (name, text) in parts {
@@ -29,7 +30,8 @@ pub(super) fn fill(template: &str, value: impl Fn(&str) -> Option<String>) -> St
 }
 
 /// Returns the value of each placeholder, if the whole of `text` fits the template.
-pub(super) fn capture<'a>(template: &'a str, text: &'a str) -> Option<Vec<(&'a str, &'a str)>> {
+#[must_use]
+pub fn capture<'a>(template: &'a str, text: &'a str) -> Option<Vec<(&'a str, &'a str)>> {
     let (start, parts) = split(template);
     let (mut rest, mut values) = (text.strip_prefix(start)?, Vec::new());
     for (at, &(name, following)) in parts.iter().enumerate() {
