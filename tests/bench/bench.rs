@@ -15,6 +15,7 @@ mod fleet;
 mod growth;
 mod home;
 mod http;
+mod large_pages;
 mod load;
 mod local_run;
 mod logs;
@@ -181,6 +182,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "G2" => growth::restart_under_load(scale).await,
         "H1" => home::home_page(scale).await,
         "H2" => dates::dates(scale).await,
+        "H3" => large_pages::large_pages(scale).await,
         "Q1" => namespaces::behind_backlog(scale).await,
         "C1" => capacity::connected_workers(scale).await,
         "L1" => capacity::saturation(scale).await,

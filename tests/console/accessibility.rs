@@ -10,10 +10,11 @@ use serde_json::json;
 use super::{FAILS, SEED_COMMANDS, setup};
 use crate::browser::{Browser, ENTER};
 use crate::gate::Gate;
+use crate::shop::Shop;
 use crate::user::{Server, User, until};
 
 /// The pages to check. Braces stand for the id of a run from [`seed`].
-const PAGES: &[&str] = &[
+pub(crate) const PAGES: &[&str] = &[
     "/",
     "/runs",
     "/runs/bulk?action=retry&of=filter",
@@ -22,6 +23,7 @@ const PAGES: &[&str] = &[
     "/runs/{failed}",
     "/runs/{failed}/logs",
     "/runs/{failed}/tasks/load",
+    "/runs/{failed}/tasks/load/models",
     "/runs/{running}",
     "/runs/{asking}",
     "/workflows",
@@ -153,7 +155,7 @@ impl<'a> Auditor<'a> {
 }
 
 /// Creates workflows, runs in all common states and settings. Returns the runs of [`PAGES`].
-fn seed(user: &User) -> [(&'static str, String); 4] {
+pub(crate) fn seed(user: &User) -> [(&'static str, String); 4] {
     let more = ["apply -f examples/project", "apply -f examples/triggers.quorate.yaml"];
     for line in SEED_COMMANDS.into_iter().chain(more) {
         user.run(&format!("quorate {line}")).exits(0);
@@ -180,6 +182,11 @@ fn pages_have_no_serious_violations() {
         |page: &str| runs.iter().fold(page.to_owned(), |path, run| path.replace(run.0, &run.1));
     for page in PAGES {
         auditor.open(&server, &fill(page), 200);
+        auditor.check(page);
+    }
+    // The lists of a namespace add nothing.
+    for page in Shop::new(&user).sample_pages().iter().filter(|page| !page.contains("namespace=")) {
+        auditor.open(&server, page, 200);
         auditor.check(page);
     }
     auditor.open(&server, "/workflows/absent", 404);

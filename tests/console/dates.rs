@@ -9,28 +9,36 @@ use super::setup;
 const DATES: &str = "[...document.querySelectorAll('td.date')].map(td => td.innerText).join()";
 
 #[test]
-fn filtered_list_follows_the_time_zone_of_the_browser_and_updates_live() {
+fn clock_times_follow_the_browser_until_the_user_chooses_and_logical_dates_never_do() {
     let Some((_gate, browser, user, server)) = setup() else { return skipped() };
-    let file = user.file("one.yaml", "name: one\nrun: \"true\"\n");
+    let file = user.file("one.yaml", "name: one\ntimezone: Asia/Shanghai\nrun: \"true\"\n");
     let submit = |date: &str| {
         user.run(&format!("quorate submit {file} --logical-time 2026-03-{date}Z")).exits(0);
     };
-    let move_to = |zone: &str| {
+    let list = format!("{}/runs?from=2026-03-02&sort=logical_time", server.url);
+    let open_in = |zone: &str| {
         browser.command("Emulation.setTimezoneOverride", &json!({ "timezoneId": zone }));
+        browser.open(&list);
+    };
+    let shows_times_in = |zone: &str| {
+        browser.until(&format!("document.querySelector('.runs .ago').title.endsWith('{zone}')"));
     };
     submit("01T20:00:00");
-    move_to("Asia/Tokyo");
-    let list = format!("{}/runs?from=2026-03-02&sort=logical_time", server.url);
-    browser.open(&list);
-    browser.until("document.body.innerText.includes('No runs match')");
-    browser.click("#zone");
-    browser.click("#browser-zone:enabled");
-    browser.click("#times button");
-    browser.until(&format!("{DATES} == '2026-03-02 05:00 JST'"));
-    submit("01T14:00:00");
+    open_in("Asia/Tokyo");
+    shows_times_in("JST");
     submit("01T15:00:00");
-    browser.until(&format!("{DATES} == '2026-03-02 00:00 JST,2026-03-02 05:00 JST'"));
-    move_to("Asia/Dhaka");
-    browser.open(&list);
-    browser.until(&format!("{DATES} == '2026-03-02 02:00 +06'"));
+    submit("01T16:00:00");
+    let dates =
+        format!("{DATES} == '2026-03-02 00:00 Asia/Shanghai,2026-03-02 04:00 Asia/Shanghai'");
+    browser.until(&dates);
+    open_in("Asia/Dhaka");
+    shows_times_in("+06");
+    browser.click("#zone");
+    browser.click("#times [value=utc]");
+    browser.click("#times button");
+    shows_times_in("UTC");
+    open_in("Asia/Tokyo");
+    browser.until("!document.querySelector('#browser-zone').disabled");
+    assert_eq!(browser.value("document.querySelector('#times [name=zone]:checked').value"), "utc");
+    browser.until(&dates);
 }

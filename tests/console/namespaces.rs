@@ -47,8 +47,7 @@ fn team_works_in_its_own_namespace() {
     submit(&browser, "#make [name=name]", "seller", "seller");
     open("/namespaces");
     submit(&browser, "#make [name=name]", "销售", "销售");
-    browser.click("#switcher option:last-child");
-    browser.click("#switcher button");
+    browser.click("#switcher li:last-child a");
     browser.until("document.querySelector('h1')?.innerText == 'Namespace 销售'");
     browser.click("#add option:last-child");
     submit(&browser, "#add [name=who]", "user:seller", "user:seller");
@@ -61,7 +60,8 @@ fn team_works_in_its_own_namespace() {
 
     browser.click("[data-go=v]");
     browser.type_text("#set-variables [name=value]", "eu");
-    submit(&browser, "#set-variables [name=name]", "region", "销售::region");
+    submit(&browser, "#set-variables [name=name]", "region", "v1");
+    assert_eq!(browser.text("#variables td.name"), "region");
     browser.click("[data-go=w]");
     browser.click("a[href^='/new']");
     browser.until("document.body.dataset.editor == 'ready'");

@@ -420,6 +420,18 @@ mod tests {
     }
 
     #[test]
+    fn missed_time_is_named_in_the_time_zone_of_its_workflow() {
+        let (schedule, first) = ("nightly".parse().unwrap(), UnixMs(1_711_476_000_000));
+        let about = quorate_model::Subject::Schedule { schedule, first, count: 1, run: None };
+        let mut notice = Notification::new(AlertKind::Missed, first, about, String::new());
+        let timezone = Some("Asia/Shanghai".to_owned());
+        let facts = quorate_model::AlertFacts { logical_time: first, timezone, cause: None };
+        notice.facts.0 = Some(Box::new(facts));
+        let expected = "nightly did not run for 2024-03-27T02:00:00+08:00 Asia/Shanghai";
+        assert_eq!(AlertPayload::new("", "", "", &[notice], 1).title(), expected);
+    }
+
+    #[test]
     fn options_know_every_language_and_every_field_of_a_message() {
         assert_eq!(Language::ALL.map(Language::tag), options::LANGUAGES);
         let payload = AlertPayload::new("", "", "", &[], 0);

@@ -394,9 +394,10 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
 /// Describes an alert. Free text comes last, because a text that is too long loses its end.
 fn text(notice: &Notification) -> String {
     let mut parts = vec![sentence(notice), detail(notice)];
-    if let Some(AlertFacts { logical_time, timezone, cause }) = notice.facts.as_deref() {
-        let zone = timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-        let date = t!(" (logical date {date})", zone.date_time(logical_time.0));
+    // The sentence about a schedule has its date.
+    let facts = notice.facts.as_deref().filter(|_| matches!(notice.about, Subject::Run { .. }));
+    if let Some(AlertFacts { logical_time, cause, .. }) = facts {
+        let date = t!(" (logical date {date})", local(notice, *logical_time));
         if let Some(FailedTask { run, task, error }) = cause {
             parts[1].push_str(&date);
             let is_own = matches!(notice.about, Subject::Run { run: own, .. } if own == *run);
@@ -408,6 +409,16 @@ fn text(notice: &Notification) -> String {
     }
     parts.retain(|part| !part.is_empty());
     parts.join(term(": "))
+}
+
+/// Formats a logical date in the time zone of the alert's workflow, and names that zone.
+fn local(notice: &Notification, at: UnixMs) -> String {
+    let name = notice.facts.as_deref().and_then(|facts| facts.timezone.as_deref());
+    match name.filter(|name| *name != "UTC").and_then(|name| Some((name, Zone::named(name)?))) {
+        Some((name, zone)) => format!("{} {name}", zone.date_time(at.0)),
+        None if notice.facts.is_some() => Zone::default().date_time(at.0),
+        None => Time(at).to_string(),
+    }
 }
 
 /// Returns the reason of an alert. Free text is translated only where no user can have written it.
@@ -531,8 +542,9 @@ fn schedule_sentence(
     first: Time,
     count: u64,
 ) -> String {
+    let (late, first) = (Time(notice.at).since(first), local(notice, first.0));
     if notice.kind == AlertKind::LateStart {
-        let late = language::duration(&Time(notice.at).since(first).to_string());
+        let late = language::duration(&late.to_string());
         return t!("{schedule} started {late} late for {first}", schedule, late, first);
     }
     if count == 1 {

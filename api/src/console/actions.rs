@@ -33,6 +33,8 @@ pub(crate) struct Action<'a> {
     /// The object, shown on the confirm button where "Cancel" could be read as closing the form.
     what: &'static str,
     path: String,
+    /// Tells apart the buttons of several rows that have the same path.
+    row: String,
     explanation: &'static str,
     /// Whether the action is irreversible.
     is_destructive: bool,
@@ -66,6 +68,7 @@ impl<'a> Action<'a> {
             label,
             what,
             path,
+            row: String::new(),
             explanation,
             is_destructive,
             key,
@@ -104,6 +107,11 @@ impl<'a> Action<'a> {
     /// Offers the latest version for a rerun of `run`, if that is a newer one.
     pub(crate) fn with_versions(self, run: &RunView) -> Self {
         Self { versions: run.newer_version.map(|newer| (run.version, newer)), ..self }
+    }
+
+    /// Places the button in the row of a task.
+    pub(crate) fn in_row(self, task: &Name) -> Self {
+        Self { row: format!(":{task}"), ..self }
     }
 
     pub(crate) fn key(self, key: &'static str) -> Self {

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
 
+use super::selection::ALL;
 use crate::server::error::ApiError;
 use crate::server::middleware::auth;
 use crate::server::middleware::csrf::cookie;
@@ -28,7 +29,8 @@ pub(crate) struct Api {
     token: Option<HeaderValue>,
     /// The address of the user's browser.
     from: Option<ConnectInfo<SocketAddr>>,
-    namespace: Namespace,
+    /// `None` selects all namespaces that the user may read.
+    namespace: Option<Namespace>,
 }
 
 /// An error from the API or the console, shown instead of the page.
@@ -37,7 +39,7 @@ pub(crate) struct PageError(pub(crate) Box<Problem>);
 
 impl Api {
     pub(crate) fn new(router: Router) -> Self {
-        Self { router, token: None, from: None, namespace: Namespace::DEFAULT }
+        Self { router, token: None, from: None, namespace: Some(Namespace::DEFAULT) }
     }
 
     /// Returns a client with the token and address of a request's sender.
@@ -48,7 +50,7 @@ impl Api {
     }
 
     /// Selects the namespace of lists and of bare names.
-    pub(crate) fn within(self, namespace: Namespace) -> Self {
+    pub(crate) fn within(self, namespace: Option<Namespace>) -> Self {
         Self { namespace, ..self }
     }
 
@@ -113,7 +115,8 @@ impl Api {
         for (name, value) in headers {
             request = request.header(name, *value);
         }
-        request = request.header(NAMESPACE, percent_encode(self.namespace.as_str()));
+        let namespace = self.namespace.as_ref().map_or(ALL, Namespace::as_str);
+        request = request.header(NAMESPACE, percent_encode(namespace));
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, token);
         }

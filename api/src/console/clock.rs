@@ -1,8 +1,8 @@
 //! The user's time settings: the time zone, and whether times are absolute or relative.
 //!
-//! The server formats every time. The `zone` cookie holds `workflow` or the name of the browser's
-//! zone, which a script fills in. A page's `tz` parameter overrides it, so that a link with a date
-//! range selects the same runs for everyone.
+//! The server formats every time. The `zone` cookie holds `workflow`, `utc` or the name of the
+//! browser's zone, which a script fills in. A page's `tz` parameter overrides it. These settings
+//! never apply to a logical date, which has one name: the one in its workflow's time zone.
 
 use std::fmt;
 use std::ops::Deref;
@@ -24,6 +24,9 @@ use crate::server::middleware::csrf::cookie;
 
 /// The choice that shows each run in the time zone of its workflow.
 const WORKFLOW: &str = "workflow";
+
+/// The choice of UTC. A browser that is in UTC writes it in capitals.
+const UTC: &str = "utc";
 
 /// The time zone in which a page shows times.
 #[derive(Clone, Debug)]
@@ -58,7 +61,7 @@ fn named(name: &str) -> Option<TimeZone> {
 pub(crate) struct Clock {
     now: Time,
     choice: ZoneChoice,
-    /// The valid value of the `zone` cookie. Empty means UTC.
+    /// The valid value of the `zone` cookie. Without one, times are in UTC until a script sets it.
     pub(crate) saved: String,
     /// Whether to show a date and time instead of an age.
     pub(crate) is_absolute: bool,
@@ -90,15 +93,21 @@ impl Clock {
         matches!(self.choice, ZoneChoice::Workflow)
     }
 
-    /// Whether the user chose the browser's time zone.
+    /// Whether times follow the browser's time zone, as they do until the user chooses.
     pub(crate) fn follows_browser(&self) -> bool {
-        !self.saved.is_empty() && self.saved != WORKFLOW
+        ![UTC, WORKFLOW].contains(&self.saved.as_str())
     }
 
     /// Returns the clock for the times of a workflow with this time zone.
     pub(crate) fn for_workflow(&self, timezone: &str) -> Self {
         let zone = self.follows_workflow().then(|| named(timezone)).flatten();
         Self { choice: zone.map_or_else(|| self.choice.clone(), ZoneChoice::Fixed), ..self.clone() }
+    }
+
+    /// Returns the clock for the logical dates of a workflow with this time zone.
+    pub(crate) fn for_dates(&self, timezone: Option<&str>) -> Self {
+        let zone = timezone.and_then(named).unwrap_or(TimeZone::UTC);
+        Self { choice: ZoneChoice::Fixed(zone), ..self.clone() }
     }
 
     /// Returns the clock for the times of a run.
@@ -131,14 +140,18 @@ impl Clock {
         self.zoned(*at).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
     }
 
-    /// Like [`exact`](Self::exact), but omits the seconds of a whole minute.
+    /// Formats a logical date as `2026-11-20 10:30 Europe/Paris`.
     pub(crate) fn logical(&self, at: &Time) -> String {
+        format!("{} {}", self.wall(at), self.tz())
+    }
+
+    /// Formats a logical date without its zone. A time that occurs twice gets its offset.
+    pub(crate) fn wall(&self, at: &Time) -> String {
         let local = self.zoned(*at);
-        if local.second() == 0 {
-            local.strftime("%Y-%m-%d %H:%M %Z").to_string()
-        } else {
-            self.exact(at)
-        }
+        let seconds = if local.second() == 0 { "" } else { ":%S" };
+        let is_repeated = self.zone().to_ambiguous_timestamp(local.datetime()).is_ambiguous();
+        let offset = if is_repeated { "%:z" } else { "" };
+        local.strftime(&format!("%Y-%m-%d %H:%M{seconds}{offset}")).to_string()
     }
 }
 
@@ -155,7 +168,7 @@ impl fmt::Display for Clock {
     }
 }
 
-/// `POST /time`. An empty `zone` means UTC.
+/// `POST /time`. An empty `zone` restores the default.
 pub(crate) async fn save(form: Form) -> Result<Response, PageError> {
     let zone = form.one("zone");
     if !zone.is_empty() {

@@ -1,10 +1,13 @@
 //! The context of a page request: the user, the cluster status, the query and the navigation.
 
+use std::fmt::Display;
+
 use axum::extract::FromRequestParts;
 use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::Response;
 use quorate_model::{Name, Namespace, Role, UnixMs};
+use quorate_wire::encoding::percent_encode;
 use quorate_wire::page::Page;
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{CallerView, ClusterView, MemberView};
@@ -43,7 +46,7 @@ const fn admin_place(
     NavItem { path, name, icon, key, role: Role::Admin }
 }
 
-/// The navigation, in two groups: daily work and infrastructure.
+/// The navigation, in two groups: daily work, and the rest, which is folded.
 const PLACES: [&[NavItem]; 2] = [
     &[
         place("/", "Home", "home", 'h'),
@@ -81,6 +84,8 @@ pub(crate) struct PageContext {
     pub(crate) me: CallerView,
     /// The namespace of the page.
     pub(crate) namespace: Namespace,
+    /// Whether the page shows all of the user's namespaces. `namespace` is then `default`.
+    pub(crate) is_spanning: bool,
     /// The user's role in that namespace.
     pub(crate) role: Role,
     /// This node's view of the cluster.
@@ -123,10 +128,12 @@ impl PageContext {
                 state.namespaces().skip(1).map(|(name, _)| (name.clone(), Role::Admin)).collect()
             });
         }
-        let namespace = selection::select(&console.app, parts, &me);
+        let selected = selection::select(&console.app, parts, &me);
+        let namespace = selected.clone().unwrap_or_default();
         Ok(Self {
             cluster: api.get("/v1/cluster", &[]).await?,
-            console: Console { api: api.within(namespace.clone()), ..console.clone() },
+            is_spanning: selected.is_none(),
+            console: Console { api: api.within(selected), ..console.clone() },
             role: me.role_in(namespace.as_str()).unwrap_or_default(),
             namespace,
             now: clock,
@@ -200,15 +207,38 @@ impl PageContext {
         self.role >= place.role && (place.path != "/users" || self.me.is_cluster_admin())
     }
 
-    /// Returns the namespaces in which the user has a role.
-    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &str> {
+    /// Returns the entries of the switcher: a name or `*`, a link, and whether it is selected.
+    pub(crate) fn namespaces(&self) -> Vec<(&str, String, bool)> {
         let default = (!self.me.no_role).then_some("default");
-        default.into_iter().chain(self.me.namespaces.keys().map(Namespace::as_str))
+        let mut names: Vec<_> =
+            default.into_iter().chain(self.me.namespaces.keys().map(Namespace::as_str)).collect();
+        if names.len() > 1 {
+            names.insert(0, selection::ALL);
+        }
+        let current = if self.is_spanning { selection::ALL } else { self.namespace.as_str() };
+        let place = PLACES.into_iter().flatten().find(|place| self.is_at(place));
+        let entries = names.into_iter().map(|name| {
+            let fits = |path: &&str| name != selection::ALL || selection::SPANNING.contains(path);
+            let path = place.map(|place| place.path).filter(fits).unwrap_or("/");
+            (name, format!("{path}?namespace={}", percent_encode(name)), name == current)
+        });
+        entries.collect()
     }
 
-    /// Returns the list that the switcher opens in another namespace.
-    pub(crate) fn section(&self) -> &'static str {
-        PLACES.into_iter().flatten().find(|place| self.is_at(place)).map_or("/", |place| place.path)
+    /// Writes a stored name as the page's namespace does: without its own prefix.
+    pub(crate) fn name(&self, stored: impl Display) -> String {
+        let stored = stored.to_string();
+        match stored.split_once("::") {
+            _ if self.namespace.is_default() => stored,
+            Some((owner, local)) if owner == self.namespace.as_str() => local.to_owned(),
+            Some(_) => stored,
+            None => format!("default::{stored}"),
+        }
+    }
+
+    /// Whether the page belongs to one of these places.
+    pub(crate) fn is_among(&self, places: &[NavItem]) -> bool {
+        places.iter().any(|place| self.is_at(place))
     }
 
     pub(crate) fn is_at(&self, place: &NavItem) -> bool {
@@ -228,7 +258,9 @@ impl PageContext {
 
     /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
     pub(crate) fn lock(&self) -> &'static str {
-        if self.can_change() && self.role > Role::Viewer { "" } else { "disabled" }
+        let others = self.me.namespaces.values().filter(|_| self.is_spanning);
+        let may_change = others.chain([&self.role]).any(|role| *role > Role::Viewer);
+        if self.can_change() && may_change { "" } else { "disabled" }
     }
 
     /// Returns the other members, for failover.

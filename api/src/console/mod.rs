@@ -16,12 +16,14 @@ mod asset;
 mod clock;
 mod context;
 mod cookies;
+mod dbt;
 mod form;
 mod fragment;
 mod language_choice;
 mod links;
 mod live_reload;
 mod login;
+mod memo;
 mod middleware;
 mod oidc;
 mod pages;
@@ -59,12 +61,21 @@ pub(crate) struct Console {
     app: Arc<AppState>,
     pictures: Arc<LayoutCache>,
     fragments: Arc<FragmentCache>,
+    memos: Arc<Memos>,
+}
+
+#[derive(Debug, Default)]
+struct Memos {
+    labels: pages::cause::Labels,
+    slices: pages::nested::Slices,
+    projects: pages::models::Projects,
+    results: pages::models::Results,
 }
 
 /// Builds the console's router. Requests that match no page go to the API.
 pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
-    let (pictures, fragments) = (Arc::default(), Arc::default());
-    let console = Console { api: Api::new(api.clone()), app, pictures, fragments };
+    let (pictures, fragments, memos) = Default::default();
+    let console = Console { api: Api::new(api.clone()), app, pictures, fragments, memos };
     let finalize = from_fn_with_state(console.clone(), middleware::finalize);
     let not_found_page = from_fn_with_state(console.clone(), middleware::not_found_page);
     let cookies = from_fn_with_state(console.clone(), cookies::adjust);
@@ -102,6 +113,7 @@ routes! {
     "/runs/{run}/{act}" => post actions::send;
     "/runs/{run}/tasks/{task}" => get task::page;
     "/runs/{run}/tasks/{task}/log" => get log::follow;
+    "/runs/{run}/tasks/{task}/models" => get pages::models::page;
     "/runs/{run}/tasks/{task}/approve" => post approval::answer;
     "/runs/{run}/tasks/{task}/{act}" => post actions::send;
     "/workflows" => get workflow::list;

@@ -32,34 +32,45 @@ pub(crate) async fn api_filters(
     let states = context.params("state").flat_map(states_of);
     filters.extend(states.map(|state| ("state", state.to_owned())));
     filters.extend(workflows(context).await?.into_iter().map(|name| ("workflow", name)));
-    let range = date_range(context).await?;
-    filters.extend(range.start.map(|at| ("logical_after", at.to_string())));
-    filters.extend(range.end.map(|at| ("logical_before", at.to_string())));
+    filters.extend(date_range(context).await?);
     Ok(filters)
 }
 
-/// Returns the clock for `from` and `to`. A range has one time zone, so the workflow's zone applies
-/// only if the filter names one workflow.
-pub(crate) async fn range_clock(context: &PageContext) -> Result<Clock, PageError> {
-    if !context.now.follows_workflow() {
-        return Ok(context.now.clone());
+/// Returns the clock for `from` and `to`, or `None` if they are days in the time zone of each run's
+/// workflow.
+pub(crate) async fn range_clock(context: &PageContext) -> Result<Option<Clock>, PageError> {
+    if context.params("tz").next().is_some() && !context.now.follows_workflow() {
+        return Ok(Some(context.now.clone()));
     }
-    Ok(match named_workflow(context).await? {
-        Some(workflow) => context.now.for_workflow(&workflow.timezone),
-        None => context.now.clone(),
-    })
+    if context.params("from").chain(context.params("to")).all(is_day) {
+        return Ok(None);
+    }
+    let workflow = named_workflow(context).await?;
+    Ok(Some(context.now.for_dates(workflow.as_ref().map(|it| it.timezone.as_str()))))
 }
 
-async fn date_range(context: &PageContext) -> Result<TimeRange, PageError> {
+/// Whether a bound is a date without a time of day.
+pub(crate) fn is_day(text: &str) -> bool {
+    text.parse::<jiff::civil::Date>().is_ok_and(|day| day.to_string() == text)
+}
+
+async fn date_range(context: &PageContext) -> Result<Vec<(&'static str, String)>, PageError> {
     for tz in context.params("tz") {
         ZoneChoice::parse(tz)?;
     }
     let (from, to) = (context.params("from").next(), context.params("to").next());
-    if from.or(to).is_none() {
-        return Ok(TimeRange::default());
-    }
-    let range = TimeRange::parse(from, to, &range_clock(context).await?.zone());
-    Ok(range.map_err(|error| ApiError::new(Code::BadQuery, error.to_string()))?)
+    let clock = range_clock(context).await?;
+    let range = TimeRange::parse(from, to, &clock.as_ref().unwrap_or(&context.now).zone());
+    let range = range.map_err(|error| ApiError::new(Code::BadQuery, error.to_string()))?;
+    let bounds = if clock.is_some() {
+        [
+            ("logical_after", range.start.map(String::from)),
+            ("logical_before", range.end.map(String::from)),
+        ]
+    } else {
+        [("logical_from", from.map(str::to_owned)), ("logical_to", to.map(str::to_owned))]
+    };
+    Ok(bounds.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
 /// Expands a state filter to run states.

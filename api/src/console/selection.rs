@@ -2,6 +2,7 @@
 //!
 //! It comes from the page's address and never from a cookie, so that a form cannot act on the
 //! namespace of another tab. Templates write links without it, and the finished response gets it.
+//! The lists of daily work span all of the user's namespaces, unless their address names one.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,6 +19,13 @@ use crate::server::error::ApiError;
 
 /// The lists whose items have their stored name in the path.
 const NAMED: [&str; 6] = ["connections", "workflows", "schedules", "pools", "channels", "tokens"];
+
+/// The value of `namespace` that selects all namespaces.
+pub(crate) const ALL: &str = "*";
+
+/// The pages that can show several namespaces.
+pub(crate) const SPANNING: [&str; 6] =
+    ["/", "/runs", "/runs/bulk", "/workflows", "/schedules", "/approvals"];
 
 /// The request extension through which the middleware learns the namespace of the page.
 #[derive(Clone, Debug, Default)]
@@ -45,14 +53,20 @@ fn object(path: &str) -> Option<Object> {
 /// Returns the namespace that the query selects.
 pub(crate) fn requested(parts: &Parts) -> Result<Option<Namespace>, ApiError> {
     let mut pairs = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
-    let found =
-        pairs.find(|(key, _)| key == "namespace").map(|(_, name)| name.parse::<Namespace>());
+    let found = pairs.find(|(key, _)| key == "namespace").filter(|(_, name)| name != ALL);
+    let found = found.map(|(_, name)| name.parse::<Namespace>());
     found.transpose().map_err(|error| ApiError::new(Code::BadQuery, error.to_string()))
 }
 
-/// Returns the namespace of the page's object, or else the requested one.
-pub(crate) fn select(app: &AppState, parts: &Parts, me: &CallerView) -> Namespace {
+/// Returns the namespace of the page's object, or else the requested one. Returns `None` for a page
+/// that spans namespaces.
+pub(crate) fn select(app: &AppState, parts: &Parts, me: &CallerView) -> Option<Namespace> {
     let requested = requested(parts).ok().flatten();
+    let has_several = me.namespaces.len() + usize::from(!me.no_role) > 1;
+    if has_several && requested.is_none() && SPANNING.contains(&parts.uri.path()) {
+        return None;
+    }
+    let stays_in_default = has_several && !me.no_role && requested == Some(Namespace::DEFAULT);
     let owner = match object(parts.uri.path().trim_start_matches('/')) {
         Some(Object::Named(owner)) => {
             Some(owner).filter(|owner| !owner.is_default() || requested.is_none())
@@ -69,11 +83,11 @@ pub(crate) fn select(app: &AppState, parts: &Parts, me: &CallerView) -> Namespac
     let namespace = owner.or(requested).or_else(first).unwrap_or_default();
     // The links of an error page must lead back to a namespace that the user can open.
     if let Some(Selected(selected)) = parts.extensions.get()
-        && me.namespaces.contains_key(&namespace)
+        && (me.namespaces.contains_key(&namespace) || stays_in_default && namespace.is_default())
     {
         selected.get_or_init(|| namespace.clone());
     }
-    namespace
+    Some(namespace)
 }
 
 /// Adds the page's namespace to the redirect, the links and the forms of a response.
@@ -103,11 +117,7 @@ fn with_pair(link: &str, and: &str, pair: &str) -> String {
 /// of a namespace has no character that HTML escapes.
 fn with_fields(page: &str, namespace: &Namespace) -> String {
     let field = format!(r#"<input type="hidden" name="namespace" value="{namespace}">"#);
-    let needs_field = |tag: &str| {
-        tag.starts_with("form ")
-            && !tag.contains(r#"method="post""#)
-            && !tag.contains(r#"id="switcher""#)
-    };
+    let needs_field = |tag: &str| tag.starts_with("form ") && !tag.contains(r#"method="post""#);
     let pieces = page.split_inclusive('>').flat_map(|piece| {
         let is_needed = piece.rsplit_once('<').is_some_and(|(_, tag)| needs_field(tag));
         [piece, if is_needed { &field } else { "" }]

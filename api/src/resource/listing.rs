@@ -1,11 +1,13 @@
 //! Lists runs, merging the live state with the history.
 
+mod days;
 mod sorted;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use quorate_model::workflow::Definition;
 use quorate_model::{ArchivedRun, Name, Run, RunId, RunSummary, Trigger, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -14,6 +16,7 @@ use quorate_wire::time::Time;
 use quorate_wire::view::{RunState, RunView};
 use uuid::Uuid;
 
+use self::days::Days;
 use super::live::LiveQuery;
 use super::run;
 use super::task::awaits_decision;
@@ -43,7 +46,7 @@ const SUMMARY_READ: usize = 10_000;
 const ID_PIECE_MIN: usize = 4;
 
 /// The query parameters that select runs.
-pub(crate) const FILTER_PARAMETERS: [&str; 13] = [
+pub(crate) const FILTER_PARAMETERS: [&str; 16] = [
     "workflow",
     "asking",
     "parent",
@@ -56,6 +59,9 @@ pub(crate) const FILTER_PARAMETERS: [&str; 13] = [
     "created_before",
     "logical_after",
     "logical_before",
+    "logical_from",
+    "logical_to",
+    "skip_imported",
     "id",
 ];
 
@@ -197,6 +203,9 @@ pub(crate) struct Filter {
     created_before: Option<Time>,
     logical_after: Option<Time>,
     logical_before: Option<Time>,
+    days: Days,
+    /// Leave out the results of another scheduler.
+    skip_imported: bool,
     /// Prefix or suffix of the ID, in hexadecimal digits.
     id: Option<String>,
     /// Only runs with a task that waits for approval or a manual decision.
@@ -238,6 +247,8 @@ impl Filter {
         if !is_lookup && caller.selection != Selection::All {
             caller.check_role(caller.namespace().as_str())?;
         }
+        let days = Days::of(query)?;
+        let bounds = days.bounds();
         Ok(Self {
             caller: if is_lookup { caller.everywhere() } else { caller.clone() },
             workflows,
@@ -246,8 +257,10 @@ impl Filter {
             labels: labels(query)?,
             created_after: query.time("created_after")?,
             created_before: query.time("created_before")?,
-            logical_after: query.time("logical_after")?,
-            logical_before: query.time("logical_before")?,
+            logical_after: query.time("logical_after")?.max(bounds.start),
+            logical_before: query.time("logical_before")?.into_iter().chain(bounds.end).min(),
+            days,
+            skip_imported: query.flag("skip_imported")?,
             id,
             asking,
             retry_of,
@@ -279,7 +292,7 @@ impl Filter {
         Ok(())
     }
 
-    fn matches(&self, id: RunId, run: &Run) -> bool {
+    fn matches(&self, id: RunId, run: &Run, definition: &Definition) -> bool {
         let state = RunState::from(run);
         self.caller.lists(&run.workflow)
             && (self.workflows.is_empty() || self.workflows.contains(&run.workflow))
@@ -287,6 +300,8 @@ impl Filter {
             && (self.states.is_empty() || self.states.contains(&state))
             && (self.triggers.is_empty() || self.triggers.contains(&run.trigger.to_string()))
             && self.times_match(run.created.at, run.logical_time)
+            && self.days.contains(run.logical_time, definition)
+            && !(self.skip_imported && run.is_imported())
             && labels_match(&run.labels, &self.labels)
             && self.retry_of.is_none_or(
                 |earlier| matches!(run.trigger, Trigger::Retry { of, .. } if of == earlier),
@@ -328,6 +343,8 @@ impl Filter {
             && self.triggers.is_empty()
             && self.id.is_none()
             && self.retry_of.is_none()
+            && self.days.is_unset()
+            && !self.skip_imported
     }
 
     fn live_query(&self) -> LiveQuery<'_> {
@@ -420,7 +437,10 @@ impl Listing<'_> {
         let mut page = Vec::new();
         for SortKey(_, id) in places {
             // A child that the parent did not wait for may have been deleted already.
-            let found = self.app.run(id)?.filter(|found| self.filter.matches(id, &found.run));
+            let found = self
+                .app
+                .run(id)?
+                .filter(|found| self.filter.matches(id, &found.run, &found.definition));
             page.extend(found.filter(|found| knows_full_names || !found.run.workflow.is_full()));
             if page.len() > self.limit {
                 page.truncate(self.limit);
@@ -454,7 +474,7 @@ impl Listing<'_> {
         let mut runs = BTreeMap::new();
         let before = before.map(|SortKey(at, id)| (at, id));
         self.filter.live_query().visit(self.app, before, |state, id, run| {
-            if self.filter.matches(id, run) {
+            if self.filter.matches(id, run, state.definition(run.definition)) {
                 runs.extend(live_run(state, id).map(|found| (SortKey::of(&found), found)));
             }
             if runs.len() > self.limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -509,7 +529,7 @@ impl Listing<'_> {
         let mut batch = self.app.backend.finished_runs(&query)?;
         let is_last = batch.len() < query.limit;
         let last = batch.last().map(SortKey::of);
-        batch.retain(|run| self.filter.matches(run.id, &run.run));
+        batch.retain(|run| self.filter.matches(run.id, &run.run, &run.definition));
         Ok((batch, last.filter(|last| !is_last && !self.filter.is_too_old(last.0))))
     }
 
@@ -528,7 +548,11 @@ impl Listing<'_> {
 
     /// Loads a run from the history. Returns `None` if it does not match or was just deleted.
     fn load_match(self, id: RunId) -> Result<Option<ArchivedRun>, ApiError> {
-        Ok(self.app.backend.finished_run(id)?.filter(|found| self.filter.matches(id, &found.run)))
+        Ok(self
+            .app
+            .backend
+            .finished_run(id)?
+            .filter(|found| self.filter.matches(id, &found.run, &found.definition)))
     }
 
     /// Counts the matching runs on all pages. Returns `None` if there are too many to count.

@@ -25,13 +25,15 @@ use crate::server::response::{ApiResult, found};
 const SIZES_MAX: usize = 32;
 
 pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiResult {
-    let Paging { query, limit, position } = context.paging(&[])?;
+    let Paging { query, limit, position } = context.paging(&["task"])?;
     let Cursor { first, skipped } = position.and_then(|it| Cursor::decode(&it)).unwrap_or_default();
     let (index, run) =
         context.read(query, Topic::Run(id), || run::find_indexed(&context.app, id)).await?;
     let (start, count) =
         if query.flag("count")? { (0, usize::MAX) } else { (first, skipped + limit + 1) };
-    let all = resolve(&run, &context.app, declared(&run, start..usize::MAX), count).await;
+    let tasks = positions(&run, query.one("task")?);
+    let entries = declared(&run, start.max(tasks.start)..tasks.end);
+    let all = resolve(&run, &context.app, entries, count).await;
     let before = |task| all.partition_point(|file| file.position < task);
     let from = before(first) + skipped;
     let to = all.len().min(from.saturating_add(limit));
@@ -66,8 +68,7 @@ pub(super) async fn get(
         return get_resolved(&context, &run, task, &path).await;
     }
     let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
-    let named = task.map(|task| run.definition.position(task).map_or(0..0, |at| at..at + 1));
-    let mut entries = declared(&run, named.unwrap_or(0..usize::MAX));
+    let mut entries = declared(&run, positions(&run, task));
     entries.retain(|entry| entry.may_cover(&path));
     let mut files = resolve(&run, &context.app, entries, usize::MAX).await;
     // If the files of an entry are gone, the file may have been one of them. Say why they are.
@@ -90,6 +91,11 @@ pub(super) async fn get(
             Err(ApiError::new(Code::AmbiguousFile, detail).of_run(id))
         }
     }
+}
+
+/// Returns the position of a task, or all positions if none is named.
+fn positions(run: &ArchivedRun, task: Option<&str>) -> Range<usize> {
+    task.map_or(0..usize::MAX, |task| run.definition.position(task).map_or(0..0, |at| at..at + 1))
 }
 
 /// Sends the artifact behind the result of a task, or of an item such as `load[3]`.

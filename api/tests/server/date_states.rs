@@ -88,6 +88,22 @@ async fn grid_calendar_and_home_page_show_a_repaired_date_as_succeeded() {
 }
 
 #[tokio::test]
+async fn imported_failure_is_no_recent_failure() {
+    let site = Site::new();
+    history(&site).await;
+    let failures = async || {
+        let page = site.page("/").await;
+        page.split("Failed in 24 hours").nth(1).unwrap().split("</dd>").next().unwrap().to_owned()
+    };
+    let before = failures().await;
+    let result = json!({"logical_time": "2024-01-04T01:00:00Z", "succeeded": false});
+    let id = site.post("/v1/workflows/daily/dates", &result).await.is(201)["id"].to_string();
+    assert!(site.get("/v1/runs?state=failed").await.text.contains(&id));
+    assert!(!site.get("/v1/runs?state=failed&skip_imported=true").await.text.contains(&id));
+    assert_eq!(failures().await, before);
+}
+
+#[tokio::test]
 async fn imported_result_fills_a_date_but_never_replaces_a_run() {
     let (site, path) = (Site::new(), "/v1/workflows/daily/dates");
     history(&site).await;

@@ -211,18 +211,16 @@ async fn long_day(site: &Site) -> Vec<RunId> {
 }
 
 #[tokio::test]
-async fn date_range_covers_whole_days_in_the_chosen_time_zone() {
+async fn date_range_covers_whole_days_in_the_time_zone_of_the_workflow_or_the_link() {
     let site = Site::new();
     let runs = long_day(&site).await;
     let (in_paris, in_utc) = ([1, 2, 3, 4], [2, 3, 4, 5]);
     for (cookies, query, expected, note) in [
-        ("", "", in_utc, "in UTC."),
-        ("zone=No%2FWhere", "", in_utc, "in UTC."),
-        ("zone=Europe%2FParis", "", in_paris, "in Europe/Paris."),
+        ("", "", in_paris, "in the time zone of each workflow."),
+        ("zone=No%2FWhere", "", in_paris, "in the time zone of each workflow."),
+        ("zone=Asia%2FTokyo", "&workflow=par", in_paris, "in the time zone of each workflow."),
         ("zone=Europe%2FParis", "&tz=UTC", in_utc, "in UTC."),
         ("", "&tz=Europe/Paris", in_paris, "in Europe/Paris."),
-        ("zone=workflow", "&workflow=paris", in_paris, "in Europe/Paris."),
-        ("zone=workflow", "&workflow=par", in_utc, "in UTC. Enter the full name"),
     ] {
         let path = format!("/runs?from=2026-10-25&to=2026-10-25&sort=logical_time{query}");
         let page = page_with(&site, cookies, &path).await;
@@ -232,23 +230,20 @@ async fn date_range_covers_whole_days_in_the_chosen_time_zone() {
 }
 
 #[tokio::test]
-async fn list_header_and_grid_show_logical_dates_in_the_chosen_time_zone() {
+async fn list_header_and_grid_show_logical_dates_in_the_time_zone_of_the_workflow() {
     let site = Site::new();
     let runs = long_day(&site).await;
     let late = start(&site, PARIS, "2026-10-20T00:00:00Z", "a").await;
     let header = format!("/runs/{}", runs[2]);
-    for (cookies, summer, winter) in [
-        ("", "00:30 UTC", "01:30 UTC"),
-        ("zone=workflow", "02:30 CEST", "02:30 CET"),
-        ("zone=Asia%2FKathmandu", "06:15 +0545", "07:15 +0545"),
-    ] {
-        let shown = |time: &str| format!(">2026-10-25 {time}</time>");
+    let (summer, winter) = ("02:30+02:00", "02:30+01:00");
+    for cookies in ["", "zone=workflow", "zone=Asia%2FKathmandu"] {
+        let shown = |time: &str| format!(">2026-10-25 {time}</time> <small>Europe/Paris<");
         let list = page_with(&site, cookies, "/runs").await;
         assert!(list.contains(&shown(summer)) && list.contains(&shown(winter)), "{list}");
         let page = page_with(&site, cookies, &header).await;
         assert!(page.contains(&shown(summer)), "{page}");
     }
-    let page = page_with(&site, "zone=workflow", "/workflows/paris").await;
+    let page = page_with(&site, "", "/workflows/paris").await;
     let (_, axis) =
         page.split_once("Logical date<br>Europe/Paris").unwrap_or_else(|| panic!("{page}"));
     let (axis, _) = axis.split_once("</thead>").unwrap();
@@ -256,6 +251,26 @@ async fn list_header_and_grid_show_logical_dates_in_the_chosen_time_zone() {
     let expected = ["Oct 20 02:00", "Oct 24 23:59", "Oct 25 00:00", "Oct 25 02:30", "Oct 25 02:30"];
     assert_eq!(labels[..5], expected);
     assert!(axis.split("<time").next().unwrap().contains(&late.to_string()), "{axis}");
+}
+
+#[tokio::test]
+async fn one_day_selects_each_run_in_its_own_time_zone() {
+    let site = Site::new();
+    let mut runs = Vec::new();
+    for (source, hour) in [(PARIS, "01T23"), (ONE, "01T23"), (PARIS, "02T23"), (ONE, "02T23")] {
+        runs.push(start(&site, source, &format!("2026-03-{hour}:30:00Z"), "a").await);
+    }
+    let query = "logical_from=2026-03-02&logical_to=2026-03-02&order_by=logical_time";
+    assert_eq!(ids(&site.get(&format!("/v1/runs?{query}")).await.is(200)), pick(&runs, &[0, 3]));
+    runs.iter().for_each(|&run| finish(&site, run, 1));
+    archive(&site);
+    assert_eq!(ids(&site.get(&format!("/v1/runs?{query}")).await.is(200)), pick(&runs, &[0, 3]));
+    let preview =
+        site.page("/runs/bulk?action=delete&of=filter&from=2026-03-02&to=2026-03-02").await;
+    for text in ["Delete 2 runs", "2026-03-02 00:30 Europe/Paris", "2026-03-02 23:30 UTC"] {
+        assert!(preview.contains(text), "{preview}");
+    }
+    site.get("/v1/runs?logical_to=2026-03-02T10:00").await.refused(400, "bad-query");
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ function dialog(html) {
 
 /** Links and actions on this page, except approval forms. @returns {{ name: string, kind: string, href: string, pressed?: HTMLElement }[]} */
 const places = () => /** @type {HTMLElement[]} */ ([...document.querySelectorAll('#side nav a, #side [data-key], #main .acts :is(a, summary, button:enabled)')])
-  .filter(one => one.checkVisibility() && !one.closest('.question'))
+  .filter(one => (one.dataset.go || one.checkVisibility()) && !one.closest('.question, #nested'))
   .map(pressed => ({ name: pressed.ariaLabel ?? pressed.textContent?.trim() ?? '', kind: '', href: pressed.getAttribute('href') ?? '', pressed }))
 
 /** Clicks an element and focuses the form it opens. @param {HTMLElement} wanted */
@@ -54,7 +54,7 @@ async function find() {
   let far = []
   let at = 0
   let turn = 0
-  /** Message for an empty list. */
+  /** Shown in an empty list. */
   let word = ''
   const show = () => {
     const words = input.value.toLowerCase().split(/\s+/)
@@ -146,7 +146,7 @@ document.addEventListener('keydown', event => {
   if (event.key === '?') return help()
   if (is === 'data-key' && (event.key === 'j' || event.key === 'k')) return move(event.key === 'j' ? 1 : -1)
   const all = /** @type {HTMLElement[]} */ ([...document.querySelectorAll(`[${is}="${CSS.escape(event.key)}"]`)])
-  const wanted = all.find(one => one.checkVisibility())
+  const wanted = all.find(one => one.dataset.go || one.checkVisibility())
   if (!wanted && event.key === '/') { event.preventDefault(); find(); return }
   if (!wanted || going) return
   event.preventDefault()
@@ -171,7 +171,7 @@ document.addEventListener('submit', event => {
 const button = document.getElementById('find')
 if (button) { button.hidden = false; button.addEventListener('click', find) }
 
-// On narrow screens, scroll to the current link.
+// Scroll to the current link.
 for (const here of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('nav [aria-current]'))) {
   const row = /** @type {HTMLElement} */ (here.closest('nav'))
   row.scrollLeft = here.getBoundingClientRect().left - row.getBoundingClientRect().left - 40

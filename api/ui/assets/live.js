@@ -270,9 +270,9 @@ setInterval(() => {
   }
 }, 1000)
 
-// The server formats all times, so it needs the name of the browser's time zone.
+// The server formats all times, so it needs the browser's time zone.
 const zone = /** @type {HTMLInputElement} */ (document.getElementById('browser-zone'))
-const saved = zone.value
+const saved = zone.value || 'UTC'
 zone.value = Intl.DateTimeFormat().resolvedOptions().timeZone
 zone.disabled = false
 if (zone.form && zone.checked && zone.value !== saved) {

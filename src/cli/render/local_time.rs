@@ -37,6 +37,11 @@ pub(crate) fn in_other_zone(time: Time, name: &str) -> Option<String> {
     differs.then(|| format!("{} {name}", there.strftime("%Y-%m-%d %H:%M:%S")))
 }
 
+/// Formats a logical date in its workflow's time zone, if the workflow sets one.
+pub(crate) fn logical(time: Time, zone: Option<&str>) -> String {
+    zone.and_then(|zone| in_other_zone(time, zone)).unwrap_or_else(|| show(time))
+}
+
 fn zoned(time: Time, zone: &TimeZone) -> Zoned {
     let ms = i64::try_from(time.0.0).unwrap_or(i64::MAX);
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX).to_zoned(zone.clone())

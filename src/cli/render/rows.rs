@@ -40,6 +40,7 @@ impl Item for RunView {
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
         let within = self.parent.as_ref().filter(|parent| parent.wait);
         let of_task = within.map(|parent| format!(" for {}", parent.task)).unwrap_or_default();
+        let tally = self.task_tally();
         vec![
             self.id().into(),
             format!("{}{of_task}", self.workflow).into(),
@@ -48,10 +49,10 @@ impl Item for RunView {
                 None if self.stopping => "stopping",
                 None => self.state.text(),
             }),
-            format!("{}/{}", self.tasks.ended(), self.tasks.total).into(),
+            format!("{}/{}", tally.succeeded, tally.total).into(),
             age(self.created_at, now_ms),
             took(self.duration_ms, Some(self.created_at), now_ms),
-            local_time::show(self.logical_time).into(),
+            local_time::logical(self.logical_time, self.timezone.as_deref()).into(),
             Cell::maybe((self.version != UNSAVED_VERSION).then(|| format!("v{}", self.version))),
             self.trigger.clone().into(),
             local_time::show(self.created_at).into(),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_model::command::{DropMessage, RecordDelivery};
 use quorate_model::{
-    AlertKind, Command, DurationMs, FormatVersion, MessageId, Name, Notification,
-    NotificationBatch, Request, State, UnixMs,
+    AlertFacts, AlertKind, Command, DurationMs, FormatVersion, MessageId, Name, Notification,
+    NotificationBatch, Request, State, Subject, UnixMs,
 };
 use quorate_raft::{Node, platform};
 use tokio::task::JoinSet;
@@ -109,7 +109,7 @@ impl Channels {
             });
             self.reminders.remove(name);
             let job = if next.is_some_and(|at| at <= Instant::now()) {
-                Some(Job::Remind(firing().cloned().collect()))
+                Some(Job::Remind(firing().map(|it| with_zone(state, it)).collect()))
             } else {
                 self.reminders.extend(next.map(|at| (name.clone(), at)));
                 outbox.going.as_ref().filter(|going| going.due.is_none()).cloned().map(Job::Send)
@@ -138,6 +138,19 @@ fn is_ongoing(state: &State, notice: &Notification, now: UnixMs) -> bool {
     !is_one_off || now < notice.at.after(ONE_OFF_FOR)
 }
 
+/// Adds the workflow's time zone to an alert about a schedule, which is stored without it.
+fn with_zone(state: &State, notice: &Notification) -> Notification {
+    let mut notice = notice.clone();
+    if let Subject::Schedule { schedule, first, .. } = &notice.about
+        && let Some(workflow) = state.workflows().get(&schedule.workflow)
+        && let timezone @ Some(_) =
+            state.definition(workflow.latest().1.definition).timezone.clone()
+    {
+        notice.facts.0 = Some(Box::new(AlertFacts { logical_time: *first, timezone, cause: None }));
+    }
+    notice
+}
+
 /// Makes one attempt, then retries recording the result until it is committed or the term ends.
 /// Returns the progress if the message needs another attempt.
 async fn send(
@@ -150,7 +163,9 @@ async fn send(
 ) -> Option<Unfinished> {
     let NotificationBatch { id, notices, count, resolved, .. } = message;
     let key = notifier.key(id);
-    let batch = Batch { key: &key, notices, count: *count };
+    let notices: Vec<_> =
+        node.with_state(|state| notices.iter().map(|it| with_zone(state, it)).collect());
+    let batch = Batch { key: &key, notices: &notices, count: *count };
     let outcome = notifier.attempt(&attempt.to, batch, resolved, &mut attempt.progress).await;
     if let Outcome::Dropped { reason } = &outcome {
         warn!(%channel, %reason, "dropped an alert message that cannot be delivered");
@@ -193,7 +208,7 @@ fn record(
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{RunId, Subject};
+    use quorate_model::RunId;
 
     use super::*;
 

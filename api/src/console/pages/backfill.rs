@@ -37,6 +37,13 @@ impl BackfillsPage<'_> {
         FIELDS
     }
 
+    /// Returns the time zone of the previewed schedule.
+    fn zone(&self) -> Option<&str> {
+        let wanted = self.context.param("schedule");
+        let found = self.schedules.items.iter().find(|known| known.id.to_string() == wanted);
+        found.map(|known| known.timezone.as_str())
+    }
+
     /// Converts a time to the time zone of the backfill's schedule.
     fn local(&self, backfill: &BackfillView, at: &Time) -> ScheduledTimeView {
         let schedule = self.schedules.items.iter().find(|known| known.id == backfill.schedule);

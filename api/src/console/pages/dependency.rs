@@ -33,7 +33,7 @@ pub(crate) async fn page(context: PageContext) -> PageResult {
     render(&DependenciesPage {
         context: &context,
         view: &view,
-        picture: Map::of(&view, focus),
+        picture: Map::of(&context, &view, focus),
         focus: view.workflows.iter().find(|one| one.name.as_str() == focus),
         piece,
     })

@@ -21,6 +21,14 @@ use crate::server::request::Path;
 /// Files per page.
 const LIMIT: &str = "200";
 
+/// The folder of Quorate's own Python package in a bundle.
+const RUNTIME: &str = "_quorate";
+
+/// Whether a file of a bundle is Quorate's own, and not the user's.
+pub(super) fn is_runtime(path: &str) -> bool {
+    path.split('/').any(|folder| folder == RUNTIME)
+}
+
 /// Maximum bytes shown of a file.
 const SHOWN_BYTES_MAX: usize = 256 * 1024;
 
@@ -94,6 +102,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     if let Some(bundle) = shown.bundle {
         files =
             context.get_page(&format!("/v1/bundles/{bundle}/files"), &[("limit", LIMIT)]).await?;
+        files.items.retain(|file: &BundleFileView| !is_runtime(&file.path));
         if !context.param("file").is_empty() {
             preview = Some(Preview::of(&context, bundle, context.param("file")).await?);
         }

@@ -11,6 +11,7 @@ use quorate_wire::view::{
     DateView, QueuedView, RunView, ScheduleView, ScheduledTimeView, TaskView, WorkflowSummary,
 };
 
+use super::cause::Cause;
 use super::run::PendingDecision;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
@@ -18,7 +19,7 @@ use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::bars::Bars;
-use crate::language::{self, t};
+use crate::language::t;
 
 /// How far back failures are shown, in milliseconds: a day.
 const RECENT_MS: u64 = 24 * 3_600_000;
@@ -30,7 +31,7 @@ const LONG_MS: u64 = 7 * RECENT_MS;
 const FAILED_MAX: usize = 8;
 
 /// Maximum characters of a failure reason.
-const REASON_CHARS_MAX: usize = 80;
+const REASON_CHARS_MAX: usize = 160;
 
 /// Maximum blocked tasks shown.
 const BLOCKED_LIMIT: &str = "5";
@@ -105,8 +106,8 @@ pub(crate) async fn page(context: PageContext) -> PageResult {
     let states = [("state", "queued"), ("state", "running"), ("state", "paused")];
     let open = [&states[..], &[("limit", RUNNING), ("count", "true")]].concat();
     let running: Page<RunView> = context.get("/v1/runs", &open).await?;
-    let bad =
-        [("state", "failed"), ("state", "timed_out"), ("created_after", &begun), ("limit", "100")];
+    let bad = [("state", "failed"), ("state", "timed_out"), ("skip_imported", "true")];
+    let bad = [&bad[..], &[("created_after", begun.as_str()), ("limit", "100")]].concat();
     let mut failed: Page<RunView> = context.get("/v1/runs", &bad).await?;
     let read = failed.items.len();
     failed.items.retain(|run| run.ended_at >= Some(ago(RECENT_MS)));
@@ -177,18 +178,16 @@ fn by_workflow(runs: Vec<RunView>) -> Vec<Failed> {
     found
 }
 
-/// Adds the failure reason, taken from the first failed task.
+/// Adds the failure reason, taken from the cause of the first failed task.
 async fn explain(context: &PageContext, failed: Failed) -> Failed {
     let Some(first) = failed.run.failed_tasks.first() else { return failed };
     let path = format!("/v1/runs/{}/tasks/{first}", failed.run.id);
     let Ok(task) = context.get::<TaskView>(&path, &[]).await else { return failed };
-    let ending = task.attempts.last().map(widgets::ending).filter(|ending| !ending.is_empty());
-    let truncate = |reason: String| match reason.char_indices().nth(REASON_CHARS_MAX) {
-        Some((at, _)) => format!("{}…", &reason[..at]),
-        None => reason,
-    };
-    let note = task.note.map(|note| language::reason(&note, task.note_code.as_ref()));
-    Failed { why: ending.or(note).map(truncate), ..failed }
+    let cause = Cause::of(context, failed.run.id, &task).await;
+    let mut parts: Vec<_> = cause.inner.iter().cloned().chain([cause.error()]).collect();
+    parts.retain(|part| !part.is_empty());
+    let why = widgets::clip(&parts.join(": "), REASON_CHARS_MAX);
+    Failed { why: (!why.is_empty()).then_some(why), ..failed }
 }
 
 async fn first_question<'a>(

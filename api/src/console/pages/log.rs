@@ -162,6 +162,10 @@ pub(crate) struct Part {
     pub(crate) end: u64,
     /// Whether the log continues after this part.
     pub(crate) has_more: bool,
+    /// The name and text of each `::detail` line. These lines are not among the rows.
+    pub(crate) details: Vec<(String, String)>,
+    /// The text of the last `::label` line.
+    pub(crate) label: Option<String>,
 }
 
 impl Part {
@@ -177,7 +181,7 @@ impl Part {
             (None, "") => ("tail", tail.as_str()),
             _ => ("offset", offset.as_str()),
         };
-        Self::take(context, log, place, text).await
+        Self::take(context, log, place, text, LINES_MAX).await
     }
 
     /// Reads the last lines of a log.
@@ -186,7 +190,31 @@ impl Part {
         log: &str,
         lines: usize,
     ) -> Result<Self, PageError> {
-        Self::take(context, log, ("tail", &lines.to_string()), "").await
+        Self::take(context, log, ("tail", &lines.to_string()), "", LINES_MAX).await
+    }
+
+    /// Reads the first lines of a log.
+    pub(crate) async fn start(
+        context: &PageContext,
+        log: &str,
+        lines: usize,
+    ) -> Result<Self, PageError> {
+        Self::take(context, log, ("offset", "0"), "", lines).await
+    }
+
+    /// Keeps a line that describes the attempt. Returns `false` for any other line.
+    fn note(&mut self, line: &str) -> bool {
+        if let Some(label) = line.strip_prefix("::label ") {
+            self.label = Some(label.to_owned());
+            return true;
+        }
+        let Some(detail) = line.strip_prefix("::detail ") else { return false };
+        let (name, text) = detail.split_once(' ').unwrap_or((detail, ""));
+        match self.details.last_mut().filter(|(known, _)| known == name) {
+            Some((_, known)) => known.extend(["\n", text]),
+            None => self.details.push((name.to_owned(), text.to_owned())),
+        }
+        true
     }
 
     async fn take(
@@ -194,6 +222,7 @@ impl Part {
         log: &str,
         place: (&str, &str),
         text: &str,
+        lines_max: usize,
     ) -> Result<Self, PageError> {
         let query = [place, ("format", "ndjson"), ("stale", "true")];
         let response = context.console.api.open(log, &query).await?;
@@ -205,15 +234,18 @@ impl Part {
         let mut decoder =
             LineDecoder { at: begin, has_gaps: !wanted.is_empty(), ..LineDecoder::default() };
         let mut body = response.into_body().into_data_stream();
+        let mut noted = 0;
         while let Some(bytes) = body.next().await {
             let bytes =
                 bytes.map_err(|error| ApiError::new(Code::WorkerUnreachable, error.to_string()))?;
             for (at, line) in decoder.push(&bytes) {
-                if part.rows.len() == LINES_MAX {
+                if part.rows.len() + noted == lines_max {
                     (part.has_more, part.end) = (true, at);
                     return Ok(part);
                 }
-                if contains(&line.line, &wanted) {
+                if wanted.is_empty() && part.note(&line.line) {
+                    noted += 1;
+                } else if contains(&line.line, &wanted) {
                     part.rows.push(decoder.row((at, line)));
                 }
             }

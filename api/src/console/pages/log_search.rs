@@ -27,7 +27,7 @@ struct LogSearchPage<'a> {
 /// `GET /workflows/{name}/logs`.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    let clock = context.now.for_workflow(&workflow.timezone);
+    let clock = context.now.for_dates(Some(&workflow.timezone));
     let (found, problem) = match search(&context, &name, &clock).await {
         Ok(found) => (found, None),
         Err(problem) => (None, Some(problem)),

@@ -20,6 +20,12 @@ struct PythonPage<'a> {
     python: Preview,
 }
 
+impl PythonPage<'_> {
+    fn is_dag(&self) -> bool {
+        self.workflow.source.starts_with("# Generated from the Airflow DAG ")
+    }
+}
+
 /// Reads the Python file from which a version was compiled, if it has one.
 pub(super) async fn source(
     context: &PageContext,

@@ -30,6 +30,14 @@ struct RepairPage<'a> {
 }
 
 impl RepairPage<'_> {
+    /// Formats a date of the plan. That of a downstream workflow has its own UTC offset.
+    fn local(&self, date: &RepairDateView) -> String {
+        if date.workflow != self.workflow.name {
+            return date.local.clone();
+        }
+        self.context.now.for_dates(Some(&self.workflow.timezone)).logical(&date.logical_time)
+    }
+
     /// Translates [`RepairDateView::work`], and leaves the names of tasks as they are.
     fn work(date: &RepairDateView) -> String {
         if date.detail.is_some() || date.tasks.is_empty() {

@@ -1,12 +1,13 @@
 //! The pages of a run: graph and timeline, logs, events, and inputs and outputs.
 
 use askama::Template;
-use futures_util::future::{OptionFuture, join_all};
+use futures_util::future::join_all;
 use quorate_model::RunId;
 use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
+use super::cause::{self, Cause};
 use super::log::{Part, Row};
 use crate::console::actions::{Action, BACK, INPUT};
 use crate::console::api::PageError;
@@ -47,8 +48,8 @@ struct RunPage<'a> {
     more: usize,
     /// The next page token of the full task list.
     next: Option<String>,
-    /// The first failed task and an excerpt of its log.
-    failure: Option<(&'a TaskView, LogExcerpt)>,
+    /// The first failed task, its cause, and an excerpt of the cause's log.
+    failure: Option<(&'a TaskView, Cause, LogExcerpt)>,
     questions: Vec<PendingDecision<'a>>,
 }
 
@@ -131,12 +132,14 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
     if has_more {
         tasks.extend(notable_tasks_after(&context, &path, &tasks).await?);
     }
-    let failed = tasks.iter().find(|task| {
-        let is_bad = [TaskState::Failed, TaskState::TimedOut, TaskState::Lost];
-        is_bad.contains(&task.state) && !task.is_handled && !task.held
-    });
+    let failed = tasks.iter().find(|task| cause::has_failed(task) && !task.is_handled);
     let failed = failed.filter(|_| run.state.is_final() || !run.failed_tasks.is_empty());
-    let excerpt = OptionFuture::from(failed.map(|task| error_excerpt(&context, id, task))).await;
+    let mut failure = None;
+    if let Some(task) = failed {
+        let cause = Cause::of(&context, id, task).await;
+        let excerpt = error_excerpt(&context, cause.run, &cause.task).await;
+        failure = Some((task, cause, excerpt));
+    }
     let mut timeline = Timeline::of(&run, &tasks, *context.now);
     timeline.shorten(ROWS_MAX);
     let shown = timeline.rows.len();
@@ -147,7 +150,7 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
         more: (run.tasks.total as usize).saturating_sub(shown),
         next: None,
         timeline,
-        failure: failed.zip(excerpt),
+        failure,
         questions: PendingDecision::all(&context, &run).await?,
     })
 }

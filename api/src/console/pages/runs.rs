@@ -10,7 +10,7 @@ use crate::console::api::PageError;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};
-use crate::console::run_filter::{FILTERS, UNDER_WAY, api_filters, range_clock};
+use crate::console::run_filter::{FILTERS, UNDER_WAY, api_filters, is_day, range_clock};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 
@@ -49,8 +49,8 @@ struct RunsPage<'a> {
     sorts: &'static [(&'static str, &'static str)],
     triggers: &'static [&'static str],
     sort: &'a str,
-    /// The clock of the date range.
-    range: Clock,
+    /// The clock of the date range. `None` means the zone of each run's workflow.
+    range: Option<Clock>,
     runs: Page<RunView>,
     /// The error from an invalid filter.
     problem: Option<Box<Problem>>,
@@ -93,8 +93,7 @@ impl RunsPage<'_> {
     /// Returns the input type of a bound. A date field would drop a time of day from the URL.
     fn bound_type(&self, name: &str) -> &'static str {
         let text = self.context.param(name);
-        let is_day = text.parse::<jiff::civil::Date>().is_ok_and(|day| day.to_string() == text);
-        if text.is_empty() || is_day { "date" } else { "text" }
+        if text.is_empty() || is_day(text) { "date" } else { "text" }
     }
 
     /// Returns the sortable headings. A link sorts in descending order, or reverses the order.

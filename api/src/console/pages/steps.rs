@@ -56,6 +56,13 @@ pub(super) struct Steps {
 impl HtmlSafe for Steps {}
 
 impl Steps {
+    /// Whether a step has the ID of a dbt model. Its page then says how to get the graph.
+    pub(super) fn are_of_dbt(&self) -> bool {
+        self.all
+            .iter()
+            .any(|step| step.name.starts_with("model.") && step.name.split('.').count() > 2)
+    }
+
     /// Searches the whole log only if the part on the page has a step.
     pub(super) async fn read(context: &PageContext, log: &str, shown: &Part) -> Self {
         let mut from = shown.rows.iter().find_map(Step::parse).map(|_| 0);

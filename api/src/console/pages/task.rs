@@ -1,11 +1,16 @@
 //! The task page: a task's attempts and the log of one attempt.
 
 use askama::Template;
+use askama::filters::HtmlSafe;
+use futures_util::future::OptionFuture;
 use quorate_model::{Name, RunId};
 use quorate_wire::error::Problem;
 use quorate_wire::view::{AttemptState, AttemptView, RunView, TaskState, TaskView};
 
+use super::cause::{self, Cause, Lineage};
 use super::log::Part;
+use super::models;
+use super::nested::Nested;
 use super::run::{PendingDecision, pairs};
 use super::steps::Steps;
 use crate::console::actions::Action;
@@ -17,11 +22,57 @@ use crate::console::widgets;
 use crate::console::worker_names::WorkerNames;
 use crate::server::request::Path;
 
+/// Lines at the start of a log in which `::detail` lines are sought.
+const DETAIL_LINES: usize = 500;
+
+/// The header of a task's pages.
+#[derive(Template)]
+#[template(path = "task_head.html")]
+pub(super) struct Head<'a> {
+    context: &'a PageContext,
+    lineage: &'a Lineage,
+    pub(super) task: &'a TaskView,
+    pub(super) title: String,
+    has_models: bool,
+}
+
+impl HtmlSafe for Head<'_> {}
+
+impl<'a> Head<'a> {
+    pub(super) fn new(
+        context: &'a PageContext,
+        lineage: &'a Lineage,
+        task: &'a TaskView,
+        label: Option<String>,
+        has_models: bool,
+    ) -> Self {
+        Self { context, lineage, task, title: cause::title(task, label), has_models }
+    }
+
+    pub(super) fn run(&self) -> &RunView {
+        &self.lineage.0[0]
+    }
+
+    fn may_repair(&self) -> bool {
+        widgets::needs_repair(self.lineage.root())
+    }
+
+    /// Whether a retry must start in a parent run, which would otherwise stay failed.
+    fn is_retried_from_above(&self) -> bool {
+        self.run().state.is_final() && self.lineage.0.len() > 1 && self.task.state.is_failure()
+    }
+}
+
 #[derive(Template)]
 #[template(path = "task.html")]
 struct TaskPage<'a> {
     context: &'a PageContext,
-    run: RunView,
+    head: Head<'a>,
+    run: &'a RunView,
+    /// Why the task failed, unless the page shows an earlier attempt.
+    cause: Option<Cause>,
+    nested: Option<Nested<'a>>,
+    details: Vec<(String, String)>,
     task: &'a TaskView,
     workers: WorkerNames,
     tried: Option<&'a AttemptView>,
@@ -62,15 +113,7 @@ pub(crate) async fn page(
         None => (Part::default(), None),
         Some(_) => read(&context, &path).await,
     };
-    let has_failed = attempt.is_some_and(|attempt| match attempt.state {
-        AttemptState::Failed | AttemptState::Lost => true,
-        // A cancelled attempt has no error to look for.
-        AttemptState::Stopped => task.state == TaskState::TimedOut,
-        AttemptState::Running
-        | AttemptState::Succeeded
-        | AttemptState::Returned
-        | AttemptState::Preempted => false,
-    });
+    let has_failed = attempt.is_some_and(|attempt| has_error(&task, attempt));
     if !context.param("find").is_empty() {
         log.link("", number);
     }
@@ -79,14 +122,28 @@ pub(crate) async fn page(
         false => log.rows[at].place(),
     });
     let steps = Steps::read(&context, &path, &log).await;
+    let details = details(&context, &path, &log).await;
+    let has_files = attempt.is_some() && task.state.is_final() && problem.is_none();
+    let has_models = steps.are_of_dbt()
+        || has_files && matches!(models::files(&context, id, &name).await, Ok(Some(_)));
+    let lineage = Lineage::of(&context, run).await;
+    let is_last = attempt.map(|it| it.attempt) == task.attempts.last().map(|it| it.attempt);
+    let cause = is_last && cause::has_failed(&task);
+    let cause = OptionFuture::from(cause.then(|| Cause::of(&context, id, &task))).await;
+    let label = cause::label(&context, id, &task).await;
     let outputs = pairs(task.outputs.as_ref());
     let questions = PendingDecision::of(&context, id, std::slice::from_ref(&task));
     let ids = attempt.map(|attempt| attempt.worker).into_iter().collect();
     let workers = WorkerNames::fetch(&context, ids).await;
     let (context, task) = (&context, &task);
+    let nested = Nested::read(context, &lineage, task).await?;
     render(&TaskPage {
         context,
-        run,
+        head: Head::new(context, &lineage, task, label, has_models),
+        run: &lineage.0[0],
+        cause,
+        nested,
+        details,
         task,
         tried: attempt,
         workers,
@@ -106,4 +163,24 @@ async fn read(context: &PageContext, path: &str) -> (Part, Option<Box<Problem>>)
         Ok(log) => (log, None),
         Err(PageError(problem)) => (Part::default(), Some(problem)),
     }
+}
+
+fn has_error(task: &TaskView, attempt: &AttemptView) -> bool {
+    match attempt.state {
+        AttemptState::Failed | AttemptState::Lost => true,
+        // A cancelled attempt has no error to look for.
+        AttemptState::Stopped => task.state == TaskState::TimedOut,
+        AttemptState::Running
+        | AttemptState::Succeeded
+        | AttemptState::Returned
+        | AttemptState::Preempted => false,
+    }
+}
+
+/// Returns the `::detail` lines, which are at the start of a log.
+async fn details(context: &PageContext, path: &str, shown: &Part) -> Vec<(String, String)> {
+    if shown.begin == 0 {
+        return shown.details.clone();
+    }
+    Part::start(context, path, DETAIL_LINES).await.map(|part| part.details).unwrap_or_default()
 }

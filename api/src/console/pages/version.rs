@@ -69,6 +69,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         }
         None => Vec::new(),
     };
+    changes.retain(|change| !change.path.strip_prefix("files.").is_some_and(files::is_runtime));
     if let Some(own) = shown.python_file() {
         // The Python file comes first, because the other changes are generated from it.
         changes.sort_by_key(|change| change.path.strip_prefix("files.") != Some(own.as_str()));

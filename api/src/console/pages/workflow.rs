@@ -1,6 +1,7 @@
 //! The workflow list with recent results, and the page of one workflow.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use quorate_model::{Name, UNSAVED_VERSION};
@@ -170,13 +171,28 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     for one in schedules.iter_mut().filter(|one| one.pause.is_some()) {
         *one = context.get(&format!("/v1/schedules/{}", one.id), &[]).await?;
     }
+    let zones = upstream_zones(&context, &dates.items).await;
     render(&WorkflowPage {
         context: &context,
         schedules,
         picture: picture::of_workflow(&context, &workflow.tasks).await?,
         workflow: &workflow,
         runs: runs.iter().take(LISTED).cloned().collect(),
-        grid: Grid::of(&workflow, dates.items, &runs, &context.now),
+        grid: Grid::of(&workflow, dates.items, &runs, &zones, &context.now),
         earlier: dates.next_page_token,
     })
+}
+
+/// Returns the time zones of the readable workflows that have made a date stale.
+async fn upstream_zones(context: &PageContext, dates: &[DateView]) -> BTreeMap<Name, String> {
+    let inputs = dates.iter().flat_map(|date| &date.tasks).filter_map(|task| task.stale.as_ref());
+    let names: BTreeSet<&Name> = inputs.filter_map(|input| input.workflow.as_ref()).collect();
+    let mut zones = BTreeMap::new();
+    for name in names {
+        let path = format!("/v1/workflows/{}", context.namespace.relative(name));
+        if let Ok(found) = context.get::<WorkflowView>(&path, &[]).await {
+            zones.insert(name.clone(), found.timezone);
+        }
+    }
+    zones
 }

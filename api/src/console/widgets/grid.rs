@@ -52,12 +52,12 @@ impl Cell {
         Self { state, title: term(state).to_owned(), run: None }
     }
 
-    fn of(date: &DateView, task: &DateTaskView, runs: &[RunView], clock: &Clock) -> Self {
+    fn of(date: &DateView, task: &DateTaskView, runs: &[RunView], clocks: &Clocks<'_>) -> Self {
         let active = runs.iter().find(|run| task.result.is_none() && Some(run.id) == task.run);
         let exact = active.and_then(|run| run.task_states.get(&task.id));
         let state = exact.map_or_else(|| task.label(), |state| state.text());
         let title = match &task.stale {
-            Some(input) => t!("outdated input: {input}", describe(input, clock)),
+            Some(input) => t!("outdated input: {input}", describe(input, clocks)),
             None => term(&state.replace('_', " ")).to_owned(),
         };
         let run = task.run.filter(|&id| !date.runs.iter().any(|run| run.id == id && run.expired));
@@ -65,9 +65,14 @@ impl Cell {
     }
 }
 
-fn describe(input: &StaleInputView, clock: &Clock) -> String {
+/// Returns the clock for the logical dates of an upstream workflow.
+type Clocks<'a> = dyn Fn(&Name) -> Clock + 'a;
+
+fn describe(input: &StaleInputView, clocks: &Clocks<'_>) -> String {
     match (&input.workflow, input.logical_time, &input.task) {
-        (Some(workflow), Some(at), _) => t!("{workflow} of {date}", workflow, clock.logical(&at)),
+        (Some(workflow), Some(at), _) => {
+            t!("{workflow} of {date}", workflow, clocks(workflow).logical(&at))
+        }
         (_, _, Some(task)) => t!("task {task}", task),
         _ => t!("an input"),
     }
@@ -85,15 +90,17 @@ impl Grid {
     }
 
     /// Builds the grid from dates that are sorted newest first and include all tasks. `runs`
-    /// supplies the exact states of unfinished tasks.
+    /// supplies the exact states of unfinished tasks, and `zones` the time zones of upstream workflows.
     pub(crate) fn of(
         workflow: &WorkflowView,
         mut dates: Vec<DateView>,
         runs: &[RunView],
+        zones: &BTreeMap<Name, String>,
         clock: &Clock,
     ) -> Self {
         dates.reverse();
-        let clock = clock.for_workflow(&workflow.timezone);
+        let clock = clock.for_dates(Some(&workflow.timezone));
+        let clocks = |name: &Name| clock.for_dates(zones.get(name).map(String::as_str));
         let mut spans: Vec<u64> = dates.iter().filter_map(Self::took).collect();
         spans.sort_unstable();
         let usual_ms = decile(&spans, 5).zip(decile(&spans, 9));
@@ -102,7 +109,7 @@ impl Grid {
         for date in &dates {
             let by_id: BTreeMap<_, _> = date.tasks.iter().map(|task| (&task.id, task)).collect();
             for (task, cells) in &mut rows {
-                let cell = by_id.get(&task.id).map(|task| Cell::of(date, task, runs, &clock));
+                let cell = by_id.get(&task.id).map(|task| Cell::of(date, task, runs, &clocks));
                 cells.push(cell.or_else(|| (date.state == DateState::Missing).then(Cell::missing)));
             }
         }

@@ -1,4 +1,5 @@
-//! The picture of the dependency map: workflows as boxes, with one line style per relation.
+//! The picture of the dependency map: workflows as boxes, with one line style per relation. The
+//! graph of dbt models has the same look.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -7,7 +8,7 @@ use quorate_wire::graph::{Point, Rect};
 use quorate_wire::view::{DependencyMapView, MappedWorkflowView};
 
 use super::layers::layers;
-use crate::console::translate::Translate;
+use crate::console::context::PageContext;
 use crate::language::{t, term};
 
 /// Estimated width of a character in a name, and in the caption below it.
@@ -24,6 +25,7 @@ const PADDING: f64 = 44.0;
 #[derive(Clone, Debug, Template)]
 #[template(path = "map.html")]
 pub(crate) struct Map {
+    label: String,
     width: f64,
     height: f64,
     edges: Vec<Edge>,
@@ -42,8 +44,9 @@ struct Edge {
 }
 
 #[derive(Clone, Debug)]
-struct Node {
-    name: Name,
+pub(crate) struct Node {
+    id: String,
+    name: String,
     label: String,
     caption: String,
     state: &'static str,
@@ -75,8 +78,9 @@ pub(crate) fn verb(relation: &str) -> String {
 
 impl Map {
     /// Lays out a map, and highlights the workflow named `focus`.
-    pub(crate) fn of(view: &DependencyMapView, focus: &str) -> Self {
-        let mut nodes: Vec<Node> = view.workflows.iter().map(|one| Node::of(one, focus)).collect();
+    pub(crate) fn of(context: &PageContext, view: &DependencyMapView, focus: &str) -> Self {
+        let mut nodes: Vec<Node> =
+            view.workflows.iter().map(|one| Node::of(context, one, focus)).collect();
         let index = |name: &Name| view.workflows.binary_search_by(|one| one.name.cmp(name)).ok();
         let known = view.dependencies.iter().filter_map(|one| {
             let (workflow, target) = (index(&one.workflow)?, index(&one.target)?);
@@ -97,13 +101,40 @@ impl Map {
             path: curve(route).unwrap_or_else(|| self_loop(nodes[from].place, &one.relation)),
         });
         let edges = edges.collect();
-        Self { width: layout.width, height: layout.height, edges, nodes }
+        let label = t!("{count} workflow{s}", nodes.len());
+        Self { label, width: layout.width, height: layout.height, edges, nodes }
+    }
+
+    /// Lays out boxes with plain arrows. `ends` are positions in `nodes`.
+    pub(crate) fn of_nodes(mut nodes: Vec<Node>, ends: &[(usize, usize)], label: String) -> Self {
+        let layout = layers(&nodes.iter().map(Node::width).collect::<Vec<_>>(), ends);
+        nodes.iter_mut().zip(&layout.boxes).for_each(|(node, place)| node.place = *place);
+        let edges = ends.iter().zip(&layout.routes).map(|(&(from, to), route)| Edge {
+            id: format!("{from}:{to}"),
+            relation: "calls".to_owned(),
+            title: format!("{} → {}", nodes[from].name, nodes[to].name),
+            path: curve(route).unwrap_or_default(),
+        });
+        let edges = edges.collect();
+        Self { label, width: layout.width, height: layout.height, edges, nodes }
     }
 }
 
 impl Node {
-    fn of(workflow: &MappedWorkflowView, focus: &str) -> Self {
-        let name = workflow.name.clone();
+    pub(crate) fn new(
+        id: &str,
+        name: &str,
+        caption: String,
+        state: &'static str,
+        href: Option<String>,
+        is_focus: bool,
+    ) -> Self {
+        let (id, label, name) = (id.to_owned(), label(name), name.to_owned());
+        Self { id, name, label, caption, state, href, is_focus, place: Rect::default() }
+    }
+
+    fn of(context: &PageContext, workflow: &MappedWorkflowView, focus: &str) -> Self {
+        let name = &workflow.name;
         let (state, mut caption) = status(workflow);
         if workflow.paused && state != "paused" {
             caption.push_str(term(", paused"));
@@ -118,8 +149,7 @@ impl Node {
                 format!("/dependencies?workflow={name}")
             }
         });
-        let (label, is_focus) = (label(name.as_str()), name.as_str() == focus);
-        Self { name, label, caption, state, href, is_focus, place: Rect::default() }
+        Self::new(name.as_str(), &context.name(name), caption, state, href, name.as_str() == focus)
     }
 
     fn width(&self) -> f64 {

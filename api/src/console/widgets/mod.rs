@@ -9,6 +9,7 @@ pub(crate) mod field;
 pub(crate) mod grid;
 pub(crate) mod layers;
 pub(crate) mod map;
+pub(crate) mod markdown;
 pub(crate) mod metrics;
 pub(crate) mod patch;
 pub(crate) mod picture;
@@ -18,7 +19,7 @@ use std::fmt;
 
 use askama::filters::HtmlSafe;
 use jiff::civil::DateTime;
-use quorate_model::{Containment, DurationMs};
+use quorate_model::{Containment, DurationMs, UNSAVED_VERSION};
 use quorate_wire::time::{Time, brief};
 use quorate_wire::view::{
     AlertView, AttemptView, Backlog, MessagePart, RunState, RunView, ScheduledTimeView, TaskState,
@@ -233,10 +234,34 @@ pub(crate) fn ago(at: &Time, now: &Clock) -> Markup {
     Markup(format!("<time class=\"ago\" datetime=\"{at}\" title=\"{exactly}\">{text}</time>"))
 }
 
-/// Renders a run's logical date, which is always absolute.
+/// Renders a run's logical date, which is always absolute and in its workflow's time zone.
 pub(crate) fn logical_date(run: &RunView, now: &Clock) -> Markup {
     let at = run.logical_time;
-    Markup(format!("<time datetime=\"{at}\">{}</time>", now.for_run(run).logical(&at)))
+    let clock = now.for_dates(run.timezone.as_deref());
+    Markup(format!(
+        "<time datetime=\"{at}\">{}</time> <small>{}</small>",
+        clock.wall(&at),
+        clock.tz()
+    ))
+}
+
+/// Renders the link to the repair of a run's logical date. A name needs no escaping.
+pub(crate) fn repair_link(run: &RunView) -> Markup {
+    let href = format!("/workflows/{}/repair?cell={}", run.workflow, run.logical_time);
+    Markup(format!("<a class=\"button\" id=\"repair-date\" href=\"{href}\">{}</a>", t!("Repair…")))
+}
+
+/// Whether a run has ended without success, and is that of a stored workflow's own date.
+pub(crate) fn needs_repair(run: &RunView) -> bool {
+    let is_own = run.version != UNSAVED_VERSION && !run.parent.as_ref().is_some_and(|it| it.wait);
+    is_own && run.state.is_final() && run.state != RunState::Succeeded
+}
+
+/// Cuts a text after `count` characters.
+pub(crate) fn clip(text: &str, count: usize) -> String {
+    text.char_indices()
+        .nth(count)
+        .map_or_else(|| text.to_owned(), |(at, _)| format!("{}…", &text[..at]))
 }
 
 /// Renders a message from the API. A message with times comes in `parts`, so that they can be

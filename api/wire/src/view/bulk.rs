@@ -112,6 +112,9 @@ pub struct BulkItem {
     /// Logical date of the run. Only in a dry run, and only if the run was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical_time: Option<Time>,
+    /// IANA time zone of the run's workflow, if it sets one. Only in a dry run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
     /// The workflow's latest version, if the run has an older one. Only in a dry run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_version: Option<u32>,
@@ -133,6 +136,7 @@ impl BulkItem {
     /// the same when the request is repeated.
     pub fn describe_as(&mut self, preview: &Self) {
         self.workflow.clone_from(&preview.workflow);
+        self.timezone.clone_from(&preview.timezone);
         (self.state, self.logical_time) = (preview.state, preview.logical_time);
     }
 
@@ -146,6 +150,7 @@ impl BulkItem {
             workflow: run.map(|run| run.workflow.clone()),
             state: run.map(RunState::from),
             logical_time: run.map(|run| Time(run.logical_time)),
+            timezone: found.and_then(|found| found.definition.timezone.clone()),
             newer_version: None,
             rerun: None,
             code: None,

@@ -22,6 +22,19 @@ pub struct ChildView {
     /// When the child run finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
+    /// The innermost task that made the child run fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<CauseView>,
+}
+
+/// A failed task in a child run, or in a run below that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CauseView {
+    /// ID of the task's run.
+    pub run: RunId,
+    /// ID of the task.
+    pub task: Name,
 }
 
 impl ChildView {
@@ -33,6 +46,11 @@ impl ChildView {
             started_at: Time(begun.at),
             state: ended.map(|(end, _)| end.into()),
             ended_at: ended.map(|(_, mark)| Time(mark.at)),
+            // The error is left out, because the caller may not be allowed to read that run.
+            cause: child
+                .cause
+                .as_deref()
+                .map(|it| CauseView { run: it.run, task: it.task.clone() }),
         }
     }
 }

@@ -40,6 +40,7 @@ mod schedule;
 mod search;
 mod serial;
 mod setting;
+mod tally;
 mod task;
 mod token;
 mod transition;
@@ -61,7 +62,7 @@ pub use bulk::{BulkItem, BulkOutcome, BulkReport};
 pub use bundle::{BundleFileView, BundleView};
 pub use change::ChangeView;
 pub use channel::{AlertView, Channel, ChannelTested, ChannelView};
-pub use child::{ChildView, ParentView};
+pub use child::{CauseView, ChildView, ParentView};
 pub use cluster::{
     ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
 };
@@ -98,6 +99,7 @@ pub use serial::SerialView;
 pub use setting::{
     Calendar, Content, Environment, EnvironmentDefinition, Secret, SettingView, Variable,
 };
+pub use tally::TaskTally;
 pub use task::{
     ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
 };

@@ -18,6 +18,7 @@ use super::child::ParentView;
 use super::intervention::{InterventionView, PauseView};
 use super::reason::{ReasonView, text_and_code};
 use super::serial::SerialView;
+use super::tally::TaskTally;
 use super::task::{TaskState, TaskView, first_assigned_at};
 use super::trigger::EventView;
 use crate::error::ValidationIssue;
@@ -281,6 +282,10 @@ pub struct RunView {
     pub duration_ms: Option<u64>,
     /// Number of tasks in each state.
     pub tasks: TaskCounts,
+    /// The tasks as a logical date counts them. Present only if hooks or handled failures make
+    /// this differ from the succeeded and skipped ones of all `tasks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tally: Option<TaskTally>,
     /// The first 10 tasks that failed, excluding upstream failures.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_tasks: Vec<Name>,
@@ -328,6 +333,7 @@ impl RunView {
         let ArchivedRun { id, run, definition } = found;
         let stopping = matches!(run.status, RunStatus::Stopping(_));
         let (reason, reason_code) = text_and_code(run.stop_reason());
+        let tasks = TaskCounts::of(&run.tasks);
         let ended_at = run.ended_at().map(Time);
         let span = ended_at.map(|ended| ended.since(Time(run.created.at)));
         Self {
@@ -362,7 +368,8 @@ impl RunView {
             ended_at,
             duration: span.map(|span| span.to_string()),
             duration_ms: span.map(|span| span.0.0),
-            tasks: TaskCounts::of(&run.tasks),
+            tasks,
+            tally: TaskTally::of(found, &tasks),
             failed_tasks: failed_tasks(run, definition),
             created_index: run.created.index.0,
             index: run.changed.index.0,

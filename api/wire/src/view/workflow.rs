@@ -163,6 +163,11 @@ impl WorkflowView {
     pub fn python_file(&self) -> Option<String> {
         let header = self.source.lines().next()?.strip_prefix("# Generated from ")?;
         let name = header.strip_suffix(". Do not edit.")?;
+        if let Some(path) = name.strip_prefix("the Airflow DAG in ") {
+            // The path starts at the top of the bundle, and may be quoted.
+            let path = serde_json::from_str(path).unwrap_or_else(|_| path.to_owned());
+            return self.bundle.map(|_| path);
+        }
         let path =
             self.folder.as_ref().map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
         (name.ends_with(".py") && self.bundle.is_some()).then_some(path)

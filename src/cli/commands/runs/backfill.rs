@@ -9,7 +9,7 @@ use quorate_wire::view::{BackfillView, ScheduledTimeView};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::backfill_wait::{report_failed_dates, wait};
+use super::backfill_wait::{report_failed_dates, wait, zone};
 use super::control::ReasonArgs;
 use super::date_args::DateArgs;
 use crate::commands::workflows::schedule::{print_page, widened};
@@ -145,12 +145,13 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
             return print_page(&output, &connect::client(global).await?.backfills().await?);
         }
         Some(BackfillVerb::Get(OneArgs { backfill, output })) => {
-            let found = connect::client(global).await?.get_backfill(backfill).await?;
+            let client = connect::client(global).await?;
+            let found = client.get_backfill(backfill).await?;
             let mut out = stdout();
             print_one(&mut out, &output, &found, connect::now_ms())?;
             out.flush()?;
             if output.is_human_readable() {
-                report_failed_dates(&found);
+                report_failed_dates(&client, &found).await;
             }
             return Ok(Exit::Done);
         }
@@ -208,7 +209,9 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
     if args.output.is_human_readable()
         && let Ok(view) = client.get_backfill(accepted.id).await
     {
-        let (first, last) = (local_time::show(view.first), local_time::show(view.last));
+        let zone = zone(&client, &view).await;
+        let [first, last] =
+            [view.first, view.last].map(|at| local_time::logical(at, zone.as_deref()));
         let dates = if view.instants == 1 { first } else { format!("{first} to {last}") };
         let count = counted(view.instants, "logical date");
         eprint_line(format_args!("backfilling {} for {count}: {dates}", view.schedule));

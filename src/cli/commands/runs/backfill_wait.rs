@@ -35,7 +35,7 @@ async fn follow_all(client: &Client, first: BackfillId) -> anyhow::Result<Exit> 
             return Ok(Exit::RunCancelled);
         }
         if view.state == "failed" {
-            report_failed_dates(&view);
+            report_failed_dates(client, &view).await;
             if let Some(refusal) = &view.refusal {
                 eprint_line(format_args!("last error: {}", escape::line(refusal)));
             }
@@ -64,9 +64,17 @@ async fn follow(client: &Client, id: BackfillId) -> anyhow::Result<BackfillView>
     }
 }
 
-pub(super) fn report_failed_dates(view: &BackfillView) {
+/// Returns the time zone of a backfill's workflow, unless that is UTC or cannot be read.
+pub(super) async fn zone(client: &Client, view: &BackfillView) -> Option<String> {
+    let workflow = client.workflow(view.schedule.workflow.as_str()).await.ok()?;
+    Some(workflow.timezone).filter(|zone| zone != "UTC")
+}
+
+pub(super) async fn report_failed_dates(client: &Client, view: &BackfillView) {
+    let zone = zone(client, view).await;
     for &date in &view.failed_instants {
-        eprint_line(format_args!("failed logical date: {}", local_time::show(date)));
+        let date = local_time::logical(date, zone.as_deref());
+        eprint_line(format_args!("failed logical date: {date}"));
     }
     // The API returns only the first few.
     if let more @ 1.. = view.failed.saturating_sub(view.failed_instants.len()) {

@@ -309,7 +309,9 @@ impl Item for BulkItem {
             self.id.to_string().into(),
             Cell::maybe(self.workflow.as_ref()),
             Cell::state(self.state.map_or("-", |state| state.text())),
-            Cell::maybe(self.logical_time.map(local_time::show)),
+            Cell::maybe(
+                self.logical_time.map(|at| local_time::logical(at, self.timezone.as_deref())),
+            ),
             Cell::state(self.outcome.text()),
             Cell::maybe(self.detail.clone().or_else(rerun)),
         ]

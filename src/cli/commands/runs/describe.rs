@@ -11,8 +11,8 @@ use quorate_wire::view::{
 };
 use serde_json::Value;
 
-use super::submit;
 use super::target::{self, Target};
+use super::{cause, submit};
 use crate::commands::admin::worker;
 use crate::render::output::{
     Cell, Format, OutputArgs, Table, counted, print_field, print_list, print_one, size,
@@ -73,7 +73,8 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
         out.flush()?;
         return Ok(Exit::Done);
     }
-    let tasks = client.tasks(id).await?;
+    let mut tasks = client.tasks(id).await?;
+    cause::add_to_notes(&client, &mut tasks).await;
     let children = if tasks.iter().any(|task| !task.runs.is_empty()) {
         client.runs(&RunQuery { parent: Some(id), ..RunQuery::default() }).await?.items
     } else {

@@ -15,6 +15,7 @@ use quorate_wire::view::{
 use serde::Serialize;
 
 use super::availability::Demand;
+use super::cause;
 use crate::commands::workflows::schedule;
 use crate::render::local_time;
 use crate::render::output::{
@@ -122,10 +123,12 @@ impl RunContext {
     async fn of(client: &Client, id: quorate_model::RunId) -> anyhow::Result<Self> {
         let run = client.run(id).await?;
         let namespace = client.get_namespace(&run.workflow.namespace()).await;
+        let mut tasks = client.tasks(id).await?;
+        cause::add_to_notes(client, &mut tasks).await;
         Ok(Self {
             run,
             is_confined: namespace.is_ok_and(|namespace| namespace.reserved_only),
-            tasks: client.tasks(id).await?,
+            tasks,
             transitions: client.transitions(id).await?,
             workers: client.workers().await?,
             cluster: client.cluster().await?,

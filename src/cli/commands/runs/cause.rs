@@ -1,0 +1,35 @@
+//! Finds the innermost errors of failed loops and sub-workflows.
+
+use quorate_client::Client;
+use quorate_wire::view::TaskView;
+
+use super::describe::plain;
+use crate::render::progress::why;
+
+/// Maximum tasks to look into. Each costs a request.
+const LOOKUPS_MAX: usize = 20;
+
+/// Maximum characters of an item's value.
+const ITEM_CHARS_MAX: usize = 60;
+
+/// Adds the innermost error to the note of each task whose child run failed. A note stays as it is
+/// if the caller may not read that run.
+pub(super) async fn add_to_notes(client: &Client, tasks: &mut [TaskView]) {
+    let failed = tasks.iter_mut().filter(|task| task.state.is_failure() && !task.runs.is_empty());
+    for task in failed.take(LOOKUPS_MAX) {
+        let Some(child) = task.runs.last() else { continue };
+        let Some(cause) = &child.cause else { continue };
+        let Ok(inner) = client.task(cause.run, cause.task.as_str()).await else { continue };
+        let error = inner.note.clone().or_else(|| inner.attempts.last().and_then(why));
+        let place = match &inner.item {
+            Some(item) => {
+                format!(" (item {})", plain(item).chars().take(ITEM_CHARS_MAX).collect::<String>())
+            }
+            None if cause.run == child.run => String::new(),
+            None => format!(" (task {})", inner.id),
+        };
+        let note = task.note.as_deref().unwrap_or("failed");
+        task.note =
+            Some(format!("{note}{place}: {}", error.as_deref().unwrap_or(inner.state.text())));
+    }
+}
