@@ -20,6 +20,9 @@
     for (let node = walker.nextNode(); node; node = walker.nextNode()) {
       const [element, text, range] = [node.parentElement, node.textContent ?? '', new Range()]
       if (!text.trim() || !element?.checkVisibility({ visibilityProperty: true })) continue
+      // `checkVisibility` misses a hidden group of an SVG.
+      const group = element.closest('g')
+      if (group && getComputedStyle(group).display === 'none') continue
       // The editor and the API's page are those of libraries.
       if (element.closest('.cm-editor, .swagger-ui, textarea, #canvas-form .item > label, .skip, .filters button')) continue
       range.setStart(node, text.length - text.trimStart().length)
