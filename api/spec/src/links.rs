@@ -28,7 +28,7 @@ pub(crate) static LINK: Schema = Schema {
         /// The other workflow. Leave it out if the code chooses it.
         "workflow": {"$ref": "#/$defs/name"},
         /// The one task of that workflow whose result is read.
-        "task": {"type": "string", "examples": ["load"]},
+        "task": {"$ref": "#/$defs/task/properties/id"},
         /// The first and the last of the dates that are read, in seconds after the run's logical
         /// date. Leave it out if the code chooses them.
         "seconds": {

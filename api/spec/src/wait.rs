@@ -371,7 +371,8 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
         let is_whole = window == "same" || reader.has(edition::EVERY_SCHEDULED_TIME, place);
         reader.has(edition::STRICT_WAIT, item) && is_whole
     });
-    Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time }))
+    let by_run = Since(fields.has("require") && !*every_time);
+    Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, by_run }))
 }
 
 /// Reads the state that the run or task must reach.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use quorate_model::plan::window_ranges;
-use quorate_model::workflow::{Definition, EventSource, ExpectedResult};
+use quorate_model::workflow::{Definition, EventSource, ExpectedResult, Relation};
 use quorate_model::{Name, UnixMs};
 
 /// No window on another workflow reaches further from its logical date than this.
@@ -25,6 +25,8 @@ pub(crate) enum LinkKind {
     Wait(usize, Option<Name>),
     /// The position of the trigger.
     Trigger(usize),
+    /// The upstream task whose code starts the run.
+    Start(Option<Name>),
 }
 
 impl Link {
@@ -41,8 +43,12 @@ impl Link {
                 let kind = LinkKind::Wait(at, read.task.clone());
                 links.push(link(&read.workflow, &read.window, kind));
             }
-            for declared in task.links.iter() {
-                let kind = LinkKind::Wait(at, declared.task.clone());
+            for declared in task.leading_links() {
+                let kind = if declared.relation == Relation::StartedBy {
+                    LinkKind::Start(declared.task.clone())
+                } else {
+                    LinkKind::Wait(at, declared.task.clone())
+                };
                 links.extend(declared.read().map(|(name, window)| link(name, &window, kind)));
             }
         }

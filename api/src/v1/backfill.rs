@@ -28,7 +28,7 @@ use serde_json::{Map, Value};
 
 use crate::planning::backfill_times::{TimeRange, at_most, check_count, parse_dates, parse_times};
 use crate::planning::issue::refused;
-use crate::planning::link::Link;
+use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::{backfill_check, date_check};
@@ -324,7 +324,8 @@ fn dependents(
         let Some((definition, ticks)) = one.definition().zip(one.ticks().ok()) else { continue };
         let mut instants = Vec::new();
         for link in Link::all(&one.definition) {
-            let is_wait = !link.is_trigger() && link.upstream != one.id.workflow;
+            let is_wait =
+                matches!(link.kind, LinkKind::Wait(..)) && link.upstream != one.id.workflow;
             let Some(times) = backfilled.get(&link.upstream).filter(|_| is_wait) else { continue };
             let range = link.readers(times);
             let near =

@@ -169,7 +169,7 @@ fn targets(definition: &Definition) -> BTreeSet<(WorkflowUse, &Name)> {
         }
         let awaited = task.action.wait().into_iter().flat_map(Wait::dependencies);
         targets.extend(awaited.map(|awaited| (WorkflowUse::WaitsFor, &awaited.workflow)));
-        targets.extend(task.links.iter().filter_map(|link| {
+        targets.extend(task.leading_links().filter_map(|link| {
             let relation = match link.relation {
                 Relation::WaitsFor => WorkflowUse::WaitsFor,
                 Relation::Starts => WorkflowUse::Calls,

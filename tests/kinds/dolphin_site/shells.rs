@@ -59,7 +59,7 @@ const VALUES: [&str; 8] = [
     "$(echo ran)",
 ];
 
-const COMMANDS: [&str; 24] = [
+const COMMANDS: [&str; 27] = [
     "echo \"stage=$stage own=$own library=$library\"",
     "bash -c 'echo \"child $stage $day\"'",
     "for t in \"${tables[@]}\"; do echo \"sync $t\"; done",
@@ -84,6 +84,9 @@ const COMMANDS: [&str; 24] = [
     "cat <<END\n${region} $stage\nEND",
     "echo \"${#DB_PASSWORD}\"",
     "rm -rf ./sql; echo sql/*",
+    "sent() { echo \"at ${day}\"; }; env -i bash -c \"$(declare -f sent); sent\"",
+    "cat <<E${base}\ninside\nE${base}\necho after",
+    "${region} X=1 true 2>/dev/null; echo \"code $?\"",
 ];
 
 struct Random(u64);

@@ -78,3 +78,16 @@ fn check_lists_the_dependencies_that_would_not_pass() {
         .exits(0)
         .prints("任务 t0 将会等待：sales::manual 没有生效的定时");
 }
+
+#[test]
+fn run_of_some_tasks_satisfies_a_dependency_on_its_workflow() {
+    let rig = Rig::new(&[
+        workflow(SALES, 11, "load", vec![writes("first"), writes("second")]),
+        workflow(SALES, 12, "report", vec![awaits(11, 0, "today"), writes("report")]),
+    ]);
+    rig.sh(IMPORT).exits(0);
+    let options = "--logical-time 2025-03-01T09:00 --wait --timeout 1m";
+    rig.sh(&format!("quorate submit sales::load --from t1 {options}")).exits(0);
+    rig.sh(&format!("quorate submit sales::report {options}")).exits(0);
+    assert_eq!(rig.ledger(), "second\nreport\n");
+}

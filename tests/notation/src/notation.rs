@@ -292,7 +292,8 @@ fn term(text: &str, wanted: ExpectedResult) -> Term {
     let task = (!task.is_empty()).then(|| name(task));
     let every_time = quorate_model::format::Since(window.starts_with("all_of_"));
     let window = window.trim_start_matches("all_of_").to_owned();
-    Term::Runs(Dependency { workflow: name(workflow), task, wanted, window, every_time })
+    let by_run = quorate_model::format::Since(false);
+    Term::Runs(Dependency { workflow: name(workflow), task, wanted, window, every_time, by_run })
 }
 
 fn poll(text: &str) -> Result<Poll, String> {

@@ -46,6 +46,7 @@ pub(super) fn fill(
     let is_for_read = |rest: &str| rest.split(' ').nth(1) == Some("read");
     let all = format!("{outline}\n{}", sourced(context));
     let (quoting, sets_separator) = (scan(&outline), !all.split("IFS=").skip(1).all(is_for_read));
+    let is_all_text = prints_functions(&all) || has_value_in_delimiter(&expanded);
     let (mut script, mut at) = (Text::default(), 0);
     for part in expanded.parts {
         let before = &outline[outline.floor_char_boundary(at - at.min(WORD_BYTES_MAX))..at];
@@ -71,6 +72,7 @@ pub(super) fn fill(
             Part::Value(expression) => {
                 let input = context.input(expression);
                 if input.name.is_empty()
+                    || is_all_text
                     || (place == Quoting::None && sets_separator)
                     || needs_text(&input.shape, place, before, after)
                 {
@@ -91,6 +93,24 @@ pub(super) fn fill(
         }
     }
     Ok(script)
+}
+
+/// Whether the code may print its functions for another shell, which would lack their variables.
+fn prints_functions(code: &str) -> bool {
+    ["declare", "typeset"].iter().flat_map(|name| occurrences(code, name)).any(|(_, after)| {
+        let mut options = after.split_whitespace().take_while(|word| word.starts_with('-'));
+        options.any(|option| option.contains('f'))
+    })
+}
+
+/// Whether a value decides where a here-document ends.
+fn has_value_in_delimiter(script: &Text) -> bool {
+    let marked = |part| if let &Part::Value(_) = part { "\0" } else { outline_of(part) };
+    let text = script.parts.iter().map(marked).collect::<String>().replace("<<<", " ");
+    text.split("<<").skip(1).any(|rest| {
+        let word = rest.trim_start_matches('-').split_whitespace().next();
+        word.is_some_and(|word| word.contains('\0'))
+    })
 }
 
 /// The other code that may run in the script's shell.
@@ -202,6 +222,8 @@ fn needs_text(shape: &Shape, place: Quoting, before: &str, after: &str) -> bool 
         Quoting::None => {
             let line = before.rsplit('\n').next().unwrap_or("");
             let rest = after.trim_start_matches(is_word);
+            let starts_command = line.trim_end().chars().last().is_none_or(|c| ";&|(".contains(c));
+            let next_word = after.trim_start_matches([' ', '\t']).trim_start_matches(is_word);
             shape.has(UNQUOTED)
                 || shape.has(" \t=!")
                 || continues_variable
@@ -211,6 +233,7 @@ fn needs_text(shape: &Shape, place: Quoting, before: &str, after: &str) -> bool 
                 || after.starts_with('#')
                 || rest.starts_with(['=', '(', '[', '<', '>'])
                 || rest.starts_with("+=")
+                || (starts_command && next_word.starts_with('='))
                 || before.ends_with("for ")
                 || (shape.has("-") && before.rfind("[[") > before.rfind("]]"))
         }

@@ -94,6 +94,9 @@ impl Context<'_, '_> {
 
         let mut document = Map::workflow(&entry.name);
         document.set_nonempty("description", text::redact(workflow.description.trim()));
+        // The DolphinScheduler API refuses to start a workflow with this label.
+        let offline = workflow.offline.then(|| Map::new().with("dolphinscheduler", "offline"));
+        document.set_nonempty("labels", offline);
         let timezone = self.timezone(schedule);
         document.set_nonempty("schedule", self.schedule(schedule, timezone));
         document.set_nonempty("timezone", timezone);
@@ -119,17 +122,13 @@ impl Context<'_, '_> {
         }
     }
 
-    /// The values that a start can set, but that do not reach every task.
+    /// The names that a task sets itself, so that the value of a start would not reach it.
     fn shadowed(&self) -> BTreeSet<String> {
         let locals = self.workflow.tasks.iter().flat_map(super::catalog::locals);
         let own = locals.filter(|it| {
             it.value != format!("${{{}}}", it.name) && !(it.out && it.value.is_empty())
         });
-        let can_be_set = |name: &String| {
-            self.entry.params.contains_key(name)
-                || self.vars.get(&names::identifier(name)).is_some()
-        };
-        own.map(|param| param.name).filter(can_be_set).collect()
+        own.map(|param| param.name).collect()
     }
 
     /// Reports what the readers found, and what only the original knew.
@@ -153,7 +152,7 @@ impl Context<'_, '_> {
             self.note(format!("{source} has the same definition, which was imported once"));
         }
         if workflow.offline {
-            self.note("the workflow was offline; in Quorate anyone with access can start it");
+            self.note("the workflow was offline; only DolphinScheduler's API refuses to start it");
         }
         for &(before, after) in &self.graph.added {
             let reason = format!("it now waits for {}, whose state it tests", entry.ids[before]);

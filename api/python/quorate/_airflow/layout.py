@@ -9,14 +9,19 @@ from pathlib import Path
 # No file can exist below /dev/null, so code that queries Airflow's database fails.
 NO_DATABASE = "sqlite:////dev/null/quorate-has-no-airflow-database"
 
-# Holds the DAG folder relative to the root, if the user's configuration names an unusual one.
+# These hold a folder relative to the root, if the user's configuration names an unusual one.
 DAGS_FOLDER = "AIRFLOW__QUORATE__DAGS_FOLDER"
+PLUGINS_FOLDER = "AIRFLOW__QUORATE__PLUGINS_FOLDER"
 
 
 def dags_folder(root: Path) -> Path:
     if named := os.environ.get(DAGS_FOLDER):
         return root / named
     return root / "dags" if (root / "dags").is_dir() else root
+
+
+def plugins_folder(root: Path) -> Path:
+    return root / (os.environ.get(PLUGINS_FOLDER) or "plugins")
 
 
 def environment(root: Path, home: Path) -> dict[str, str]:
@@ -27,7 +32,7 @@ def environment(root: Path, home: Path) -> dict[str, str]:
         "AIRFLOW__LOGGING__DAG_PROCESSOR_CHILD_PROCESS_LOG_DIRECTORY": str(home / "logs"),
         "AIRFLOW_CONFIG": str(home / "airflow.cfg"),
         "AIRFLOW__CORE__DAGS_FOLDER": str(dags_folder(root)),
-        "AIRFLOW__CORE__PLUGINS_FOLDER": str(root / "plugins"),
+        "AIRFLOW__CORE__PLUGINS_FOLDER": str(plugins_folder(root)),
         "AIRFLOW__CORE__LOAD_EXAMPLES": "False",
         "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": NO_DATABASE,
         # Cosmos would write these caches to variables while a file loads.
@@ -40,7 +45,7 @@ def environment(root: Path, home: Path) -> dict[str, str]:
 
 
 def import_paths(root: Path) -> list[str]:
-    folders = [root / "config", root / "plugins", dags_folder(root), root]
+    folders = [root / "config", plugins_folder(root), dags_folder(root), root]
     return list(dict.fromkeys(map(str, folders)))
 
 

@@ -9,6 +9,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from . import layout
+
 # The listener that Airflow's scheduler calls in place of each hook.
 EVENTS = {
     "start": "on_dag_run_running",
@@ -26,7 +28,7 @@ def find(root: Path, event: str) -> list[Any]:
 
 def may_exist(root: Path) -> bool:
     """Whether the folder has a plugin. Loading all plugins takes too long to do without one."""
-    files = (it for it in (root / "plugins").rglob("*.py") if it.is_file())
+    files = (it for it in layout.plugins_folder(root).rglob("*.py") if it.is_file())
     return any(b"AirflowPlugin" in it.read_bytes() for it in files)
 
 

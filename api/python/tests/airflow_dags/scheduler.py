@@ -111,13 +111,20 @@ def running(airflow: Airflow, root: Path, dags: int, database: str) -> Iterator[
     home, program = Path(env["HOME"]), [str(airflow.python), "-m", "airflow"]
     subprocess.run([*program, "db", "migrate"], env=env, cwd=home, check=True, capture_output=True)
     with ExitStack() as stack:
+        children = []
         for service in SERVICES:
             log = stack.enter_context(open(root.parent / f"{service[0]}.log", "w"))
             child = subprocess.Popen(
                 [*program, *service], env=env, cwd=home, stdout=log, stderr=log, process_group=0
             )
+            children.append(child)
             stack.callback(child.wait)
             stack.callback(os.killpg, child.pid, signal.SIGKILL)
         scheduler = Scheduler(base)
-        eventually("Airflow has the DAGs", lambda: scheduler.has_dags(dags))
+
+        def is_ready() -> bool:
+            assert all(it.poll() is None for it in children), f"see the logs in {root.parent}"
+            return scheduler.has_dags(dags)
+
+        eventually("Airflow has the DAGs", is_ready)
         yield scheduler

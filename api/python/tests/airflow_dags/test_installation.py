@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -106,7 +107,9 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
 
 def test_listeners_and_callbacks_learn_how_a_run_ended(tmp_path: Path, airflow: Airflow) -> None:
     user = User(tmp_path, airflow)
-    user.add("repo/plugins/pager.py", PAGER)
+    user.add("repo/airflow.cfg", "[core]\nplugins_folder = /opt/airflow/site/extras")
+    user.add("repo/site/extras/pager.py", PAGER)
+    shutil.copy(tmp_path / "repo/plugins/ledger.py", tmp_path / "repo/site/extras")
     source = """
         with DAG("fails"): task(task_id="only")(lambda: 1 / 0)()
         with DAG("works", on_success_callback=lambda it: note(len(it["ti"].hostname) > 0)):
@@ -115,7 +118,7 @@ def test_listeners_and_callbacks_learn_how_a_run_ended(tmp_path: Path, airflow: 
     user.dag("both", source)
     user.cli("airflow", "run", "repo", "fails", code=3)
     user.cli("airflow", "run", "repo", "works")
-    assert "no effect: plugins/" in user.cli("airflow", "check", "repo/dags", code=1)
+    assert "no effect: airflow.cfg, plugins/" in user.cli("airflow", "check", "repo/dags", code=1)
     assert user.notes() == [
         "True",
         "failed fails task_failure",

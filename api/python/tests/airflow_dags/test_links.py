@@ -20,10 +20,13 @@ CHAIN = """
 def day(name, schedule):
     return DAG(name, schedule=schedule, start_date=datetime(2024, 1, 1), catchup=True)
 def work(name):
-    return task(lambda ds=None, dag=None: note(dag.dag_id, ds), task_id=name)()
+    return task.short_circuit(task_id=name)(
+        lambda ds=None, dag=None: note(dag.dag_id, ds) or Variable.get("gate", "open") == "open"
+    )()
 with day("up", Intervals("0 0 * * *", "UTC")):
     work("load_" + "x" * 245) >> TriggerDagRunOperator(
-        task_id="call", trigger_dag_id="called", logical_date="{{ ds }}", skip_when_already_exists=True
+        task_id="call", trigger_dag_id="called", logical_date="{{ ds }}", trigger_run_id="{{ ds }}",
+        reset_dag_run=True, wait_for_completion=True, poke_interval=1,
     )
 with DAG("called"): work("copy")
 with day("down", "0 5 * * *"):
@@ -59,12 +62,17 @@ def test_a_repair_follows_sensors_and_triggers(
     assert settle() == everything
     assert not stale("down") and not stale("called")
 
-    user.cli("backfill", "up", "--at=2024-03-06", "--wait")
-    assert settle() == ["up 2024-03-05"]
-    assert stale("down") and stale("called")
+    days = ("--from=2024-03-06", "--to=2024-03-06", "--task", first_task(quorate), "--yes")
+    user.cli("variable", "set", "gate", "closed")
+    user.cli("repair", "up", *days, "--downstream")
+    eventually("the repair has ended", lambda: "running" not in user.cli("backfill", "ls"))
+    assert settle() == ["down 2024-03-06", "up 2024-03-05"]
+    assert stale("called")
+    user.cli("repair", "up", *days, "--wait")
+    assert settle() == ["up 2024-03-05"] and stale("down")
 
-    days = ("--from=2024-03-06", "--to=2024-03-06", "--downstream")
-    said = user.cli("repair", "up", *days, "--task", first_task(quorate), "--yes", "--wait")
+    user.cli("variable", "set", "gate", "open")
+    said = user.cli("repair", "up", *days, "--downstream", "--wait")
     assert "task guess of" in said and "cannot follow" in said and "task call of" in said
     assert settle() == everything
     assert not stale("down") and not stale("called")
@@ -113,5 +121,14 @@ def test_a_schedule_resumes_from_a_date_with_a_default_that_was_set(
     eventually(
         "both days have run", lambda: sum("ended_at" in it for it in quorate.items("/v1/runs")) >= 2
     )
-    user.cli("submit", "old", "-p", "since=applied", "--logical-time=2020-01-01", "--wait")
+    user.cli(
+        "submit",
+        "old",
+        "-p",
+        "since=applied",
+        "-p",
+        'conf={"since": "conf"}',
+        "--logical-time=2020-01-01",
+        "--wait",
+    )
     assert user.notes() == ["2020-01-01 applied", *(f"{day} changed" for day in days)]

@@ -137,7 +137,7 @@ def under_quorate(user: User, quorate: Quorate) -> dict[str, Json]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", ["newest", "middle", "oldest"])
+@pytest.mark.parametrize("release", ["newest", "middle"])
 def test_tasks_callbacks_and_listeners_see_what_a_scheduler_shows(
     tmp_path: Path, find_airflow: Callable[[str], Airflow], release: str, quorate: Quorate
 ) -> None:

@@ -82,12 +82,15 @@ impl<'a> Planner<'a> {
         let changed = workflow.links.iter().filter(|link| self.upstream.changes(link, date));
         let changed: Vec<&Link> = changed.collect();
         let trigger = changed.iter().find_map(|link| match link.kind {
-            LinkKind::Trigger(at) => Some((&link.upstream, &workflow.definition.triggers[at])),
+            LinkKind::Trigger(at) => {
+                Some((&link.upstream, workflow.definition.triggers[at].when.is_some()))
+            }
+            LinkKind::Start(_) => Some((&link.upstream, true)),
             LinkKind::Wait(..) => None,
         });
         let count = self.views.len();
-        if let Some((upstream, trigger)) = trigger {
-            let mode = RepairMode::Triggered { is_conditional: trigger.when.is_some() };
+        if let Some((upstream, is_conditional)) = trigger {
+            let mode = RepairMode::Triggered { is_conditional };
             self.wait(workflow, target, mode, format!("all tasks, triggered by {upstream}"));
         } else if date.runs.iter().any(|run| run.ended.is_none()) {
             if is_requested {

@@ -14,7 +14,7 @@ use quorate_wire::time::now;
 
 use super::unreadable;
 use super::upstream::Recomputed;
-use crate::planning::link::Link;
+use crate::planning::link::{Link, LinkKind};
 use crate::planning::{latest, params};
 use crate::resource::schedule::{point, workflow_zone};
 use crate::server::body::invalid;
@@ -231,6 +231,8 @@ impl Scope {
             links.iter().filter(|link| link.upstream == *root).map(move |link| {
                 if link.is_trigger() {
                     format!("the repaired dates trigger runs of {name}")
+                } else if matches!(link.kind, LinkKind::Start(_)) {
+                    format!("{root} starts {name}; the downstream option repairs the readers of {name} too")
                 } else if name == root {
                     format!("each date of {name} reads an earlier one; the downstream option repairs later dates too")
                 } else {

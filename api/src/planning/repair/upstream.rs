@@ -46,8 +46,8 @@ impl Upstream<'_> {
     pub(super) fn changes(&self, link: &Link, date: &Date) -> bool {
         let Some(dates) = self.recomputed.get(&link.upstream) else { return false };
         dates.range(link.span(date.at, date.since)).any(|(_, tasks)| match &link.kind {
-            LinkKind::Wait(_, Some(task)) => tasks.contains(task),
-            LinkKind::Wait(_, None) | LinkKind::Trigger(_) => true,
+            LinkKind::Wait(_, Some(task)) | LinkKind::Start(Some(task)) => tasks.contains(task),
+            LinkKind::Wait(_, None) | LinkKind::Start(None) | LinkKind::Trigger(_) => true,
         })
     }
 

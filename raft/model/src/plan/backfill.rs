@@ -46,8 +46,7 @@ pub fn dependent_workflows(state: &State, of: &Name) -> Vec<Name> {
         let tasks = &state.definition(found.latest().1.definition).tasks;
         let waits = tasks.iter().filter_map(|task| task.action.wait());
         let others = waits.flat_map(Wait::dependencies).map(|found| &found.workflow);
-        let linked = tasks.iter().flat_map(|task| task.links.iter());
-        let others = others.chain(linked.filter_map(|link| Some(link.read()?.0)));
+        let others = others.chain(tasks.iter().flat_map(|it| it.linked_reads()).map(|it| it.0));
         (name, others.filter(|other| *other != name).collect())
     });
     let awaited: BTreeMap<&Name, BTreeSet<&Name>> = awaited.collect();

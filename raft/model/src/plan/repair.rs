@@ -219,16 +219,18 @@ impl NextDate<'_> {
         let (failed, dates) = (self.failed_dates(), Dates::new(self.source));
         let BackfillTime { at, since } = self.instant;
         let enabled = definition.tasks.iter().filter(|task| !task.disabled);
-        let reads = enabled.filter_map(|task| task.wait()).flat_map(|wait| wait.dependencies());
-        for read in reads.filter(|read| read.wanted == ExpectedResult::Succeeded) {
-            let ranges = window_ranges(&read.window, at, since, definition.timezone.as_deref());
+        let reads = enabled.clone().filter_map(|task| task.wait()).flat_map(|it| it.dependencies());
+        let reads = reads.filter(|read| read.wanted == ExpectedResult::Succeeded);
+        let reads = reads.map(|read| (&read.workflow, read.task.as_ref(), read.window.clone()));
+        for (upstream, task, window) in reads.chain(enabled.flat_map(|task| task.linked_reads())) {
+            let ranges = window_ranges(&window, at, since, definition.timezone.as_deref());
             let within = failed.iter().filter(|(workflow, time)| {
-                *workflow == read.workflow && ranges.iter().any(|range| range.contains(time))
+                workflow == upstream && ranges.iter().any(|range| range.contains(time))
             });
             for (workflow, time) in within {
                 let mut date = dates.get(workflow, *time)?;
                 dates.mark_stale(workflow, std::slice::from_mut(&mut date))?;
-                let task = read.task.as_ref().and_then(|id| date.task(id.as_str()));
+                let task = task.and_then(|id| date.task(id.as_str()));
                 if !task.is_some_and(|it| it.state == DateState::Succeeded && it.stale.is_none()) {
                     return Err(format!("it reads a date of {workflow} whose repair failed"));
                 }

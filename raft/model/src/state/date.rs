@@ -133,10 +133,9 @@ fn inputs(spec: &TaskDefinition) -> Vec<DateInput> {
 
 /// The task's code decides what it does about a missing date, so these inputs are optional.
 fn links(spec: &TaskDefinition) -> impl Iterator<Item = DateInput> {
-    spec.links.iter().filter_map(|link| {
-        let (workflow, window) = link.read()?;
-        let (workflow, task) = (workflow.clone(), link.task.clone());
-        Some(DateInput { workflow, task, window, is_optional: true, is_call: false })
+    spec.linked_reads().map(|(workflow, task, window)| {
+        let (workflow, task) = (workflow.clone(), task.cloned());
+        DateInput { workflow, task, window, is_optional: true, is_call: false }
     })
 }
 

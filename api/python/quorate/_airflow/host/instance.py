@@ -73,7 +73,7 @@ class Instance:
 
     def keep_defaults(self, names: list[str]) -> None:
         """Add the params that a user set to their stored default. The file's may have changed."""
-        self.conf = {it: self.defaults[it] for it in names if it in self.defaults} | self.conf
+        self.conf |= {it: self.defaults[it] for it in names if it in self.defaults}
 
     @property
     def is_new(self) -> bool:
@@ -86,13 +86,13 @@ class Instance:
 
 
 def conf_of(params: Json, defaults: Json, conf: Json) -> Json:
-    """Return `dag_run.conf`: the overridden parameters and the free-form values."""
+    """Return `dag_run.conf`: the free-form values, and over them the parameters that were set."""
     changed = {
         name: value
         for name, value in params.items()
         if name not in defaults or defaults[name] != value
     }
-    return {**changed, **conf}
+    return {**conf, **changed}
 
 
 def now() -> datetime:

@@ -102,16 +102,20 @@ def read(request: Request) -> tuple[dict[str, str], dict[tuple[str, str], str]]:
     names = [(section, key) for section, keys in OPTIONS.items() for key in keys.split()]
     taken = {variable(*name): text for name in names if (text := value(*name)) is not None}
     is_own = bool(request.config or path and request.root in path.parents)
-    if folder := dags_folder(request.root, value("core", "dags_folder"), is_own):
-        taken[layout.DAGS_FOLDER] = folder
+    for name, key, usual in (
+        (layout.DAGS_FOLDER, "dags_folder", layout.dags_folder(request.root)),
+        (layout.PLUGINS_FOLDER, "plugins_folder", layout.plugins_folder(request.root)),
+    ):
+        if (folder := subfolder(request.root, value("core", key), is_own)) and folder != usual:
+            taken[name] = request.relative(folder)
     given = {(section, key) for section in parser.sections() for key in parser[section]}
     parts = (name.lower().split("__", 2) for name in os.environ if name.startswith("AIRFLOW__"))
     given |= {(it[1], it[2]) for it in parts if len(it) == 3}
     return taken, {it: text for it in given - set(names) if (text := value(*it))}
 
 
-def dags_folder(root: Path, written: str | None, is_own: bool) -> str | None:
-    """Return `dags_folder` relative to the root, unless it is the usual one or lies elsewhere.
+def subfolder(root: Path, written: str | None, is_own: bool) -> Path | None:
+    """Return the folder that an option names, unless it lies outside the root.
 
     A repository's own configuration may name the folder by its path in a container.
     """
@@ -121,7 +125,7 @@ def dags_folder(root: Path, written: str | None, is_own: bool) -> str | None:
     tails = [Path(*path.parts[start:]) for start in range(1, len(path.parts))] if is_own else []
     for found in ((root / it).resolve() for it in [path, *tails]):
         if found.is_dir() and found.is_relative_to(root):
-            return None if found == layout.dags_folder(root) else os.path.relpath(found, root)
+            return found
     return None
 
 

@@ -63,7 +63,7 @@ def parse(request: Request) -> dict[str, Any]:
     if not whole.dags and all(problem.severity != "error" for problem in whole.problems):
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
-    whole.problems += links.check_assets(whole.dags)
+    whole.problems += links.check_assets(whole.dags) + links.check_sensors(whole.dags)
     if not request.omits_links:
         links.connect(whole.dags)
     for dag in whole.dags:

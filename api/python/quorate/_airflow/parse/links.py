@@ -30,8 +30,11 @@ def connect(dags: list[Dag]) -> None:
                 entries[name][link.task] += _entries("waits_for", link.dag, link.tasks, offsets)
                 continue
             entries[name][link.task] += _entries("starts", link.dag, [], None)
-            if other and other is not draft and link.offsets and link.tasks:
-                callers = _entries("started_by", name, link.tasks, link.offsets)
+            if other and other is not draft and link.offsets:
+                callers = _entries("started_by", name, [link.task], link.offsets)
+                # The trigger itself may end after the run that it has started.
+                if link.tasks:
+                    callers += _entries("waits_for", name, link.tasks, link.offsets)
                 for task in (it for it in other.keys["tasks"] if not it.get("needs")):
                     entries[str(link.dag)][task["id"]] += callers
     for dag in dags:
@@ -39,6 +42,22 @@ def connect(dags: list[Dag]) -> None:
             for task in (it for it in dag.draft.keys["tasks"] if it["id"] in own):
                 task["links"] = own[task["id"]][:LINKS_MAX]
             dag.yaml, dag.lines = emit.write(dag.draft.comment, dag.draft.keys, dag.line)
+
+
+def check_sensors(dags: list[Dag]) -> list[Problem]:
+    """Warn about a sensor on a task that a DAG of the folder does not have."""
+    drafts = [(dag, dag.draft) for dag in dags if dag.yaml and dag.draft]
+    known = {dag.id: {it["id"] for it in draft.keys["tasks"]} for dag, draft in drafts}
+    return [
+        Problem(
+            *(dag.file, dag.line, f"task `{link.task}` waits for `{task}`, which {link.dag} lacks"),
+            *("correct `external_task_id`", "warning", dag.id),
+        )
+        for dag, draft in drafts
+        for link in draft.links
+        for task in link.tasks
+        if link.relation == "waits_for" and task not in known.get(link.dag or "", [task])
+    ]
 
 
 def check_assets(dags: list[Dag]) -> list[Problem]:

@@ -258,6 +258,11 @@ fn judge(wanted: &Dependency, date: &Date) -> Finding {
     let Some(newest) = date.newest() else { return Finding::without_run(Lookup::Lacks(at), at) };
     let is_lenient = wanted.window == PREVIOUS;
     let (state, run) = match wanted.task.as_ref().map(|id| date.task(id.as_str())) {
+        None if *wanted.by_run => match newest.ended {
+            None => (DateState::Running, None),
+            Some((crate::types::run::RunEnd::Succeeded, _)) => (DateState::Succeeded, None),
+            Some(_) => (DateState::Failed, None),
+        },
         None => {
             let failed = date.tasks().find(|(_, task)| task.state == DateState::Failed);
             let failed = failed.filter(|_| date.state == DateState::Failed);

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::TaskDefinition;
 use crate::types::id::{Name, UnixMs};
 
 /// The most links of one task.
@@ -41,13 +42,12 @@ pub enum Relation {
     WaitsFor,
     /// The task starts a run of it.
     Starts,
-    /// It starts the task's run, which then reads its results.
+    /// Its task starts the run. A repair therefore leaves the start to that task.
     StartedBy,
 }
 
 impl TaskLink {
-    /// Returns the workflow whose results the task reads, and the window of its dates, if both are
-    /// known.
+    /// Returns the workflow that the task follows, and the window of its dates, if both are known.
     #[must_use]
     pub fn read(&self) -> Option<(&Name, String)> {
         let (first, last) = self.seconds.filter(|_| self.relation != Relation::Starts)?;
@@ -61,5 +61,24 @@ impl TaskLink {
             Some(at.0.saturating_add_signed(i64::from(seconds.parse::<i32>().ok()?) * 1_000))
         };
         Some(UnixMs(moved(first)?)..UnixMs(moved(last)?.saturating_add(1)))
+    }
+}
+
+impl TaskDefinition {
+    /// Returns the task's links, without the waits for a workflow that also starts it. Those only
+    /// say which results it reads.
+    pub fn leading_links(&self) -> impl Iterator<Item = &TaskLink> {
+        let starts = |link: &TaskLink| {
+            let is_start = |it: &TaskLink| it.relation == Relation::StartedBy;
+            self.links.iter().any(|it| is_start(it) && it.workflow == link.workflow)
+        };
+        self.links.iter().filter(move |link| link.relation != Relation::WaitsFor || !starts(link))
+    }
+
+    /// Returns the upstream workflow, task and window of each link that waits for known dates.
+    pub(crate) fn linked_reads(&self) -> impl Iterator<Item = (&Name, Option<&Name>, String)> {
+        let waits = self.links.iter().filter(|link| link.relation == Relation::WaitsFor);
+        waits
+            .filter_map(|link| link.read().map(|(name, window)| (name, link.task.as_ref(), window)))
     }
 }

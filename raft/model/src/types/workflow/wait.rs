@@ -78,6 +78,9 @@ pub struct Dependency {
     /// dependency also ignores runs with other variables, and no partial run may bypass it.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub every_time: Since<3, bool>,
+    /// Whether the result of a date's newest run counts by itself, even if that run left out tasks.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub by_run: Since<4, bool>,
 }
 
 /// The expected result of a run or task.
