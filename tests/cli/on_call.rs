@@ -29,7 +29,7 @@ fn alert_names_the_date_the_task_and_its_masked_error() {
     let alert = message_with(&site, "orders has failed")["alerts"][0].take();
     assert_eq!(
         alert["text"],
-        "orders has failed: clean failed (logical date 2026-01-05T00:00:00+09:00): exit code 7: \
+        "orders has failed: clean failed (logical date 2026-01-05T00:00:00+09:00 Asia/Tokyo): exit code 7: \
          KeyError ***"
     );
     assert!(alert["url"].as_str().unwrap().ends_with(&format!("/runs/{run}/tasks/clean")));
