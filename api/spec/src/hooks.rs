@@ -17,7 +17,7 @@ pub(crate) static HOOKS: Schema = Schema {
         {}
     },
     keys: keys! {
-        /// Runs before the first task.
+        /// Runs with the first tasks.
         "start" | "init": {"$ref": "#/$defs/hook"},
         /// Runs when the run has succeeded.
         "success": {"$ref": "#/$defs/hook"},

@@ -28,6 +28,10 @@ pub(crate) const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
 /// A sample time in the middle of a week and of a month, as Unix milliseconds.
 const SAMPLE_TIME: u64 = 1_795_005_000_000;
 
+/// The values of `require`, each with `every_time` and `by_run` of its dependency.
+const REQUIRED: [(&str, (bool, bool)); 3] =
+    [("every", (true, false)), ("latest", (false, false)), ("latest_run", (false, true))];
+
 pub(crate) static WAIT: Schema = Schema {
     what: "`wait`",
     pointer: "/$defs/wait",
@@ -95,8 +99,8 @@ pub(crate) static TERM: Schema = Schema {
             "default": "same_day", "examples": ["same", "same_day", "last_3_hours", "last_month"],
         },
         /// Whether the period needs `every` scheduled time, or only the `latest` run of each hour
-        /// or day.
-        "require": {"enum": ["every", "latest"]},
+        /// or day. With `latest_run`, that run counts even if it left out tasks.
+        "require": {"enum": ["every", "latest", "latest_run"]},
         /// State that the upstream runs must reach.
         "state": {"enum": ["succeeded", "failed", "ended"], "default": "succeeded"},
         /// True when all of these conditions are met.
@@ -365,13 +369,13 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
     };
     let (wanted, window) = (wanted.unwrap_or_default(), window.to_owned());
     let place = fields.get("logical_time").unwrap_or(item);
-    let every_time = Since(if let Some(item) = fields.get("require") {
-        reader.one_of(item, &[("every", true), ("latest", false)], "value for `require`")
+    let (every_time, by_run) = if let Some(item) = fields.get("require") {
+        reader.one_of(item, &REQUIRED, "value for `require`")
     } else {
         let is_whole = window == "same" || reader.has(edition::EVERY_SCHEDULED_TIME, place);
-        reader.has(edition::STRICT_WAIT, item) && is_whole
-    });
-    let by_run = Since(fields.has("require") && !*every_time);
+        (reader.has(edition::STRICT_WAIT, item) && is_whole, false)
+    };
+    let (every_time, by_run) = (Since(every_time), Since(by_run));
     Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, by_run }))
 }
 

@@ -80,14 +80,20 @@ fn check_lists_the_dependencies_that_would_not_pass() {
 }
 
 #[test]
-fn run_of_some_tasks_satisfies_a_dependency_on_its_workflow() {
+fn run_of_some_tasks_satisfies_a_dependency_on_its_workflow_but_not_on_all_tasks() {
+    let mut on_all = awaits(11, 0, "today");
+    on_all["taskParams"]["dependence"]["dependTaskList"][0]["dependItemList"][0]["depTaskCode"] =
+        json!(-1);
     let rig = Rig::new(&[
         workflow(SALES, 11, "load", vec![writes("first"), writes("second")]),
         workflow(SALES, 12, "report", vec![awaits(11, 0, "today"), writes("report")]),
+        workflow(SALES, 13, "strict", vec![on_all, writes("strict")]),
     ]);
     rig.sh(IMPORT).exits(0);
     let options = "--logical-time 2025-03-01T09:00 --wait --timeout 1m";
     rig.sh(&format!("quorate submit sales::load --from t1 {options}")).exits(0);
+    rig.sh("quorate submit sales::strict --logical-time 2025-03-01T09:00").exits(0);
     rig.sh(&format!("quorate submit sales::report {options}")).exits(0);
+    rig.sh("quorate ls --namespace sales --workflow strict").exits(0).prints("running");
     assert_eq!(rig.ledger(), "second\nreport\n");
 }

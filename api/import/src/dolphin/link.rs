@@ -207,7 +207,8 @@ fn term(context: &mut Context<'_, '_>, item: &Fields) -> Result<Map, String> {
         "logical_time",
         window.ok_or_else(|| format!("the period {period:?} is unknown"))?,
     );
-    term.set("require", "latest");
+    // The code -1 asks for every task, and the other codes for the state of the instance.
+    term.set("require", if matches!(&*task, "" | "0" | "ALL") { "latest_run" } else { "latest" });
     match period.as_str() {
         "last24Hours" => {
             context.changed("`last_24_hours` ends at the current hour, not at midnight")

@@ -76,10 +76,27 @@ def test_a_repair_follows_sensors_and_triggers(
     assert "task guess of" in said and "cannot follow" in said and "task call of" in said
     assert settle() == everything
     assert not stale("down") and not stale("called")
+    assert "backfill up --at" in user.cli("submit", "up", "--logical-time=2024-04-01")
 
 
 def first_task(quorate: Quorate) -> str:
     return str(quorate.client.request("GET", "/v1/workflows/up")["tasks"][0]["id"])
+
+
+def test_triggered_dates_follow_the_default_zone(tmp_path: Path, airflow: Airflow) -> None:
+    user = User(tmp_path, airflow)
+    user.add("repo/airflow.cfg", "[core]\ndefault_timezone = Asia/Tokyo")
+    source = """
+with DAG("caller", schedule="0 14 * * *"):
+    for name in ("plain", "spans"):
+        TriggerDagRunOperator(task_id=name, trigger_dag_id=name, logical_date="{{ ds }}")
+with DAG("plain"): task(note)()
+with DAG("spans", schedule=Intervals("0 0 * * *", "UTC")): task(note)()
+"""
+    user.dag("zones", IMPORTS + source)
+    said = " ".join(user.cli("airflow", "check", "repo", "--show").split())
+    assert said.count("started_by") == 1 and f"seconds: - {14 * 3600} - {14 * 3600}" in said
+    assert "DAG spans: the DAG has data intervals and is also triggered" in said
 
 
 def test_offsets_between_schedules(airflow: Airflow) -> None:

@@ -89,7 +89,7 @@ probed("failing", lambda ti: True)
 probed("triggered")
 with DAG("caller", schedule="0 3 * * *", start_date=DAY, end_date=DAY + timedelta(1), catchup=True):
     ExternalTaskSensor(
-        task_id="wait", external_dag_id="scheduled", external_task_id=LONG, mode="reschedule",
+        task_id="wait", external_dag_id="scheduled", external_task_id=LONG,
         execution_delta=timedelta(hours=3), poke_interval=3,
     ) >> TriggerDagRunOperator(
         task_id="call", trigger_dag_id="triggered", logical_date="{{ ds }}", conf={"level": 3},

@@ -21,7 +21,6 @@ use crate::types::reason::Reason;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::schedule::ScheduleId;
 use crate::types::setting::{SettingKind, SettingValue};
-use crate::types::workflow::Hook;
 
 impl State {
     /// Returns the channels to notify. Uses the workflow's `rules` if there are any, and otherwise
@@ -161,12 +160,13 @@ pub(crate) fn task_timed_out(state: &mut State, task: TaskId) {
     }
 }
 
-/// Raises the alert for a failed hook that follows the run's result, which it cannot change.
-pub(crate) fn if_closing_hook_failed(state: &mut State, task: TaskId) {
-    let hook = state.task_definition(task).ok().and_then(|spec| spec.hook);
-    if hook.is_some_and(|hook| hook != Hook::Start) && state.cluster_version() >= FormatVersion::V4
-    {
-        for_task(state, task, AlertKind::Failure, "");
+/// Raises the alert for a failed hook, which cannot change the run's result.
+pub(crate) fn if_hook_failed(state: &mut State, task: TaskId) {
+    let hook = state.task_definition(task).ok().filter(|spec| spec.hook.is_some());
+    let name = hook.map(|spec| spec.id.clone());
+    if let Some(name) = name.filter(|_| state.cluster_version() >= FormatVersion::V4) {
+        let why = Reason::task_failed(&name);
+        for_run(state, task.run, Some(name), AlertKind::Failure, |_, _| why);
     }
 }
 

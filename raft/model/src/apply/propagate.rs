@@ -336,7 +336,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
         alert::task_timed_out(state, task);
     }
     if end.is_failure() && end != TaskEnd::Cancelled {
-        alert::if_closing_hook_failed(state, task);
+        alert::if_hook_failed(state, task);
     }
     output.events.push(Event::Task(task));
     wait::mark_task_ended(state, output, task);

@@ -31,6 +31,9 @@ use crate::session::project::{self, LocalWorkflow};
 use crate::session::signals::Interrupts;
 use crate::session::{document, last_run};
 
+/// The label of an Airflow DAG whose logical date is the start of its data interval.
+const DAG_INTERVALS: &str = "airflow-dates";
+
 /// A second Ctrl-C within this time cancels the run.
 const CANCEL_WINDOW: Duration = Duration::from_secs(2);
 
@@ -292,6 +295,12 @@ async fn start(
             Some(version) => client.workflow_version(&name, version).await?,
             None => client.workflow(&name).await?,
         };
+        if args.params.logical_time.is_some() && stored.labels.contains_key(DAG_INTERVALS) {
+            eprint_warning(format_args!(
+                "this run's tasks see the given date, but the run counts for the data interval that \
+                 ends then; to run an interval, use `quorate backfill {name} --at END`"
+            ));
+        }
         let parsed = spec::parse(&stored.source, Some(stored.name.local_str())).map_err(|_| {
             let text = format!("this client cannot parse the stored workflow {name}");
             let hint = format!(

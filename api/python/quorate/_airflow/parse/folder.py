@@ -64,6 +64,7 @@ def parse(request: Request) -> dict[str, Any]:
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
     whole.problems += links.check_assets(whole.dags) + links.check_sensors(whole.dags)
+    whole.problems += links.check_triggers(whole.dags)
     if not request.omits_links:
         links.connect(whole.dags)
     for dag in whole.dags:

@@ -22,15 +22,18 @@ def connect(dags: list[Dag]) -> None:
     drafts = {dag.id: dag.draft for dag in dags if dag.draft}
     # For each DAG, the entries of each task.
     entries: dict[str, dict[str, list[dict[str, Any]]]] = defaultdict(lambda: defaultdict(list))
+    ambiguous = _triggered_with_intervals(drafts)
     for name, draft in drafts.items():
         for link in draft.links:
-            other = drafts.get(link.dag or "")
+            other, is_clear = drafts.get(link.dag or ""), link.dag not in ambiguous
             if link.relation == "waits_for":
-                offsets = _read_offsets(link, draft, other or draft)
+                offsets = _read_offsets(link, draft, other or draft) if is_clear else None
                 entries[name][link.task] += _entries("waits_for", link.dag, link.tasks, offsets)
                 continue
-            entries[name][link.task] += _entries("starts", link.dag, [], None)
-            if other and other is not draft and link.offsets:
+            offsets = link.offsets if is_clear and other and other is not draft else None
+            started = offsets and (-offsets[1], -offsets[0])
+            entries[name][link.task] += _entries("starts", link.dag, [], started)
+            if other and offsets:
                 callers = _entries("started_by", name, [link.task], link.offsets)
                 # The trigger itself may end after the run that it has started.
                 if link.tasks:
@@ -42,6 +45,27 @@ def connect(dags: list[Dag]) -> None:
             for task in (it for it in dag.draft.keys["tasks"] if it["id"] in own):
                 task["links"] = own[task["id"]][:LINKS_MAX]
             dag.yaml, dag.lines = emit.write(dag.draft.comment, dag.draft.keys, dag.line)
+
+
+def _triggered_with_intervals(drafts: dict[str, Draft]) -> set[str | None]:
+    """A triggered run of these DAGs has another date than a scheduled run with the same `ds`."""
+    links = (link for draft in drafts.values() for link in draft.links)
+    targets = {it.dag for it in links if it.relation == "starts" and it.offsets}
+    return {it for it in targets if it and it in drafts and interval_of(drafts[it].keys["labels"])}
+
+
+def check_triggers(dags: list[Dag]) -> list[Problem]:
+    ambiguous = _triggered_with_intervals({dag.id: dag.draft for dag in dags if dag.draft})
+    message = (
+        "the DAG has data intervals and is also triggered for a date; such a run counts for the "
+        "interval that ends at that date, so repairs cannot follow its links"
+    )
+    advice = "give it `schedule=None`, or a timetable without data intervals"
+    return [
+        Problem(it.file, it.line, message, advice, "warning", it.id)
+        for it in dags
+        if it.id in ambiguous
+    ]
 
 
 def check_sensors(dags: list[Dag]) -> list[Problem]:

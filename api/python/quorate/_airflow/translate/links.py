@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime, timedelta
@@ -56,7 +57,8 @@ def _trigger(task: Any, dag: Any, plan: dates.Plan) -> Link:
 
 def _triggered_dates(template: str, dag: Any, plan: dates.Plan) -> Offsets | None:
     """Evaluate the triggered date for a year of runs. Return how long after it each run starts."""
-    parse = importlib.import_module("pendulum").parse
+    zone = importlib.import_module("airflow.settings").TIMEZONE
+    parse = functools.partial(importlib.import_module("pendulum").parse, tz=zone)
     try:
         render = _template(template, dag)
         return spread(
