@@ -1,12 +1,14 @@
 //! Reads the times that a backfill selects.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use jiff::civil::DateTime;
 use quorate_expression::Zone;
-use quorate_model::plan::Ticks;
+use quorate_model::plan::{DueSchedule, Ticks};
+use quorate_model::workflow::Timing;
 use quorate_model::{BACKFILL_TIMES_MAX, BackfillTime, UnixMs};
-use quorate_wire::request::CreateBackfillRequest;
+use quorate_wire::request::{BackfillTimes, CreateBackfillRequest};
 use quorate_wire::time::{Span, Time, now};
 
 use crate::resource::schedule::point;
@@ -14,6 +16,24 @@ use crate::server::body::invalid;
 use crate::server::error::ApiError;
 
 const DAY_MS: u64 = 24 * 3_600_000;
+
+/// Returns the schedule from which a request selects its times. Its definition is not for runs.
+pub(crate) fn selectable(found: &DueSchedule, request: &BackfillTimes) -> DueSchedule {
+    let mut found = found.clone();
+    if request.ignore_bounds {
+        for schedule in &mut Arc::make_mut(&mut found.definition).schedules {
+            schedule.end = None;
+            schedule.start = match schedule.timing {
+                // Intervals are counted from the start.
+                Timing::Every { period } => {
+                    schedule.start.and_then(|start| start.0.checked_rem(period.0)).map(UnixMs)
+                }
+                Timing::Cron { .. } | Timing::At { .. } => None,
+            };
+        }
+    }
+    found
+}
 
 /// Parses explicit scheduled times. A date expands to all scheduled times on that day.
 pub(crate) fn parse_times(

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_expression::Zone;
 use quorate_model::plan::{secrets_named_by, select_tasks};
 use quorate_model::workflow::{Action, Definition, OnFailure, TaskDefinition, WorkKind};
 use quorate_model::{
@@ -12,7 +13,7 @@ use quorate_model::{
 };
 use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::Code;
-use quorate_wire::request::{RunSettings, TaskSetting};
+use quorate_wire::request::{DatedParams, RunSettings, TaskSetting};
 use serde_json::Value;
 
 use super::params::position;
@@ -60,12 +61,15 @@ pub(crate) fn apply(
     let (mut runs, is_range) = select(stored, &settings.tasks)?;
     if settings.simulate {
         runs.variant = Some(Variant::Simulated);
-        return Ok(Adjusted { runs, changed: Some(simulated(stored)) });
+        let mut draft = Draft { definition: simulated(stored), changes: Vec::new() };
+        draft.set_dated_params(safeguard, &settings.dated_params)?;
+        return Ok(Adjusted { runs, changed: Some(draft.definition) });
     }
     let mut draft = Draft { definition: stored.clone(), changes: Vec::new() };
     draft.set_on_failure(settings.on_failure);
     draft.set_placement(settings)?;
     draft.set_placeholders(&settings.placeholders)?;
+    draft.set_dated_params(safeguard, &settings.dated_params)?;
     safeguard.app.with_state(|state| {
         draft.set_environment(state, settings.environment.as_ref())?;
         draft.add_alerts(state, &settings.alerts)
@@ -258,6 +262,39 @@ impl Draft {
         Ok(())
     }
 
+    fn set_dated_params(
+        &mut self,
+        safeguard: Safeguard<'_>,
+        DatedParams { templates, timezone, .. }: &DatedParams,
+    ) -> Result<(), ApiError> {
+        const FIELD: &str = "dated_params";
+        if templates.is_empty() {
+            return Ok(());
+        }
+        let definition = &mut self.definition;
+        for (name, template) in templates {
+            let unknown = || invalid(FIELD, format!("unknown parameter {name:?}"));
+            let param = definition.params.get_mut(name.as_str()).ok_or_else(unknown)?;
+            if !reads_only_the_run(template) {
+                let why = format!("{name} must be a template over `run`, `ds` and `ds_nodash`");
+                return Err(invalid(FIELD, why));
+            }
+            param.default = Some(Json::new(&Value::from(template.as_str())));
+        }
+        if let Some(zone) = timezone.as_ref().filter(|zone| Zone::named(zone).is_none()) {
+            return Err(invalid(FIELD, format!("unknown time zone {zone:?}")));
+        }
+        if definition.timezone.is_none() && definition.schedules.is_empty() {
+            definition.timezone.clone_from(timezone);
+        }
+        // The safeguards trust a default, so they would not see where these values lead.
+        let guard = safeguard.guard();
+        let is_sensitive = !Analysis::new(&guard).destinations(definition, false).is_empty();
+        let names = Vec::from_iter(templates.keys().map(String::as_str)).join(",");
+        self.note(FIELD, &names, if is_sensitive { Needs::Author } else { Needs::Approver });
+        Ok(())
+    }
+
     fn set_placeholders(&mut self, all: &BTreeMap<String, Name>) -> Result<(), ApiError> {
         let mut found = Vec::new();
         for (name, variable) in all {
@@ -275,6 +312,13 @@ impl Draft {
         }
         Ok(())
     }
+}
+
+fn reads_only_the_run(template: &str) -> bool {
+    let is_of_run =
+        |path: &String| matches!(path.split('.').next(), Some("run" | "ds" | "ds_nodash"));
+    quorate_expression::secrets(template).next().is_none()
+        && quorate_expression::references(template).is_ok_and(|paths| paths.iter().all(is_of_run))
 }
 
 /// Returns whether the text was found.

@@ -11,7 +11,7 @@ use quorate_model::command::{
     BackfillSegment, SetBackfillStatus, StartBackfill, StartRun, WorkflowSource,
 };
 use quorate_model::format::Since;
-use quorate_model::plan::{DueSchedule, Variables, dependent_workflows};
+use quorate_model::plan::{DueSchedule, Variables, dependent_workflows, select_tasks};
 use quorate_model::workflow::Definition;
 use quorate_model::{
     Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, MAIN, Name, Reply,
@@ -20,13 +20,15 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
-    Attribution, BackfillTimes, CreateBackfillRequest, Order, RunSettings,
+    Attribution, BackfillTimes, CreateBackfillRequest, DependentValues, Order, RunSettings,
 };
 use quorate_wire::time::now;
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone_of};
 use serde_json::{Map, Value};
 
-use crate::planning::backfill_times::{TimeRange, at_most, check_count, parse_dates, parse_times};
+use crate::planning::backfill_times::{
+    TimeRange, at_most, check_count, parse_dates, parse_times, selectable,
+};
 use crate::planning::issue::refused;
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
@@ -170,7 +172,7 @@ fn plan(
         return Err(ApiError::new(Code::NoSuchInstant, detail));
     }
     let params = earlier.as_ref().map_or(params, |earlier| earlier.params.value());
-    let params = merge_params(body.params, &definition, params)?;
+    let params = merge_params(body.params, &definition, params, settings)?;
     let guard = Safeguard { app, caller };
     let mut vars = earlier.map(|earlier| earlier.vars.0.clone()).unwrap_or_default();
     let given = times.vars.iter();
@@ -216,7 +218,8 @@ impl Selection {
             return Err(invalid(if times.every.is_some() { "every" } else { "dates" }, why));
         }
         let schedule = found.definition().ok_or_else(|| no_such_schedule(&found.id))?;
-        let ticks = found.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
+        let timing = selectable(found, times);
+        let ticks = timing.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
         let zone = zone_of(schedule);
         let instants = if let Some(failed) = failed {
             failed
@@ -281,7 +284,11 @@ fn merge_params(
     given: Map<String, Value>,
     definition: &Definition,
     mut params: Value,
+    settings: &RunSettings,
 ) -> Result<Value, ApiError> {
+    if let Some(params) = params.as_object_mut() {
+        params.retain(|name, _| !settings.dated_params.templates.contains_key(name));
+    }
     for (name, value) in given {
         // Strings are converted to the parameter's type, as on the command line.
         let value = match value.as_str() {
@@ -303,10 +310,6 @@ fn dependents(
     is_descending: bool,
 ) -> Result<Vec<BackfillSegment>, ApiError> {
     let of = &first.schedule.workflow;
-    // The other settings name tasks of the first workflow.
-    let mut shared = settings.clone();
-    (shared.tasks, shared.group, shared.environment, shared.placeholders) = Default::default();
-    shared.user.iter_mut().for_each(|user| user.except.clear());
     let times: BTreeSet<UnixMs> = first.instants.iter().map(|time| time.at).collect();
     let mut backfilled = BTreeMap::from([(of.clone(), times)]);
     let found: Vec<DueSchedule> = guard.app.with_state(|state| {
@@ -319,18 +322,29 @@ fn dependents(
         });
         ids.filter_map(|id| DueSchedule::find(state, &id)).collect()
     });
+    let values = request.dependent_values.iter();
+    let values: BTreeMap<_, _> =
+        values.map(|(it, own)| (of.namespace().resolve(it), own)).collect();
+    if let Some(name) = values.keys().find(|name| !found.iter().any(|it| it.id.workflow == **name))
+    {
+        let why = format!("{name} is not a scheduled workflow that depends on {of}");
+        return Err(invalid("dependent_values", why));
+    }
     let mut portions = Vec::new();
     for one in &found {
-        let Some((definition, ticks)) = one.definition().zip(one.ticks().ok()) else { continue };
-        let mut instants = Vec::new();
+        let timing = selectable(one, request);
+        let Some((schedule, ticks)) = one.definition().zip(timing.ticks().ok()) else { continue };
+        let (mut instants, mut waits) = (Vec::new(), BTreeSet::new());
         for link in Link::all(&one.definition) {
-            let is_wait =
-                matches!(link.kind, LinkKind::Wait(..)) && link.upstream != one.id.workflow;
-            let Some(times) = backfilled.get(&link.upstream).filter(|_| is_wait) else { continue };
+            let LinkKind::Wait(task, _) = link.kind else { continue };
+            let times = backfilled.get(&link.upstream).filter(|_| link.upstream != one.id.workflow);
+            let Some(times) = times else { continue };
             let range = link.readers(times);
-            let near =
+            let mut near =
                 TimeRange { from: range.start, to: range.end.min(now()) }.instants(&ticks)?;
-            instants.extend(near.into_iter().filter(|time| link.reads(time.at, time.since, times)));
+            near.retain(|time| link.reads(time.at, time.since, times));
+            waits.extend(u32::try_from(task).ok().filter(|_| !near.is_empty()));
+            instants.extend(near);
         }
         // Windows may overlap.
         instants.sort_unstable_by_key(|time| time.at);
@@ -346,13 +360,45 @@ fn dependents(
             let times = instants.iter().map(|time| time.at);
             backfilled.entry(one.id.workflow.clone()).or_default().extend(times);
         }
-        let (schedule, version, params) = (one.id.clone(), one.version, definition.params.clone());
-        let portion = BackfillSegment::new(schedule, version, instants, params);
-        let portion =
-            BackfillSegment { vars: first.vars.clone(), options: first.options, ..portion };
-        portions.push(checked(guard, portion, &one.definition, (&shared, request.priority))?);
+        let own = values.get(&one.id.workflow).map(|&it| it.clone()).unwrap_or_default();
+        let tasks = if request.from_waits { starting_at(&one.definition, &waits) } else { vec![] };
+        let settings = dependent_settings(settings, &own, tasks);
+        let params = merge_params(own.params, &one.definition, schedule.params.value(), &settings)?;
+        let mut vars = first.vars.clone();
+        vars.0.extend(own.vars.into_iter().map(|(name, it)| (name, quorate_model::Json::new(&it))));
+        let params = quorate_model::Json::new(&params);
+        let portion = BackfillSegment::new(one.id.clone(), one.version, instants, params);
+        let portion = BackfillSegment { vars, options: first.options, ..portion };
+        portions.push(checked(guard, portion, &one.definition, (&settings, request.priority))?);
     }
     Ok(portions)
+}
+
+/// Replaces the settings that name tasks or parameters of the first workflow.
+fn dependent_settings(
+    first: &RunSettings,
+    own: &DependentValues,
+    tasks: Vec<String>,
+) -> RunSettings {
+    let mut settings = first.clone();
+    (settings.tasks, settings.group, settings.environment) = (tasks, None, None);
+    settings.placeholders.clone_from(&own.placeholders);
+    settings.dated_params.clone_from(&own.dated_params);
+    settings.user.iter_mut().for_each(|user| user.except.clear());
+    settings
+}
+
+/// Lists the tasks at `starts` with their downstream tasks, or nothing if that is every task.
+fn starting_at(definition: &Definition, starts: &BTreeSet<u32>) -> Vec<String> {
+    let ranges = starts.iter().filter_map(|&at| select_tasks(definition, Some(at), None));
+    let excluded = ranges.map(|it| it.ended.iter().map(|it| it.task).collect::<BTreeSet<_>>());
+    let excluded = excluded.reduce(|all, next| &all & &next).unwrap_or_default();
+    if excluded.is_empty() {
+        return Vec::new();
+    }
+    let tasks = (0..).zip(&definition.tasks);
+    let chosen = tasks.filter(|(at, task)| task.hook.is_none() && !excluded.contains(at));
+    chosen.map(|(_, task)| task.id.to_string()).collect()
 }
 
 /// Gives the request's settings to a segment, and checks the result.

@@ -128,6 +128,55 @@ fn operator_cannot_start_past_an_approval() {
 }
 
 #[test]
+fn complement_of_an_operator_cannot_skip_an_approval_or_redirect_a_secret() {
+    let mut user = User::new();
+    let (_server, admin) = strict(&mut user, &[]);
+    let ask = "id: ask, approval: {message: ok, approvers: [boss]}";
+    let wait = "id: wait, wait: {workflow: up, require: latest}";
+    let steered = format!(
+        "params: {{x: a}}\ntasks:\n- {{{ask}, when: \"params.x == 'a'\"}}\n\
+         - {{id: pay, needs: ask, trigger_rule: none_failed, run: date}}"
+    );
+    let sends = "params: {x: a}\ntasks:\n- id: send\n  http:\n    \
+                 url: 'http://${{ params.x }}.invalid'\n    headers: {key: '${{ secrets.key }}'}";
+    let gated = format!(
+        "tasks:\n- {{{ask}}}\n- {{{wait}, needs: ask}}\n- {{id: pay, needs: wait, run: date}}"
+    );
+    let put = |name: &str, code: u32, rest: &str| {
+        let head =
+            format!("origin: {{code: {code}}}\nschedule: {{cron: '0 0 1 3 *', end: 2025-01-01}}");
+        let path = format!("workflows/{name}?namespace=sales");
+        admin.native("PUT", &path, &format!("{head}\n{rest}\n").into());
+    };
+    put("up", 5, "params: {x: a}\nrun: date");
+    put("steered", 6, &steered);
+    put("sends", 7, sends);
+    let operator = with_role(&admin, "operator");
+    let form = |code: u32, x: &str| {
+        json!({
+            "processDefinitionCode": code, "execType": "COMPLEMENT_DATA", "startParams": {"x": x},
+            "complementDependentMode": "ALL_DEPENDENT",
+            "scheduleTime": {"complementScheduleDateList": "2024-03-01 08:00:00"},
+        })
+    };
+    operator.refuses("POST", START, &form(6, "$[yyyy]"), 30001, "approval");
+    operator.refuses("POST", START, &form(7, "$[yyyy]"), 30001, "only an author");
+    put("down", 8, &gated);
+    operator.refuses("POST", START, &form(5, "a"), 30001, "approval");
+    put(
+        "down",
+        8,
+        &format!("{steered}\n- {{{wait}}}").replace("id: ask,", "id: ask, needs: wait,"),
+    );
+    for x in ["b", "$[yyyy]"] {
+        operator.refuses("POST", START, &form(5, x), 30001, "approval");
+    }
+    assert_eq!(operator.list("process-instances", ""), json!([]));
+    let alone = json!({"complementDependentMode": "OFF_MODE"});
+    operator.ok("POST", START, &with(form(5, "$[yyyy]"), &alone));
+}
+
+#[test]
 fn operator_fills_in_settings_and_only_an_author_replaces_them() {
     let mut user = User::new();
     let (_server, admin) = strict(&mut user, &[]);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{START, chain, column, parallel, site, site_of, text, timing, with};
+use super::{Project, START, chain, column, parallel, param, site, site_of, text, timing, with};
 use crate::harness::{SOON, until};
 
 fn complement(code: &Value, from: &str, to: &str) -> Value {
@@ -10,6 +10,77 @@ fn complement(code: &Value, from: &str, to: &str) -> Value {
         "processDefinitionCode": code, "execType": "COMPLEMENT_DATA", "executionOrder": "ASC_ORDER",
         "scheduleTime": {"complementStartDate": from, "complementEndDate": to},
     })
+}
+
+fn dependent_task(code: u64, upstream: &Value) -> Value {
+    let item = json!({"definitionCode": upstream, "depTaskCode": 0, "dateValue": "today"});
+    let wait = json!({"dependence": {"dependTaskList": [{"dependItemList": [item]}]}});
+    json!({"code": code, "name": "wait", "taskType": "DEPENDENT", "taskParams": wait})
+}
+
+/// Adds an online schedule for each midnight of the 3rd and 4th of March 2024.
+fn schedule_two_days(api: &Project, code: &Value) {
+    let bounds = json!({"startTime": "2024-03-03 00:00:00", "endTime": "2024-03-04 00:00:00"});
+    let schedule = with(timing("0 0 0 * * ? *"), &bounds);
+    let form = json!({"processDefinitionCode": code, "schedule": schedule});
+    let id = api.ok("POST", "schedules", &form)["id"].take();
+    api.ok("POST", &format!("schedules/{id}/online"), &Value::Null);
+}
+
+#[test]
+fn complement_ignores_the_start_and_end_of_the_schedule() {
+    let (_cluster, api, ledger) = site();
+    let code = api.define(&chain("daily", &[ledger.write("${day}")]));
+    schedule_two_days(&api, &code);
+    api.ok("POST", START, &complement(&code, "2024-02-01 00:00:00", "2024-02-02 00:00:00"));
+    api.await_instances(&code, 2);
+    api.ok("POST", START, &complement(&code, "2024-03-02 00:00:00", "2024-03-05 00:00:00"));
+    api.await_instances(&code, 6);
+    let days = ["0201", "0202", "0302", "0303", "0304", "0305"];
+    assert_eq!(ledger.lines(), days.map(|day| format!("2024{day}")));
+}
+
+#[test]
+fn complement_evaluates_time_placeholders_for_each_date() {
+    let (_cluster, api, ledger) = site();
+    // This workflow reads no time, so it has no time zone.
+    let form = chain("daily", &[ledger.write("${x} ${y} ${z}")]);
+    let globals = json!({"globalParams": [param("x", "d"), param("y", "d")]});
+    let code = api.define(&with(form, &globals));
+    let dates = complement(&code, "2024-03-01 00:00:00", "2024-03-02 00:00:00");
+    let given = |values: Value| with(dates.clone(), &json!({"startParams": values}));
+    api.refuses("POST", START, &given(json!({"z": "$[yyyy]"})), 10001, "declare it as global");
+    let values = json!({"x": "t_$[yyyy-MM-dd-2]", "y": "${system.biz.date}", "z": "7"});
+    api.ok("POST", START, &given(values));
+    api.await_instances(&code, 2);
+    assert_eq!(ledger.lines(), ["t_2024-02-28 20240229 7", "t_2024-02-29 20240301 7"]);
+}
+
+#[test]
+fn dependents_get_the_start_parameters_and_start_at_their_dependent_task() {
+    let (_cluster, api, ledger) = site();
+    let line = |name: &str| ledger.write(&format!("{name} ${{x}} ${{same}} ${{day}}"));
+    let globals = |same| [param("x", "d"), param("same", same), param("day", "none")];
+    let up = api.define(&with(chain("up", &[line("up")]), &json!({"globalParams": globals("a")})));
+    let tasks = [line("before"), String::new(), line("down"), ledger.write("${own} ${loose}")];
+    let mut form = chain("down", &tasks);
+    form["globalParams"] = globals("b").into_iter().chain([param("own", "d")]).collect();
+    form["taskDefinitionJson"][1] = dependent_task(2, &up);
+    let down = api.define(&form);
+    let mut form = chain("last", &[String::new(), ledger.write("last ${day}")]);
+    form["taskDefinitionJson"][0] = dependent_task(1, &down);
+    let last = api.define(&form);
+    for code in [&up, &down, &last] {
+        schedule_two_days(&api, code);
+    }
+    let form = json!({
+        "complementDependentMode": "ALL_DEPENDENT", "allLevelDependent": true,
+        "startParams": {"x": "fix", "same": "a", "day": "$[MMdd-1]", "own": "o", "loose": "l"},
+    });
+    let day = "2024-03-01 00:00:00";
+    api.ok("POST", START, &with(complement(&up, day, day), &form));
+    api.await_instances(&last, 1);
+    assert_eq!(ledger.lines(), ["up fix a 0229", "down fix a 0229", "o l", "last 0229"]);
 }
 
 #[test]
@@ -149,10 +220,7 @@ fn complement_covers_one_level_of_dependents_or_all() {
     for name in ["first", "second", "third"] {
         let mut form = chain(name, &["true".to_owned(), ledger.write(&format!("{name} ${{day}}"))]);
         if let Some(upstream) = codes.last() {
-            let item = json!({"definitionCode": upstream, "depTaskCode": 0, "dateValue": "today"});
-            let wait = json!({"dependence": {"dependTaskList": [{"dependItemList": [item]}]}});
-            form["taskDefinitionJson"][0] =
-                json!({"code": 1, "name": "wait", "taskType": "DEPENDENT", "taskParams": wait});
+            form["taskDefinitionJson"][0] = dependent_task(1, upstream);
         }
         let code = api.define(&form);
         let form =

@@ -1,13 +1,15 @@
 //! Starts a backfill, which DolphinScheduler calls complementing data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_model::{BACKFILL_TIMES_MAX, BackfillId, PARALLEL_MAX, UnixMs};
 use quorate_wire::encoding::percent_encode;
+use quorate_wire::page::Page;
 use quorate_wire::time::Time;
-use quorate_wire::view::{BackfillAccepted, BackfillView, RunView};
+use quorate_wire::view::{BackfillAccepted, BackfillView, RunView, ScheduledTimeView};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::{schedules, start_params};
 use crate::call::{Call, merged};
@@ -57,14 +59,19 @@ pub(super) async fn start(
         // DolphinScheduler finds the dependents by the cycle of the online schedule.
         "dependents": mode == "ALL_DEPENDENT" && is_scheduled,
         "direct_only": call.new_text("allLevelDependent").is_none_or(|it| !it.eq_ignore_ascii_case("true")),
+        // DolphinScheduler reads only the crontab, and starts a dependent at its dependent task.
+        "ignore_bounds": true, "from_waits": true,
         // Clients send MEDIUM by default, which should not displace current work.
         "priority": run_settings::priority(call)?.filter(|&it| it > 0),
         "order": if is_ascending { "ascending" } else { "descending" },
     });
     let body = merged(merged(body, settings), times(call, is_scheduled)?);
-    let body = merged(body, start_params::read(call, project, workflow, None).await?);
+    let mut body = merged(body, start_params::read(call, project, workflow, None).await?);
     let uri =
         format!("/v1/backfills?namespace={}", percent_encode(workflow.view.name.namespace_str()));
+    if body["dependents"] == true && !start_params::given(call)?.is_empty() {
+        body["dependent_values"] = dependent_values(call, project, workflow, &uri, &body).await?;
+    }
     let BackfillAccepted { id: BackfillId(id), .. } =
         call.api.post(&uri, &body).await.map_err(|it| it.refused_as(Status::NotStarted))?;
     for _ in 0..POLLS_MAX {
@@ -75,6 +82,30 @@ pub(super) async fn start(
         tokio::time::sleep(POLL).await;
     }
     Ok((TRIGGER_BASE + id, instances(call, id).await?))
+}
+
+/// Reads `startParams` for each dependent that the request reaches, because each declares its own
+/// parameters.
+async fn dependent_values(
+    call: &Call,
+    project: &Project,
+    first: &Workflow,
+    uri: &str,
+    body: &Value,
+) -> Result<Value> {
+    let planned = call.api.post(&format!("{uri}&dry_run=true"), body).await;
+    let planned: Page<ScheduledTimeView> =
+        planned.map_err(|it| it.refused_as(Status::NotStarted))?;
+    let schedules = planned.items.iter().filter_map(|time| time.schedule.as_ref());
+    let names: BTreeSet<_> = schedules.map(|it| project.namespace.resolve(&it.workflow)).collect();
+    let mut all = Map::new();
+    for name in names.iter().filter(|name| **name != first.view.name) {
+        let gone = || Status::NoSuchWorkflow.because(format!("the dependent {name} was not found"));
+        let dependent =
+            Workflow::latest(call, project.workflows.get(name).ok_or_else(gone)?).await?;
+        all.insert(name.to_string(), start_params::read(call, project, &dependent, None).await?);
+    }
+    Ok(all.into())
 }
 
 /// Lists the ids of the instances that a backfill has started, oldest first.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::to_bytes;
-use quorate_expression::{RunFacts, Zone};
+use quorate_expression::{RunFacts, Zone, references};
 use quorate_import::live::{self, Posted};
 use quorate_model::plan::Variables;
 use quorate_model::{Json, Name, RunId};
@@ -27,6 +27,18 @@ const LABEL_BYTES_MAX: usize = 256;
 /// The folder in which an import keeps long scripts.
 const SCRIPTS: &str = "scripts/";
 
+const UNDECLARED_TIME: &str =
+    "in a complement, only a global parameter can have a time placeholder; declare it as global";
+
+/// The meaning of a given value.
+enum Meaning {
+    /// The same as the default of the parameter.
+    Default,
+    Fixed(String),
+    /// A template that each run of a backfill evaluates.
+    Dated(String),
+}
+
 /// Returns the fields of a start that hold the values. `at` is the time of the run, or `None` for a
 /// backfill.
 pub(super) async fn read(
@@ -36,7 +48,8 @@ pub(super) async fn read(
     at: Option<Time>,
 ) -> Result<Value> {
     let (view, definition, given) = (&workflow.view, workflow.definition(), given(call)?);
-    let [mut params, mut vars, mut placeholders, mut labels] = [(); 4].map(|()| Map::new());
+    let [mut params, mut vars, mut placeholders, mut labels, mut dated] =
+        [(); 5].map(|()| Map::new());
     let is_declared = |name: &str| view.params.contains_key(live::parameter_name(name).as_str());
     let has_undeclared = given.iter().any(|(name, _)| !is_declared(name));
     let beyond = if has_undeclared {
@@ -45,7 +58,8 @@ pub(super) async fn read(
         Beyond::default()
     };
     for (name, value) in given {
-        let refuse = |why: &str| call.invalid(NAME, &format!("cannot set `{name:.100}`: {why}"));
+        let what = format!("cannot set `{name:.100}` in {}", workflow.listed.name);
+        let refuse = |why: &str| call.invalid(NAME, &format!("{what}: {why}"));
         // From 3.2.1, a start overrides the parameters of tasks, which the importer has filled in.
         if call.options.since(2) && is_shadowed(workflow, &name, &value) {
             return Err(refuse("a task has its own parameter with that name; rename one of them"));
@@ -84,21 +98,21 @@ pub(super) async fn read(
             return Err(refuse("a run stores its parameters unencrypted; use a secret"));
         }
         let default = declared.and_then(|param| param.default.as_ref());
-        let value = if value.contains("$[") || value.contains("${") {
-            match evaluate(call, workflow, &value, default, at).await {
-                Ok(Some(value)) => value,
-                Ok(None) => continue,
-                Err(failure) => return Err(refuse(&failure.message)),
-            }
-        } else {
-            value
-        };
-        match declared {
-            Some(param) => params.insert(new, typed(&json!(param.kind), value)),
-            None => vars.insert(new, value.into()),
+        let value = evaluate(call, workflow, value, default, at).await;
+        match (value.map_err(|failure| refuse(&failure.message))?, declared) {
+            (Meaning::Default, _) => None,
+            (Meaning::Fixed(it), Some(param)) => params.insert(new, typed(&json!(param.kind), it)),
+            (Meaning::Fixed(it), None) => vars.insert(new, it.into()),
+            (Meaning::Dated(template), Some(_)) => dated.insert(new, template.into()),
+            (Meaning::Dated(_), None) => return Err(refuse(UNDECLARED_TIME)),
         };
     }
-    let fields = json!({"params": params, "vars": vars, "placeholders": placeholders});
+    // The importer gives no time zone to a workflow that reads no time.
+    let zone = view.origin.as_ref().map(|_| &call.options.timezone);
+    let mut fields = json!({"params": params, "vars": vars, "placeholders": placeholders});
+    if !dated.is_empty() {
+        fields["dated_params"] = json!({"templates": dated, "timezone": zone});
+    }
     Ok(merged(fields, at.map(|_| json!({"labels": labels})).unwrap_or_default()))
 }
 
@@ -151,7 +165,7 @@ impl Beyond {
     }
 }
 
-fn given(call: &Call) -> Result<Vec<(String, String)>> {
+pub(super) fn given(call: &Call) -> Result<Vec<(String, String)>> {
     let shape = "an object, or a list of IN parameters with `prop` and `value`";
     let bad = || call.invalid(NAME, &format!("must be {shape}"));
     let pair = |one: &Value| {
@@ -181,14 +195,16 @@ fn reads_variable(source: &str, name: &str) -> bool {
 }
 
 /// Evaluates a value such as `$[yyyyMMdd-1]`, by importing it as the default of a parameter.
-/// Returns `None` if it means the same as `default`.
 async fn evaluate(
     call: &Call,
     workflow: &Workflow,
-    value: &str,
+    value: String,
     default: Option<&Value>,
     at: Option<Time>,
-) -> Result<Option<String>> {
+) -> Result<Meaning> {
+    if !value.contains("$[") && !value.contains("${") {
+        return Ok(Meaning::Fixed(value));
+    }
     let unknown = || Failure::bad("only time placeholders are supported; send the final value");
     let task =
         json!({"code": 1, "name": "a", "taskType": "SHELL", "taskParams": {"rawScript": "date"}});
@@ -198,11 +214,16 @@ async fn evaluate(
     let file = save::convert(Posted::new(export, name, call.options.version, zone)).await?.file;
     let parsed = quorate_spec::parse(&file, None).map_err(|_| unknown())?;
     let template = &parsed.definition.params.get("given").ok_or_else(unknown)?.default;
-    if template.as_ref().map(Json::value).as_ref() == default {
-        return Ok(None);
+    let template = template.as_ref().map(Json::value);
+    if template.as_ref() == default {
+        return Ok(Meaning::Default);
     }
-    let why = "in a backfill, a placeholder must be the default of the parameter";
-    let at = at.ok_or_else(|| Failure::bad(why))?.0.0;
+    let template = template.as_ref().map(text).unwrap_or_default();
+    let reads_run = references(&template).is_ok_and(|paths| !paths.is_empty());
+    if at.is_none() && reads_run {
+        return Ok(Meaning::Dated(template));
+    }
+    let at = at.map_or(0, |at| at.0.0);
     let facts = RunFacts {
         id: RunId::default().to_string(),
         trigger: "manual".to_owned(),
@@ -213,5 +234,5 @@ async fn evaluate(
     let (definition, no_vars) = (&parsed.definition, BTreeMap::new());
     let vars = Variables::new(Default::default(), definition, &no_vars);
     let resolved = quorate_spec::given_to_run(&parsed.name, definition, &Map::new(), &facts, vars);
-    Ok(Some(text(&resolved.map_err(|_| unknown())?.params.value()["given"])))
+    Ok(Meaning::Fixed(text(&resolved.map_err(|_| unknown())?.params.value()["given"])))
 }

@@ -51,7 +51,7 @@ pub use run::{
 };
 pub use run_list::{RUN_TRIGGERS, RunOrder, RunOrderError, RunSortKey};
 use serde::de::Error as _;
-pub use settings::{RunSettings, TaskSetting};
+pub use settings::{DatedParams, DependentValues, RunSettings, TaskSetting};
 pub use task::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs,
 };
@@ -155,6 +155,15 @@ pub struct BackfillTimes {
     /// With `dependents`, leave out the workflows that depend on this one only indirectly.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub direct_only: bool,
+    /// Also select the times before a schedule's `start` and after its `end`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_bounds: bool,
+    /// With `dependents`, run only their tasks that wait for the backfill, and the downstream tasks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub from_waits: bool,
+    /// With `dependents`, the values for their runs, by workflow name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dependent_values: BTreeMap<Name, DependentValues>,
 }
 
 impl BackfillTimes {
