@@ -22,6 +22,7 @@ pub(crate) const PAGES: &[&str] = &[
     "/runs/{succeeded}/data",
     "/runs/{failed}",
     "/runs/{failed}/logs",
+    "/runs/{failed}/retry",
     "/runs/{failed}/tasks/load",
     "/runs/{failed}/tasks/load/models",
     "/runs/{running}",

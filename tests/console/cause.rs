@@ -215,8 +215,8 @@ fn long_loop_lists_each_item_once_and_a_retry_keeps_those_that_succeeded() {
     shop.write("fixed", "");
     shop.write("ledger", "");
     browser.open(&page);
-    browser.click("#nested .act summary");
-    browser.click("#nested .act[open] button");
+    browser.click("#nested a[href$='/retry']");
+    browser.click(".confirm button");
     browser.until("document.querySelector('#row-a .state')?.dataset.state == 'succeeded'");
     assert_eq!(fs::read_to_string(ledger).unwrap(), "55\n");
 }

@@ -295,13 +295,19 @@ fn error_line_is_two_clicks_from_the_run_list() {
     browser.until(&format!("{place}.top > 0 && {place}.bottom < innerHeight"));
     let failed = browser.url();
     browser.type_text("body", "r");
-    browser.until("document.activeElement.matches('.act[open] input')");
-    browser.type_text("input:focus", "\u{e00c}");
-    browser.until("!document.querySelector('.act[open]')");
+    browser.until("location.pathname.endsWith('/retry') && document.readyState == 'complete'");
     browser.type_text("body", "r");
     browser.type_text("input:focus", "\u{e007}");
     browser.until("!!document.querySelector('.failure') && !location.pathname.includes('/tasks/')");
     assert!(!failed.starts_with(&browser.url()), "the retry must create a new run");
+
+    // A shortcut opens the form of an action, and Escape closes it.
+    let asking = user.run("quorate submit examples/approval.quorate.yaml").exits(0).word();
+    browser.open(&format!("{}/runs/{asking}", server.url));
+    browser.type_text("body", "x");
+    browser.until("document.activeElement.matches('.act[open] input')");
+    browser.type_text("input:focus", "\u{e00c}");
+    browser.until("!document.querySelector('.act[open]')");
 }
 
 #[test]
@@ -320,9 +326,10 @@ fn task_can_be_retried_with_only_tab_and_enter() {
     browser.tabs_to(".failure h2 a");
     browser.presses(ENTER);
     browser.until("location.pathname.endsWith('/tasks/load')");
-    browser.tabs_to(".act summary");
+    browser.tabs_to(".acts a[data-key=r]");
     browser.presses(ENTER);
-    browser.tabs_to(".act[open] form button");
+    browser.until("!!document.querySelector('.confirm')");
+    browser.tabs_to(".confirm button");
     browser.presses(ENTER);
     browser.until(&format!(
         "/^.runs.[^/]+$/.test(location.pathname) && !location.pathname.includes('{run}')"

@@ -75,9 +75,10 @@ fn retry_offers_the_latest_version_and_run_again_keeps_the_date_variables_and_la
         user.run(&format!("quorate wait {} -o json", url.rsplit('/').next().unwrap())).exits(0)
     };
     browser.open(&format!("{}/runs/{first}", server.url));
-    browser.click("summary[data-key=r]");
-    browser.click(".act option[value=latest]");
-    browser.click(".act[open] button");
+    browser.click("a[data-key=r]");
+    browser.click(".tabs a[href$='version=latest']");
+    browser.until("!!document.querySelector('[name=version][value=latest]')");
+    browser.click(".confirm button");
     new_run_succeeds();
 
     browser.open(&format!("{}/runs/{first}", server.url));

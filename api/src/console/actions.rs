@@ -6,7 +6,6 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use axum::http::Method;
 use quorate_model::{Name, RunId};
-use quorate_wire::view::RunView;
 use serde_json::{Map, Value, json};
 
 use super::context::{PageContext, set_cookie};
@@ -44,8 +43,8 @@ pub(crate) struct Action<'a> {
     reason_field: &'static str,
     /// An extra field that narrows the action.
     only: Option<(&'static str, String)>,
-    /// For a rerun, the run's version and a newer one to choose from.
-    versions: Option<(u32, u32)>,
+    /// Whether the button opens a page with a plan, which has the form.
+    is_link: bool,
 }
 
 impl HtmlSafe for Action<'_> {}
@@ -74,7 +73,7 @@ impl<'a> Action<'a> {
             key,
             reason_field,
             only,
-            versions: None,
+            is_link: false,
         }
     }
 
@@ -94,6 +93,12 @@ impl<'a> Action<'a> {
         }
     }
 
+    /// Creates a link to the plan for a rerun of a finished run.
+    pub(crate) fn rerun(context: &'a PageContext, run: &RunId, label: &'static str) -> Self {
+        let path = format!("/runs/{run}/retry");
+        Self { path, is_link: true, ..Self::new(context, "runs", run, label, "") }
+    }
+
     /// Omits the name and reason fields, for an API route that does not accept them.
     pub(crate) fn without_reason(self) -> Self {
         Self { reason_field: "", ..self }
@@ -102,11 +107,6 @@ impl<'a> Action<'a> {
     /// Adds an extra field to the request.
     pub(crate) fn only(self, name: &'static str, value: &impl Display) -> Self {
         Self { only: Some((name, value.to_string())), ..self }
-    }
-
-    /// Offers the latest version for a rerun of `run`, if that is a newer one.
-    pub(crate) fn with_versions(self, run: &RunView) -> Self {
-        Self { versions: run.newer_version.map(|newer| (run.version, newer)), ..self }
     }
 
     /// Places the button in the row of a task.

@@ -110,6 +110,7 @@ routes! {
     "/runs/{run}/events" => get run::events;
     "/runs/{run}/logs" => get run::logs;
     "/runs/{run}/data" => get run::data;
+    "/runs/{run}/retry" => get pages::retry::page, post pages::retry::start;
     "/runs/{run}/{act}" => post actions::send;
     "/runs/{run}/tasks/{task}" => get task::page;
     "/runs/{run}/tasks/{task}/log" => get log::follow;

@@ -6,7 +6,7 @@ use quorate_model::command::{
     ChangeNamespace, NamespaceChange, NamespaceUpdate, PutBundle, StartRun, WorkflowSource,
 };
 use quorate_model::workflow::Definition;
-use quorate_model::{Command, Entry, LogIndex, Namespace, State};
+use quorate_model::{Command, Entry, LogIndex, Namespace, State, TaskEnd};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::time::now;
 use quorate_wire::view::{Preview, RunView, TaskView};
@@ -43,6 +43,9 @@ pub(crate) fn preview(
             ValidationIssue { code, ..warning(message, help) }
         }));
     }
+    let kept = start.head_start.ended.iter();
+    let resumed = kept.filter(|task| task.end == TaskEnd::Cancelled && task.origin.is_some());
+    let resumed: Vec<usize> = resumed.map(|task| task.task as usize).collect();
     let command = Command::StartRun(Box::new(start));
     let requests = namespaces.into_iter().chain(upload).chain([command]).map(Into::into).collect();
     let mut state = State::default();
@@ -53,7 +56,8 @@ pub(crate) fn preview(
     }
     let found = live_run(&state, run).ok_or_else(|| ApiError::no_such_run(run))?;
     let tasks = (0..found.run.tasks.len()).filter_map(|at| TaskView::of(&found, at)).collect();
-    Ok(Json(Preview { run: RunView::full(&found), tasks, warnings }).into_response())
+    let resumed = resumed.into_iter().map(|at| found.definition.tasks[at].id.clone()).collect();
+    Ok(Json(Preview { run: RunView::full(&found), tasks, resumed, warnings }).into_response())
 }
 
 /// Returns the commands that give the scratch state a namespace and the grants that it holds.

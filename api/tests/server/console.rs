@@ -247,7 +247,10 @@ async fn rerun_redirects_to_the_new_run() {
     let site = Site::new();
     let run = failed(&site).await;
     let task = site.page(&format!("/runs/{run}/tasks/first")).await;
-    assert!(task.contains("name=\"from\" value=\"first\""), "{task}");
+    let link = format!("/runs/{run}/retry?from=first");
+    assert!(task.contains(&link), "{task}");
+    let plan = site.page(&link).await;
+    assert!(plan.contains("name=\"from\" value=\"first\""), "{plan}");
     let again =
         site.submit_form(&format!("/runs/{run}/retry"), "from=first&by=ann&back=/runs").await;
     let path = again.header("location").unwrap().to_owned();

@@ -248,7 +248,13 @@ async fn list_header_and_grid_show_logical_dates_in_the_time_zone_of_the_workflo
         page.split_once("Logical date<br>Europe/Paris").unwrap_or_else(|| panic!("{page}"));
     let (axis, _) = axis.split_once("</thead>").unwrap();
     let labels: Vec<_> = axis.split("</time>").filter_map(|part| part.rsplit('>').next()).collect();
-    let expected = ["Oct 20 02:00", "Oct 24 23:59", "Oct 25 00:00", "Oct 25 02:30", "Oct 25 02:30"];
+    let expected = [
+        "Oct 20 02:00",
+        "Oct 24 23:59",
+        "Oct 25 00:00",
+        "Oct 25 02:30+02:00",
+        "Oct 25 02:30+01:00",
+    ];
     assert_eq!(labels[..5], expected);
     assert!(axis.split("<time").next().unwrap().contains(&late.to_string()), "{axis}");
 }

@@ -43,6 +43,7 @@ mod proxy;
 mod reasons;
 mod refusals;
 mod repair;
+mod retry_page;
 mod runs;
 mod safeguards;
 mod schedules;

@@ -138,8 +138,6 @@ impl Lineage {
             }
             task = run.parent.as_ref().map_or(task, |parent| &parent.task);
         }
-        let root = self.root();
-        Action::new(context, "runs", &root.id, "Retry", "Reruns all failed tasks and items in a new run. Items that succeeded do not run again.")
-            .with_versions(root)
+        Action::rerun(context, &self.root().id, "Retry…")
     }
 }

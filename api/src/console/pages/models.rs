@@ -116,7 +116,7 @@ pub(crate) async fn page(
             recent: recent(context, &lineage.0[0], &name, path, selected).await?,
         });
     }
-    let head = Head::new(context, &lineage, &task, None, true);
+    let head = Head::new(context, &lineage, &task, None, true).await;
     render(&ModelsPage { context, head, shown })
 }
 

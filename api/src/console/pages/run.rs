@@ -8,6 +8,7 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
 use super::cause::{self, Cause};
+use super::later::LaterRun;
 use super::log::{Part, Row};
 use crate::console::actions::{Action, BACK, INPUT};
 use crate::console::api::PageError;
@@ -42,6 +43,7 @@ const LOG_LINES: usize = 50;
 struct RunPage<'a> {
     context: &'a PageContext,
     run: &'a RunView,
+    later: Option<LaterRun>,
     picture: Option<Picture>,
     timeline: Timeline<'a>,
     /// Number of tasks omitted from the table.
@@ -143,9 +145,11 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
     let mut timeline = Timeline::of(&run, &tasks, *context.now);
     timeline.shorten(ROWS_MAX);
     let shown = timeline.rows.len();
+    let later = LaterRun::of(&context, &run).await;
     render(&RunPage {
         context: &context,
         run: &run,
+        later,
         picture: picture::of_run(&context, id, &tasks).await?,
         more: (run.tasks.total as usize).saturating_sub(shown),
         next: None,
@@ -162,9 +166,11 @@ async fn list(context: &PageContext, run: &RunView, path: &str) -> PageResult {
     let mut timeline = Timeline::of(run, &tasks.items, *context.now);
     timeline.list();
     let (next, picture, failure) = (tasks.next_page_token, None, None);
+    let later = LaterRun::of(context, run).await;
     render(&RunPage {
         context,
         run,
+        later,
         picture,
         timeline,
         more: 0,
@@ -218,6 +224,7 @@ async fn error_excerpt(context: &PageContext, run: RunId, task: &TaskView) -> Lo
 struct LogsPage<'a> {
     context: &'a PageContext,
     run: &'a RunView,
+    later: Option<LaterRun>,
     /// Each started task, with the tail of its log or the error from reading it.
     logs: Vec<(&'a TaskView, Part, Option<Box<Problem>>)>,
     /// Position of the first task on the next page.
@@ -235,7 +242,8 @@ pub(crate) async fn logs(Path(id): Path<RunId>, context: PageContext) -> PageRes
     let next = Some(from.saturating_add(LOGS_MAX)).filter(|&next| next < started.len());
     let shown = started.into_iter().skip(from).take(LOGS_MAX);
     let logs = join_all(shown.map(|task| end_of_log(&context, id, task))).await;
-    render(&LogsPage { context: &context, run: &run, logs, next })
+    let later = LaterRun::of(&context, &run).await;
+    render(&LogsPage { context: &context, run: &run, later, logs, next })
 }
 
 /// Returns a task with the tail of its log, or with the error from reading it.
@@ -260,6 +268,7 @@ async fn end_of_log<'a>(
 struct EventsPage<'a> {
     context: &'a PageContext,
     run: &'a RunView,
+    later: Option<LaterRun>,
     events: Page<TransitionView>,
     workers: WorkerNames,
 }
@@ -271,7 +280,8 @@ pub(crate) async fn events(Path(id): Path<RunId>, context: PageContext) -> PageR
         context.get_page(&format!("/v1/runs/{id}/events"), &[("limit", "200")]).await?;
     let ids = events.items.iter().filter_map(|event| event.worker).collect();
     let workers = WorkerNames::fetch(&context, ids).await;
-    render(&EventsPage { context: &context, run: &run, events, workers })
+    let later = LaterRun::of(&context, &run).await;
+    render(&EventsPage { context: &context, run: &run, later, events, workers })
 }
 
 #[derive(Template)]
@@ -279,6 +289,7 @@ pub(crate) async fn events(Path(id): Path<RunId>, context: PageContext) -> PageR
 struct DataPage<'a> {
     context: &'a PageContext,
     run: &'a RunView,
+    later: Option<LaterRun>,
     /// Each section's title, with its names and values.
     groups: Vec<(&'static str, Vec<(String, String)>)>,
     artifacts: Page<ArtifactView>,
@@ -299,7 +310,8 @@ pub(crate) async fn data(Path(id): Path<RunId>, context: PageContext) -> PageRes
         ("Outputs", pairs(run.outputs.as_ref()).into_iter().chain(missing).collect()),
         ("Labels", labels.collect()),
     ];
-    render(&DataPage { context: &context, run: &run, groups, artifacts })
+    let later = LaterRun::of(&context, &run).await;
+    render(&DataPage { context: &context, run: &run, later, groups, artifacts })
 }
 
 /// Returns the fields of an object, formatted as strings.

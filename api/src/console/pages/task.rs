@@ -5,9 +5,10 @@ use askama::filters::HtmlSafe;
 use futures_util::future::OptionFuture;
 use quorate_model::{Name, RunId};
 use quorate_wire::error::Problem;
-use quorate_wire::view::{AttemptState, AttemptView, RunView, TaskState, TaskView};
+use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
 use super::cause::{self, Cause, Lineage};
+use super::later::LaterRun;
 use super::log::Part;
 use super::models;
 use super::nested::Nested;
@@ -34,19 +35,36 @@ pub(super) struct Head<'a> {
     pub(super) task: &'a TaskView,
     pub(super) title: String,
     has_models: bool,
+    later: Option<LaterRun>,
+    /// The outer tasks, each with its run, id and displayed name.
+    trail: Vec<(RunId, &'a Name, String)>,
 }
 
 impl HtmlSafe for Head<'_> {}
 
 impl<'a> Head<'a> {
-    pub(super) fn new(
+    pub(super) async fn new(
         context: &'a PageContext,
         lineage: &'a Lineage,
         task: &'a TaskView,
         label: Option<String>,
         has_models: bool,
     ) -> Self {
-        Self { context, lineage, task, title: cause::title(task, label), has_models }
+        let mut trail = Vec::new();
+        for (run, name) in lineage.trail() {
+            // A task of the outermost run is never an item.
+            let mut text = name.to_string();
+            if !trail.is_empty()
+                && let Ok(outer) =
+                    context.get::<TaskView>(&format!("/v1/runs/{run}/tasks/{name}"), &[]).await
+                && outer.item.is_some()
+            {
+                text = cause::title(&outer, None);
+            }
+            trail.push((run, name, text));
+        }
+        let later = LaterRun::of(context, &lineage.0[0]).await;
+        Self { context, lineage, task, title: cause::title(task, label), has_models, later, trail }
     }
 
     pub(super) fn run(&self) -> &RunView {
@@ -59,7 +77,25 @@ impl<'a> Head<'a> {
 
     /// Whether a retry must start in a parent run, which would otherwise stay failed.
     fn is_retried_from_above(&self) -> bool {
-        self.run().state.is_final() && self.lineage.0.len() > 1 && self.task.state.is_failure()
+        let state = self.run().state;
+        let has_failed_alone = self.task.hook.is_some() && state == RunState::Succeeded;
+        state.is_final()
+            && self.lineage.0.len() > 1
+            && self.task.state.is_failure()
+            && !has_failed_alone
+    }
+
+    /// Returns the link that reruns this task of a finished run, if a rerun can include it.
+    fn rerun(&self) -> Option<Action<'a>> {
+        let (run, task) = (self.run(), self.task);
+        let link = Action::rerun(self.context, &run.id, "Retry…").key("r");
+        // A rerun cannot start from a hook, and one that starts from a loop repeats all items.
+        if task.hook.is_some() {
+            return (task.state.is_failure() || run.state != RunState::Succeeded).then_some(link);
+        }
+        let is_unfinished = task.state.is_failure() || task.state == TaskState::Cancelled;
+        let resumes = is_unfinished && !task.is_handled && !task.runs.is_empty();
+        Some(if resumes { link } else { link.only("from", &task.id) })
     }
 }
 
@@ -137,9 +173,10 @@ pub(crate) async fn page(
     let workers = WorkerNames::fetch(&context, ids).await;
     let (context, task) = (&context, &task);
     let nested = Nested::read(context, &lineage, task).await?;
+    let head = Head::new(context, &lineage, task, label, has_models).await;
     render(&TaskPage {
         context,
-        head: Head::new(context, &lineage, task, label, has_models),
+        head,
         run: &lineage.0[0],
         cause,
         nested,

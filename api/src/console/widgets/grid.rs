@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use jiff::Zoned;
 use quorate_model::{DateState, Name, RunId};
 use quorate_wire::view::{
     DateTaskView, DateView, RunView, StaleInputView, TaskDefinitionView, WorkflowView, decile,
@@ -157,7 +158,12 @@ impl Grid {
                 time = " %H:%M";
             }
         }
-        let format = format!("{day}{time}");
-        dates.iter().map(|date| date.strftime(&format).to_string()).collect()
+        let zone = self.clock.zone();
+        let label = |date: &Zoned| {
+            let is_repeated = zone.to_ambiguous_timestamp(date.datetime()).is_ambiguous();
+            let offset = if is_repeated && !time.is_empty() { "%:z" } else { "" };
+            date.strftime(&format!("{day}{time}{offset}")).to_string()
+        };
+        dates.iter().map(label).collect()
     }
 }

@@ -253,7 +253,7 @@ pub(crate) fn repair_link(run: &RunView) -> Markup {
 
 /// Whether a run has ended without success, and is that of a stored workflow's own date.
 pub(crate) fn needs_repair(run: &RunView) -> bool {
-    let is_own = run.version != UNSAVED_VERSION && !run.parent.as_ref().is_some_and(|it| it.wait);
+    let is_own = run.version != UNSAVED_VERSION && run.parent.is_none();
     is_own && run.state.is_final() && run.state != RunState::Succeeded
 }
 

@@ -6,7 +6,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, kept_results};
 use quorate_model::{
     ArchivedRun, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN, Name,
-    RepairDate, RepairMode, RunId, RunValues, Trigger,
+    RepairDate, RepairMode, RunEnd, RunId, RunRecord, RunValues, Trigger,
 };
 use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::Code;
@@ -88,6 +88,7 @@ impl<'a> Planner<'a> {
             LinkKind::Start(_) => Some((&link.upstream, true)),
             LinkKind::Wait(..) => None,
         });
+        self.warnings.extend(failures_left_out(workflow, date));
         let count = self.views.len();
         if let Some((upstream, is_conditional)) = trigger {
             let mode = RepairMode::Triggered { is_conditional };
@@ -219,12 +220,16 @@ impl<'a> Planner<'a> {
         Target { date, is_per_schedule, .. }: &Target,
         earlier: Option<&ArchivedRun>,
     ) -> Result<Option<(RunValues, StartRun)>, ApiError> {
-        let release = if let Some(parent) = earlier.and_then(|it| it.run.parent.as_ref()) {
-            let run = parent.task.run;
-            Release::Blocked(format!(
-                "run {run} of another workflow started it; repair that workflow, or retry this \
-                 date's run"
-            ))
+        let child = earlier.and_then(|it| Some((it, it.run.parent.as_ref()?.task.run)));
+        let release = if let Some((ArchivedRun { id, run: own, .. }, run)) = child {
+            Release::Blocked(if own.owning_parent().is_some() {
+                format!(
+                    "run {run} of another workflow started it; repair that workflow, or retry \
+                     this date's run"
+                )
+            } else {
+                format!("run {run} started it without waiting; use `quorate retry {id}` instead")
+            })
         } else if date.schedule.is_some() && !workflow.definition.schedules.is_empty() {
             Release::Untriggered
         } else {
@@ -339,6 +344,16 @@ impl<'a> Planner<'a> {
                 "runs of {name} that override variables do not count; this repair uses the usual variables"
             ));
         }
+        for (id, changed) in selection.restarted(kept) {
+            self.warnings.insert(match changed {
+                Some(value) => {
+                    format!("task {id} of {name} runs again in full, because {value} has changed")
+                }
+                None => {
+                    format!("task {id} of {name} runs again in full, including work that succeeded")
+                }
+            });
+        }
         for Gap { wait, workflow: upstream, local: at, state, .. } in gaps {
             let is_chosen = wait.is_some_and(|at| selection.chosen.contains_key(&(at as usize)));
             if is_chosen && self.guard.caller.may_read(upstream) {
@@ -366,6 +381,29 @@ impl<'a> Planner<'a> {
         }
         Ok(())
     }
+}
+
+/// Warns about failed runs with other values than the date's newest run, whose values a repair uses.
+fn failures_left_out(workflow: &Workflow, date: &Date) -> Vec<String> {
+    let newest = date.newest().map(|record| record.run);
+    let is_left_out = |record: &&RunRecord| {
+        let has_failed = matches!(record.ended, Some((RunEnd::Failed | RunEnd::TimedOut, _)));
+        if !has_failed || record.is_expired || record.is_imported || Some(record.run) == newest {
+            return false;
+        }
+        let alike = date.like(record.run);
+        alike.state == DateState::Failed
+            && alike.newest().is_some_and(|last| last.run == record.run)
+            && alike.runs.iter().all(|other| Some(other.run) != newest)
+    };
+    let describe = |RunRecord { run, .. }: &RunRecord| {
+        let date = label(workflow, date);
+        format!(
+            "run {run} of {date} failed with other parameters or variables, and a repair leaves \
+             its work undone; retry it on its page, or with `quorate retry {run}`"
+        )
+    };
+    date.runs.iter().chain(&date.other_runs).filter(is_left_out).map(describe).collect()
 }
 
 fn label(workflow: &Workflow, date: &Date) -> String {

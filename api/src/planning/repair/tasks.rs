@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use quorate_model::command::StartRun;
 use quorate_model::plan::{Dates, NewValues, Reads, carry_over};
-use quorate_model::workflow::{Definition, Graph, TaskDefinition};
-use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, RunId, TaskEnd};
+use quorate_model::workflow::{Action, Definition, Graph, TaskDefinition};
+use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, Name, RunId, TaskEnd};
 use quorate_wire::view::{RepairCause, RepairTask};
 
 use super::artifacts::Artifacts;
@@ -129,6 +129,23 @@ impl<'a> Selection<'a> {
             RepairTask { id: spec.id.clone(), cause, changed: changed.cloned(), lost }
         };
         enabled.map(describe).collect()
+    }
+
+    /// Returns the failed loops and sub-workflows that start over, each with the value that has
+    /// changed, if that is the reason.
+    pub(super) fn restarted(&self, kept: &KeptTasks) -> Vec<(&Name, Option<&String>)> {
+        let resumed: BTreeSet<usize> =
+            kept.resumed.values().flatten().map(|&at| at as usize).collect();
+        let restarts = |at: &usize| {
+            let spec = &self.definition.tasks[*at];
+            let has_failed = self.date.task(spec.id.as_str()).is_some_and(|cell| {
+                cell.state == DateState::Failed && cell.end != Some(TaskEnd::UpstreamFailed)
+            });
+            let has_parts = spec.for_each.is_some() || matches!(spec.action, Action::Workflow(_));
+            has_parts && has_failed && !spec.disabled && !resumed.contains(at)
+        };
+        let found = self.chosen.keys().copied().filter(restarts);
+        found.map(|at| (&self.definition.tasks[at].id, self.changed.get(&at))).collect()
     }
 
     /// Runs a task and its downstream tasks.

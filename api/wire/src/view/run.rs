@@ -550,6 +550,10 @@ pub struct Preview {
     pub run: RunView,
     /// The run's tasks, in workflow order.
     pub tasks: Vec<TaskView>,
+    /// The `for_each` and sub-workflow tasks that keep the successful work of an earlier run, as
+    /// far as its inputs and version are unchanged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resumed: Vec<Name>,
     /// Warnings, for example about an inline workflow file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ValidationIssue>,

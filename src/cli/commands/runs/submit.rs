@@ -198,7 +198,7 @@ fn versioned(workflow: &Name, version: u32) -> String {
 
 /// Prints the result of a dry run.
 pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Result<Exit> {
-    let Preview { run, tasks, warnings } = preview;
+    let Preview { run, tasks, warnings, .. } = preview;
     let mut out = stdout();
     print_list(&mut out, output, &TaskRow::all(tasks, &WorkerNames::default()), preview, now_ms())?;
     out.flush()?;

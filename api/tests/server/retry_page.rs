@@ -1,0 +1,191 @@
+//! The plans that the console shows before a retry or a repair.
+
+use std::collections::BTreeSet;
+
+use axum::http::Method;
+use quorate_model::{Command, Outcome, RunId, plan};
+use serde_json::{Value, json};
+
+use crate::repair::leader::Leader;
+use crate::site::Site;
+
+const LOOP: &str = "\
+params: {r: A}
+vars: {stage: prod}
+tasks: [{id: each, for_each: {items: [eu, us]}, env: {OK: '${{ vars.ok }}'}, run: x}]
+";
+const REPAIR: &str = "/workflows/w/repair?cell=2024-01-05";
+const IN_FULL: &str = "<td>Run in full</td><td class=\"wide\">each</td>";
+const RESUMES: &str = "that succeeded</td><td class=\"wide\">each</td>";
+
+async fn site(file: &str) -> Site {
+    let site = Site::new();
+    Leader(&site.bare).upgrade();
+    set_variable(&site, "no").await;
+    site.put_yaml("/v1/workflows/w", &[], file).await.is(201);
+    site
+}
+
+async fn set_variable(site: &Site, value: &str) {
+    let (headers, body) = ([("content-type", "application/json")], json!({"value": value}));
+    let set = site.send(Method::PUT, "/v1/variables/ok", &headers, body.to_string()).await;
+    assert!(set.status.is_success(), "{}", set.text);
+}
+
+/// Commits the leader's decisions, and lets a child run reuse the work of an earlier one.
+fn decide(leader: &Leader<'_>) {
+    while let Some(mut command) = leader.read(|it| plan::decisions(it, &BTreeSet::new())).pop() {
+        if let Command::StartChild(start) = &mut command
+            && let Some(begun) = leader.read(|state| plan::partial_run(state, start))
+        {
+            let earlier = leader.run(begun.run).unwrap();
+            start.work = plan::reuse_results(start.work.clone(), begun, &earlier);
+        }
+        leader.0.commit(command);
+    }
+}
+
+/// Executes all tasks that can start, and returns their ids.
+fn work(site: &Site, failing: &str) -> Vec<String> {
+    let (leader, worker) = (Leader(&site.bare), site.bare.worker());
+    let executed = std::iter::from_fn(|| {
+        decide(&leader);
+        leader.settle();
+        let task = *leader.ready().first()?;
+        let id = leader.run(task.run)?.definition.tasks[task.position()].id.to_string();
+        let outcome = if id == failing {
+            Outcome::Exited { code: 1 }
+        } else {
+            Outcome::Succeeded { outputs: None }
+        };
+        site.bare.report(worker, task, site.bare.assign(worker, task), outcome);
+        Some(id)
+    });
+    executed.collect()
+}
+
+async fn run(site: &Site, mut body: Value, failing: &str) -> RunId {
+    body["logical_time"] = json!("2024-01-05");
+    let started = site.post("/v1/workflows/w/runs", &body).await.is(201);
+    work(site, failing);
+    started["id"].as_str().unwrap().parse().unwrap()
+}
+
+fn between<'a>(page: &'a str, start: &str, end: &str) -> &'a str {
+    page.split_once(start).unwrap_or_else(|| panic!("{page}")).1.split_once(end).unwrap().0
+}
+
+fn confirmation(page: &str) -> String {
+    format!("digest={}", between(page, "name=\"digest\" value=\"", "\""))
+}
+
+#[tokio::test]
+async fn loop_resumes_from_its_header_and_its_pages_then_link_to_the_repair() {
+    let site = site(LOOP).await;
+    let run = run(&site, json!({}), "each.1").await;
+    let (task, retry) = (format!("/runs/{run}/tasks/each"), format!("/runs/{run}/retry"));
+    let page = site.page(&task).await;
+    assert_eq!(page.matches(&format!("href=\"{retry}\"")).count(), 2, "{page}");
+    assert!(!page.contains("id=\"later\""), "{page}");
+    let item = between(&page, "<a class=\"row\" href=\"", "\"");
+    assert!(site.page(&format!("{retry}?from=each")).await.contains(IN_FULL));
+    assert!(!site.page(REPAIR).await.contains("in full"));
+    let plan = site.page(&retry).await;
+    assert!(plan.contains(RESUMES) && !plan.contains(IN_FULL), "{plan}");
+
+    let started = site.submit_form(&retry, &confirmation(&plan)).await;
+    let later = format!("href=\"{}\"", started.header("location").unwrap());
+    assert!(site.page(item).await.contains("Repair in progress."));
+    assert_eq!(work(&site, ""), ["each.1"]);
+    for path in [item, &task, &retry, &format!("/runs/{run}"), &format!("/runs/{run}/logs")] {
+        let page = site.page(path).await;
+        let banner = between(&page, "id=\"later\"", "</p>");
+        assert!(banner.contains("Repaired.") && banner.contains(&later), "{path}: {banner}");
+    }
+
+    let again = site.submit_form(&retry, &confirmation(&plan)).await.text;
+    for text in ["The plan has changed.", IN_FULL, "has been started for the same date"] {
+        assert!(again.contains(text), "{text}: {again}");
+    }
+    assert_eq!(work(&site, ""), [""; 0]);
+}
+
+#[tokio::test]
+async fn both_plans_say_that_a_changed_variable_restarts_a_loop() {
+    let site = site(LOOP).await;
+    let retry = format!("/runs/{}/retry", run(&site, json!({}), "each.1").await);
+    set_variable(&site, "yes").await;
+    let [plan, repair] = [site.page(&retry).await, site.page(REPAIR).await];
+    for page in [&plan, &repair] {
+        assert!(page.contains("runs again in full, because vars.ok has changed"), "{page}");
+    }
+    assert!(plan.contains(IN_FULL), "{plan}");
+    assert_eq!(site.submit_form(&retry, &confirmation(&plan)).await.status, 303);
+    assert_eq!(work(&site, ""), ["each.0", "each.1"]);
+}
+
+#[tokio::test]
+async fn repair_names_the_failed_runs_with_other_values_until_they_are_retried() {
+    let site = site(LOOP).await;
+    let others = [
+        run(&site, json!({}), "each.1").await,
+        run(&site, json!({"vars": {"stage": "dev"}}), "each.1").await,
+    ];
+    let newest = run(&site, json!({"params": {"r": "B"}}), "each.1").await;
+    let is_named =
+        async |run: RunId| site.page(REPAIR).await.contains(&format!("quorate retry {run}"));
+    assert!(is_named(others[0]).await && is_named(others[1]).await && !is_named(newest).await);
+    assert_eq!(site.submit_form(REPAIR, &confirmation(&site.page(REPAIR).await)).await.status, 303);
+    work(&site, "");
+    assert!(!is_named(newest).await);
+    for run in others {
+        assert!(is_named(run).await);
+        assert!(!site.page(&format!("/runs/{run}")).await.contains("Repaired."));
+        site.post(&format!("/v1/runs/{run}/retry"), &json!({})).await.is(201);
+        work(&site, "");
+        assert!(!is_named(run).await);
+    }
+}
+
+#[tokio::test]
+async fn run_of_a_newer_version_with_other_parameters_is_not_called_a_repair() {
+    let site = site(LOOP).await;
+    let failed = run(&site, json!({}), "each.1").await;
+    let stored = site.put_yaml("/v1/workflows/w", &[], &LOOP.replace("run: x", "run: z")).await;
+    assert!(stored.status.is_success(), "{}", stored.text);
+    run(&site, json!({"params": {"r": "B"}}), "").await;
+    let page = site.page(&format!("/runs/{failed}")).await;
+    assert!(page.contains("these parameters: r.") && !page.contains("Repaired."), "{page}");
+}
+
+#[tokio::test]
+async fn retry_of_a_failed_hook_runs_only_the_hook() {
+    let site = site("{tasks: [{id: a, run: x}], hooks: {finally: {run: x}}}").await;
+    let run = run(&site, json!({}), "hook_finally").await;
+    let retry = format!("/runs/{run}/retry");
+    let page = site.page(&format!("/runs/{run}/tasks/hook_finally")).await;
+    assert!(page.contains(&format!("href=\"{retry}\"")), "{page}");
+    let plan = site.page(&retry).await;
+    assert!(plan.contains("Keep their results</td><td class=\"wide\">a</td>"), "{plan}");
+    assert_eq!(site.submit_form(&retry, &confirmation(&plan)).await.status, 303);
+    assert_eq!(work(&site, ""), ["hook_finally"]);
+}
+
+#[tokio::test]
+async fn child_pages_name_their_item_and_offer_only_a_repair_that_works() {
+    let site = site("run: x").await;
+    site.put_yaml("/v1/workflows/child", &[], "tasks: [{id: inner, run: x}]").await.is(201);
+    let child = async |task: &str, caller: &str| {
+        site.put_yaml("/v1/workflows/w", &[], &format!("tasks: [{{id: each, {task}}}]")).await;
+        let parent = run(&site, json!({}), "inner").await;
+        let caller = site.get(&format!("/v1/runs/{parent}/tasks/{caller}")).await.is(200);
+        let id = caller["runs"][0]["run"].as_str().unwrap().to_owned();
+        (site.page(&format!("/runs/{id}/tasks/inner")).await, id)
+    };
+    let (page, _) = child("for_each: [eu], workflow: child", "each[0]").await;
+    assert!(page.contains("/tasks/each.0\">eu</a>") && page.contains("repair-date"), "{page}");
+    let (page, id) = child("workflow: {name: child, wait: false}", "each").await;
+    assert!(page.contains(&format!("/runs/{id}/retry")) && !page.contains("repair-date"), "{page}");
+    let plan = site.page("/workflows/child/repair?cell=2024-01-05").await;
+    assert!(plan.contains(&format!("without waiting; use `quorate retry {id}`")), "{plan}");
+}
