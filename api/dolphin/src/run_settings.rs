@@ -198,7 +198,7 @@ fn named(call: &Call, ids: &Value, kind: settings::Kind, name: &str) -> Result<V
 fn with_own_group(workflow: &Workflow) -> BTreeSet<&str> {
     let of_schedule = source::get(&workflow.view.source, "defaults")["group"].take();
     let has_own = |task: &&TaskDefinitionView| match workflow.posted_task(&task.id) {
-        Value::Null => task.runs_on.get("group").is_some_and(|group| of_schedule != **group),
+        posted if posted.is_null() => task.runs_on.get("group").is_some_and(|group| of_schedule != **group),
         posted => !["", "default"].contains(&&*text(&posted["workerGroup"])),
     };
     workflow.view.tasks.iter().filter(has_own).map(|task| task.id.as_str()).collect()
@@ -212,7 +212,7 @@ fn environment(call: &Call, workflow: &Workflow, ids: &Value, code: u64) -> Resu
     let grouped = with_own_group(workflow);
     let (own, open): (Vec<_>, Vec<_>) = tasks.partition(|it| match workflow.posted_task(&it.id) {
         _ if !call.options.since(2) => grouped.contains(it.id.as_str()),
-        Value::Null => it.environment.is_some(),
+        posted if posted.is_null() => it.environment.is_some(),
         posted => text(&posted["environmentCode"]).parse::<u64>().is_ok_and(|code| code > 0),
     });
     let differs = |task: &&TaskDefinitionView| task.environment.as_deref() != name.as_str();

@@ -78,7 +78,7 @@ pub(super) async fn alert_groups(call: &Call) -> Answer {
 }
 
 fn environment(code: u64, _: &Project, view: &Value) -> Value {
-    let script = view["env"].get("DOLPHIN_ENV").unwrap_or(&view["setup"]);
+    let script = view["env"].get("DOLPHIN_ENV").unwrap_or_else(|| &view["setup"]);
     json!({
         "id": codes::id(code), "code": code, "name": local_name(view), "config": script,
         "workerGroups": [],

@@ -30,6 +30,6 @@ pub(super) async fn add_to_notes(client: &Client, tasks: &mut [TaskView]) {
         };
         let note = task.note.as_deref().unwrap_or("failed");
         task.note =
-            Some(format!("{note}{place}: {}", error.as_deref().unwrap_or(inner.state.text())));
+            Some(format!("{note}{place}: {}", error.as_deref().unwrap_or_else(|| inner.state.text())));
     }
 }
