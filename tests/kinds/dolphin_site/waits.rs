@@ -89,7 +89,7 @@ fn run_of_some_tasks_satisfies_a_dependency_on_its_workflow_but_not_on_all_tasks
         workflow(SALES, 12, "report", vec![awaits(11, 0, "today"), writes("report")]),
         workflow(SALES, 13, "strict", vec![on_all, writes("strict")]),
     ]);
-    rig.sh(IMPORT).exits(0);
+    rig.sh(IMPORT).exits(0).prints("2 exact");
     let options = "--logical-time 2025-03-01T09:00 --wait --timeout 1m";
     rig.sh(&format!("quorate submit sales::load --from t1 {options}")).exits(0);
     rig.sh("quorate submit sales::strict --logical-time 2025-03-01T09:00").exits(0);

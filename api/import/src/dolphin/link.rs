@@ -243,6 +243,11 @@ fn awaited_task(
         if code == "-1" && other.is_none_or(|other| other.workflow.tasks.iter().any(branches)) {
             context.changed("a successful run is enough, even if some of its tasks were skipped");
         }
+        if code == "-1" && other.is_none_or(|other| other.workflow.tasks.len() > 1) {
+            context.changed(
+                "after a run of only some tasks, it waits for a success of each task instead of failing",
+            );
+        }
         return Ok(None);
     }
     let Some(other) = other else {

@@ -209,8 +209,11 @@ impl Scope {
                 let target = other.map_or("a workflow that its code chooses", Name::as_str);
                 match link.relation {
                     Relation::Starts if runs() => {
-                        warnings
-                            .push(format!("task {id} of {name} runs again, and starts {target}"));
+                        let rest =
+                            link.seconds.map_or(", whose readers this plan cannot follow", |_| "");
+                        warnings.push(format!(
+                            "task {id} of {name} runs again, and starts {target}{rest}"
+                        ));
                     }
                     Relation::WaitsFor if is_unknown() => warnings.push(format!(
                         "task {id} of {name} waits for {target}, on dates that this plan cannot \
