@@ -81,12 +81,10 @@ fn seconds<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<(i32, i32)
         number.filter(|number| reach.contains(number))
     });
     match numbers.collect::<Vec<_>>()[..] {
-        [Some(first), Some(last)] if first <= last => Some((first, last)),
+        [Some(one), Some(other)] => Some((one.min(other), one.max(other))),
         _ => {
-            let message = format!(
-                "`seconds` needs two whole numbers from -{LINK_SECONDS_MAX} to {LINK_SECONDS_MAX}, \
-                 the smaller one first"
-            );
+            let most = LINK_SECONDS_MAX;
+            let message = format!("`seconds` needs two whole numbers from -{most} to {most}");
             reader.bad_value(item, Code::BadValue, message);
             None
         }

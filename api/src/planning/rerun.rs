@@ -64,6 +64,11 @@ pub(crate) fn checked_rerun(
         let (name, version) = (earlier.run.workflow.clone(), earlier.run.version);
         start.source = WorkflowSource::Stored { name, version };
         warnings.extend(changed_tasks(earlier, &start)?);
+        let resumed = start.head_start.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
+        let changed =
+            latest::changed_work(original, &earlier.definition, resumed.map(|it| it.task));
+        let help = "to keep the old work, retry with the run's own version";
+        warnings.extend(changed.into_iter().map(|message| warning(message, help.to_owned())));
         // Overrides that were accepted for the old version may have another effect in this one.
         safeguard.check_start(&start, &earlier.definition, None)?;
     } else if let Some(newer) = latest::newer_than(app, &original.run).filter(|_| version.is_none())

@@ -189,3 +189,26 @@ async fn child_pages_name_their_item_and_offer_only_a_repair_that_works() {
     let plan = site.page("/workflows/child/repair?cell=2024-01-05").await;
     assert!(plan.contains(&format!("without waiting; use `quorate retry {id}`")), "{plan}");
 }
+
+#[tokio::test]
+async fn plans_name_a_changed_time_zone_and_a_changed_list() {
+    let file = "tasks: [{id: first, run: x}, {id: each, needs: first, for_each: {items: [eu, us]}, run: x}]";
+    let site = site(file).await;
+    let run = run(&site, json!({}), "each.1").await;
+    let retry = format!("/runs/{run}/retry?version=latest");
+
+    site.put_yaml("/v1/workflows/w", &[], &file.replace("[eu,", "[new, eu,")).await;
+    for path in [REPAIR, &retry] {
+        let page = site.page(path).await;
+        assert!(page.contains("each that has moved runs again"), "{page}");
+    }
+
+    site.put_yaml("/v1/workflows/w", &[], &format!("timezone: America/Lima\n{file}")).await;
+    let repair = site.page("/workflows/w/repair?cell=2024-01-05T00:00:00Z").await;
+    let plan = site.page(&retry).await;
+    for page in [&repair, &plan] {
+        assert!(page.contains("is now 2024-01-04"), "{page}");
+    }
+    site.submit_form(&retry, &confirmation(&plan)).await;
+    assert_eq!(work(&site, ""), ["first", "each.0", "each.1"]);
+}

@@ -191,6 +191,10 @@ impl<'a> Planner<'a> {
         let instant = BackfillTime { at: date.at, since: start.trigger.since(date.at) };
         let kept = self.checked(workflow, &mut selection, start, earlier.as_ref())?;
         self.warn((workflow, date), &selection, &gaps, &kept)?;
+        if let Some(earlier) = &earlier {
+            let resumed = kept.resumed.values().flatten().copied();
+            self.warnings.extend(latest::changed_work(earlier, definition, resumed));
+        }
         let tasks = selection.tasks();
         let ids = tasks.iter().map(|task| task.id.clone()).collect();
         let reused = kept.reused.values().flatten();

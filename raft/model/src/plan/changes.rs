@@ -85,7 +85,12 @@ impl Changes<'_> {
         let at = *self.positions.get(id)?;
         let (spec, task) = (&self.earlier.definition.tasks[at], self.earlier.run.tasks.get(at)?);
         let received = Received::of_all(task.all_received()).unwrap_or_default();
-        self.in_settings(&received)
+        // Every task gets the date, and its script may read it.
+        let zones = [&*self.earlier.definition, self.new.definition]
+            .map(|it| it.timezone.as_deref().unwrap_or("UTC"));
+        (zones[0] != zones[1])
+            .then(|| "the time zone".to_owned())
+            .or_else(|| self.in_settings(&received))
             .or_else(|| self.in_templates(spec, task, &received))
             .or_else(|| self.in_sub_workflow(spec, task))
     }
