@@ -209,6 +209,6 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
     for page in [&repair, &plan] {
         assert!(page.contains("is now 2024-01-04"), "{page}");
     }
-    site.submit_form(&retry, &confirmation(&plan)).await;
+    site.submit_form(&retry, &format!("{}&version=latest", confirmation(&plan))).await;
     assert_eq!(work(&site, ""), ["first", "each.0", "each.1"]);
 }

@@ -176,7 +176,10 @@ async fn no_read_route_reveals_a_marker() {
     let planted = Planted::new().await;
     let cluster = &planted.cluster;
     let reads = ROUTES.iter().filter(|route| route.method == "get" && route.role.is_some());
-    for route in reads.filter(|route| route.path != "/v1/events") {
+    let mut reads: Vec<_> = reads.filter(|route| route.path != "/v1/events").collect();
+    // After a minute, the audit log also has the refused requests of this test, with full names.
+    reads.sort_by_key(|route| route.path != "/v1/audit");
+    for route in reads {
         let path = planted.path(route.path);
         planted.assert_hidden(&path).await;
         if !route.is_namespaced() {

@@ -19,3 +19,4 @@ pub(crate) mod target;
 pub(crate) mod template;
 pub(crate) mod validate;
 pub(crate) mod workflow;
+mod zones;
