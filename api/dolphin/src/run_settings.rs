@@ -197,9 +197,12 @@ fn named(call: &Call, ids: &Value, kind: settings::Kind, name: &str) -> Result<V
 /// An import gives the group of the schedule to `defaults`.
 fn with_own_group(workflow: &Workflow) -> BTreeSet<&str> {
     let of_schedule = source::get(&workflow.view.source, "defaults")["group"].take();
-    let has_own = |task: &&TaskDefinitionView| match workflow.posted_task(&task.id) {
-        posted if posted.is_null() => task.runs_on.get("group").is_some_and(|group| of_schedule != **group),
-        posted => !["", "default"].contains(&&*text(&posted["workerGroup"])),
+    let has_own = |task: &&TaskDefinitionView| {
+        let posted = workflow.posted_task(&task.id);
+        if posted.is_null() {
+            return task.runs_on.get("group").is_some_and(|group| of_schedule != **group);
+        }
+        !["", "default"].contains(&&*text(&posted["workerGroup"]))
     };
     workflow.view.tasks.iter().filter(has_own).map(|task| task.id.as_str()).collect()
 }
@@ -210,10 +213,15 @@ fn environment(call: &Call, workflow: &Workflow, ids: &Value, code: u64) -> Resu
         (&workflow.view, named(call, ids, settings::ENVIRONMENTS, "environmentCode")?);
     let tasks = view.tasks.iter().filter(|task| is_process(task));
     let grouped = with_own_group(workflow);
-    let (own, open): (Vec<_>, Vec<_>) = tasks.partition(|it| match workflow.posted_task(&it.id) {
-        _ if !call.options.since(2) => grouped.contains(it.id.as_str()),
-        posted if posted.is_null() => it.environment.is_some(),
-        posted => text(&posted["environmentCode"]).parse::<u64>().is_ok_and(|code| code > 0),
+    let (own, open): (Vec<_>, Vec<_>) = tasks.partition(|it| {
+        let posted = workflow.posted_task(&it.id);
+        if !call.options.since(2) {
+            grouped.contains(it.id.as_str())
+        } else if posted.is_null() {
+            it.environment.is_some()
+        } else {
+            text(&posted["environmentCode"]).parse::<u64>().is_ok_and(|code| code > 0)
+        }
     });
     let differs = |task: &&TaskDefinitionView| task.environment.as_deref() != name.as_str();
     let may_be_of_schedule =

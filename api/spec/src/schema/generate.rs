@@ -101,7 +101,7 @@ fn of_kind(root: &Value, node: &Value, kind: &str) -> BoxedStrategy<Value> {
             let least = usize::try_from(whole("minItems", 0)).unwrap_or(0);
             let items = node.get("items");
             let item = items.map_or_else(|| text(&Value::Null), |items| value(root, items));
-            let most = usize::try_from(whole("maxItems", i64::MAX)).unwrap_or(usize::MAX);
+            let most = usize::try_from(whole("maxItems", u64::MAX)).unwrap_or(usize::MAX);
             vec(item, least..=most.min(least + ITEMS_MAX)).prop_map(Value::from).boxed()
         }
         other => panic!("a type that is not generated: {other}"),
