@@ -1,4 +1,10 @@
-import json, os, signal, sys, time, urllib.parse, urllib.request
+import json
+import os
+import signal
+import sys
+import time
+import urllib.parse
+import urllib.request
 
 address, task, online, *names = sys.argv[1:]
 

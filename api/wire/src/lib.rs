@@ -24,9 +24,9 @@ pub mod error;
 pub mod graph;
 pub mod header;
 pub mod page;
+pub mod pkce;
 #[doc(hidden)]
 pub mod placeholder;
-pub mod pkce;
 #[doc(hidden)]
 pub mod read;
 pub mod request;

@@ -29,7 +29,9 @@ pub(super) async fn add_to_notes(client: &Client, tasks: &mut [TaskView]) {
             None => format!(" (task {})", inner.id),
         };
         let note = task.note.as_deref().unwrap_or("failed");
-        task.note =
-            Some(format!("{note}{place}: {}", error.as_deref().unwrap_or_else(|| inner.state.text())));
+        task.note = Some(format!(
+            "{note}{place}: {}",
+            error.as_deref().unwrap_or_else(|| inner.state.text())
+        ));
     }
 }
