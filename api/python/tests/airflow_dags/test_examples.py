@@ -40,6 +40,14 @@ FAILING = {
     "example_task_state_store_async": "calls a method that its version of Airflow lacks",
 }
 
+# DAGs that read the events or the state of an asset. Their tasks must fail.
+READ_ASSETS = (
+    "asset2_producer",
+    "example_asset_state_store_producer",
+    "read_asset_event",
+    "read_asset_event_from_classic",
+)
+
 # This DAG branches on the hour of the clock.
 BY_THE_HOUR = "example_branch_datetime_operator_2"
 
@@ -68,6 +76,11 @@ REFUSED = {
             regional_stats_breakdown scatter_live_region_to_segments
             segment_region_stats_early_rollup segment_region_stats_rollup
             summarize_live_region_stats team_ml_consumer trailing_week_inference
+        """,
+        "the timetable": """
+            ingest_region_stats ingest_regional_sales ingest_team_a_player_stats
+            live_region_player_stats multi_region_player_stats team_b_player_stats
+            team_c_player_stats train_weekly_model
         """,
         "human input": "example_hitl_operator example_hitl_request_input",
     },
@@ -126,7 +139,9 @@ def test_only_listed_examples_are_refused(airflow: Airflow, examples: Path) -> N
 def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -> None:
     accepted = [it["id"] for it in airflow.check(examples)["dags"] if it["ok"]]
     quorate.apply(airflow, examples, accepted)
-    ids = [it for it in accepted if it not in (*WITHOUT_ORACLE, BY_THE_HOUR)]
+    ids = [it for it in accepted if it not in (*WITHOUT_ORACLE, *READ_ASSETS, BY_THE_HOUR)]
+    readers = quorate.run_all(it for it in accepted if it in READ_ASSETS)
+    assert {it.state for it in readers.values()} == {"failed"}
     conf = {"example_trigger_target_dag": {"message": "hello"}}
     params = {"example_params_ui_tutorial": {"required_field": "a required text"}}
     expected = airflow.dag_test(examples, ids, conf={**conf, **params})
