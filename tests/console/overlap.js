@@ -68,7 +68,7 @@
     shown.forEach((one, at) => {
       for (let next = at + 1; next < shown.length && shown[next].top < one.bottom; next++) {
         const other = shown[next]
-        // A text with an ellipsis has a second box.
+        // Truncated text has a second box for its ellipsis.
         if (one.element === other.element && one.text === other.text) continue
         const [cell, otherCell] = [one, other].map(line => line.element.closest('.rows :is(td, th)'))
         const gap = Math.max(other.left - one.right, one.left - other.right)

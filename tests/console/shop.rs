@@ -10,7 +10,7 @@ use crate::user::{Ran, User};
 /// In UTC, this is still 26 March.
 pub(crate) const BAD_DATE: &str = "2024-03-27";
 
-/// A text that would run a script if a page took it as HTML.
+/// Runs a script if a page fails to escape it.
 pub(crate) const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 pub(crate) struct Shop<'a> {

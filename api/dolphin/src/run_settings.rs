@@ -227,7 +227,7 @@ fn environment(call: &Call, workflow: &Workflow, ids: &Value, code: u64) -> Resu
     let may_be_of_schedule =
         call.options.since(2) && workflow.posted.is_none() && !view.schedules.is_empty();
     let why = if may_be_of_schedule && open.is_empty() && own.iter().any(differs) {
-        "the file does not say which tasks have the environment of the schedule; edit the file"
+        "cannot tell which tasks inherit the schedule's environment; change it in the workflow file"
     } else if open.iter().any(differs) && ids["environment_secrets"][code.to_string()].is_array() {
         "the environment has passwords; give it to the tasks or to the schedule"
     } else {

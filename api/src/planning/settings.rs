@@ -34,7 +34,7 @@ pub(crate) struct Adjusted {
     pub(crate) changed: Option<Definition>,
 }
 
-/// Who may make a change, least restricted first.
+/// The rights that a change requires, lowest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Needs {
     Operator,

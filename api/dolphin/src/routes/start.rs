@@ -87,6 +87,6 @@ fn selected<'w>(call: &Call, workflow: &'w Workflow) -> Result<BTreeSet<&'w Name
 
 pub(super) fn task_id<'w>(call: &Call, workflow: &'w Workflow, code: u64) -> Result<&'w Name> {
     let mut ids = workflow.view.tasks.iter().map(|task| &task.id);
-    let why = format!("has the code {code}, which is no task of the workflow");
+    let why = format!("has the code {code}, but the workflow has no such task");
     ids.find(|id| workflow.task_code(id) == code).ok_or_else(|| call.invalid("startNodeList", &why))
 }

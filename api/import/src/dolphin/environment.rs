@@ -130,7 +130,7 @@ impl<'c, 'a: 'c> Context<'c, 'a> {
         (self.entry.run_environments.len() > 1).then(|| param.with("description", description))
     }
 
-    /// A template for a text that depends on the environment of the run.
+    /// Returns a template that selects a value by the run's environment.
     fn by_run(&mut self, mut text: impl FnMut(&mut Self, &RunEnvironment) -> String) -> String {
         let runs = &self.entry.run_environments;
         let all: Vec<_> = runs.iter().map(|run| (label(run), text(self, run))).collect();

@@ -56,7 +56,7 @@ pub(crate) fn summary(text: &str) -> Markup {
     Markup(inline(&first_block(text).0, 0))
 }
 
-/// Whether a text has more than its [`summary`].
+/// Whether the Markdown is longer than its [`summary`].
 pub(crate) fn is_long(text: &str) -> bool {
     first_block(text).1
 }

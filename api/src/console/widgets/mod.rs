@@ -257,7 +257,7 @@ pub(crate) fn needs_repair(run: &RunView) -> bool {
     is_own && run.state.is_final() && run.state != RunState::Succeeded
 }
 
-/// Cuts a text after `count` characters.
+/// Truncates `text` to `count` characters.
 pub(crate) fn clip(text: &str, count: usize) -> String {
     text.char_indices()
         .nth(count)

@@ -65,8 +65,8 @@ impl TaskLink {
 }
 
 impl TaskDefinition {
-    /// Returns the task's links, without the waits for a workflow that also starts it. Those only
-    /// say which results it reads.
+    /// Returns the links that the dependency map and repairs follow. This omits a wait for a
+    /// workflow that also starts the task, because such a wait matters only for staleness.
     pub fn leading_links(&self) -> impl Iterator<Item = &TaskLink> {
         let starts = |link: &TaskLink| {
             let is_start = |it: &TaskLink| it.relation == Relation::StartedBy;
