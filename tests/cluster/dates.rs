@@ -36,7 +36,7 @@ fn rerun(cluster: &Cluster, run: &str, task: &str) {
 
 pub(crate) fn date(cluster: &Cluster, name: &str) -> Value {
     cluster.client.get(&format!("/v1/workflows/{name}/dates?from={DATE}&to={DATE}"))["items"][0]
-        .take()
+        .clone()
 }
 
 #[test]
