@@ -7,7 +7,9 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::process::{Child, Command};
 use std::sync::Once;
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 
 use quorate_raft::platform;
@@ -69,12 +71,69 @@ pub(crate) fn task_nice() -> i32 {
 pub(crate) fn as_task<T: Send>(spawn: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let lowered = thread::Builder::new().spawn_scoped(scope, || {
-            drop(sys::set_nice(0, task_nice()));
-            sys::set_io_level(0, TASK_IO_LEVEL);
+            lower_thread();
             spawn()
         })?;
         lowered.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+fn lower_thread() {
+    drop(sys::set_nice(0, task_nice()));
+    sys::set_io_level(0, TASK_IO_LEVEL);
+}
+
+/// Starts the tasks of a sandbox like [`as_task`], but without a new thread for each, which adds 5%
+/// to the start of a shell.
+#[derive(Debug)]
+pub(crate) enum Starter {
+    /// The calling thread may take back its priority, so it lowers that for each start.
+    InPlace,
+    /// One thread starts all tasks.
+    Thread(Sender<Command>, Receiver<io::Result<Child>>),
+}
+
+impl Starter {
+    /// Call this in the namespaces of the tasks and with their capabilities, which a thread inherits
+    /// when it begins.
+    pub(crate) fn new() -> io::Result<Self> {
+        let own = sys::nice();
+        if own > NICE_MIN && sys::set_nice(0, own - 1).is_ok() {
+            return sys::set_nice(0, own).map(|()| Self::InPlace);
+        }
+        let ((commands, orders), (results, children)) =
+            (mpsc::channel::<Command>(), mpsc::channel());
+        thread::Builder::new().spawn(move || {
+            lower_thread();
+            for command in orders {
+                // A task inherits the mask. Afterwards, its exit must wake the other thread.
+                sys::block_child_signal(false);
+                let child = { command }.spawn();
+                sys::block_child_signal(true);
+                drop(results.send(child));
+            }
+        })?;
+        Ok(Self::Thread(commands, children))
+    }
+
+    /// Starts a command with the priority of a task, and closes the command's descriptors.
+    pub(crate) fn spawn(&self, mut command: Command) -> io::Result<Child> {
+        match self {
+            Self::InPlace => {
+                let own = sys::nice();
+                lower_thread();
+                let child = command.spawn();
+                drop(sys::set_nice(0, own));
+                sys::set_io_level(0, OWN_IO_LEVEL);
+                child
+            }
+            Self::Thread(commands, children) => {
+                // If the thread has ended, the next line reports that.
+                drop(commands.send(command));
+                children.recv().map_err(io::Error::other)?
+            }
+        }
+    }
 }
 
 /// The settings that a sandbox shares with its tasks.

@@ -46,8 +46,9 @@ fn tasks_run_below_the_server_and_their_sandbox() {
         owner.map(|owner| command.uid(owner).gid(owner));
         let server = Server::of(&mut user, &mut command);
 
-        let script =
-            "cat /proc/$$/stat /proc/$PPID/stat /proc/$$/oom_score_adj; ionice; ionice -p $PPID";
+        // A sandbox may have the task's priority until it learns that the task has started.
+        let script = "for _ in $(seq 100); do [[ $(ionice -p $PPID) == *7 ]] || break; sleep 0.1; done; \
+            cat /proc/$$/stat /proc/$PPID/stat /proc/$$/oom_score_adj; ionice; ionice -p $PPID";
         let text = printed(&user, script);
         let [task, sandbox, oom, task_io, sandbox_io] = text.lines().collect::<Vec<_>>()[..] else {
             panic!("{text}");

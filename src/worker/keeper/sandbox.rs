@@ -30,7 +30,7 @@ use super::peer::is_retryable;
 use super::wire::{
     Invocation, MESSAGE_BYTES_MAX, Status, TaskSettings, decode, encode, is_shortage,
 };
-use crate::priority::{self, TaskSession};
+use crate::priority::{Starter, TaskSession};
 use crate::sys::BootNs;
 
 /// How many killed processes are reported by name.
@@ -91,6 +91,8 @@ struct Sandbox {
     isolator: Isolator,
     deadline: SharedDeadline,
     session: TaskSession,
+    /// Created for the first task, after which a sandbox keeps its namespaces and capabilities.
+    starter: Option<Starter>,
     task: Option<Task>,
 }
 
@@ -119,8 +121,9 @@ pub(super) fn live(
     flaw: Option<String>,
 ) -> io::Result<()> {
     let children = File::from(sys::child_fd()?);
-    let (session, task) = (TaskSession::lower(), None);
-    let mut sandbox = Sandbox { socket, children, containment, isolator, deadline, session, task };
+    let (session, starter, task) = (TaskSession::lower(), None, None);
+    let mut sandbox =
+        Sandbox { socket, children, containment, isolator, deadline, session, starter, task };
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     let mut is_open = sandbox.send_or_queue(&FromSandbox::Open { flaw });
     while is_open.is_ok() {
@@ -153,17 +156,7 @@ impl Sandbox {
         };
         match decode(&buffer[..size]) {
             Ok(ToSandbox::Start { program, settings, cgroups, leftover_grace }) => {
-                let join =
-                    |command: &mut Command| limits::join(command, &cgroups, self.containment);
-                match start(
-                    program,
-                    &settings,
-                    join,
-                    &mut self.isolator,
-                    pipes,
-                    leftover_grace,
-                    self.deadline,
-                ) {
+                match self.start(program, &settings, &cgroups, pipes, leftover_grace) {
                     Ok(task) => self.task = Some(task),
                     Err(error) => {
                         let (reason, is_shortage) = (error.to_string(), is_shortage(&error));
@@ -181,6 +174,58 @@ impl Sandbox {
             Err(_) => return Err(Disconnected),
         }
         Ok(())
+    }
+
+    fn start(
+        &mut self,
+        program: Invocation,
+        settings: &TaskSettings,
+        cgroups: &[Membership],
+        mut pipes: Vec<OwnedFd>,
+        leftover_grace: DurationMs,
+    ) -> io::Result<Task> {
+        let Invocation { argv, env, directory } = program;
+        let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
+        let stdin = pipes.split_off(pipes.len().min(2)).pop().map_or_else(Stdio::null, Stdio::from);
+        let Ok([stdout, stderr]) = <[OwnedFd; 2]>::try_from(pipes) else {
+            return Err(invalid("expected two pipe descriptors"));
+        };
+        let [program, arguments @ ..] = argv.as_slice() else {
+            return Err(invalid("the command is empty"));
+        };
+        let mut command = Command::new(program);
+        command.args(arguments).env_clear().envs(env).current_dir(directory);
+        limits::join(&mut command, cgroups, self.containment)?;
+        if let Some(confinement) = &settings.isolation {
+            self.isolator
+                .confine(confinement, &settings.view, &mut command, [&stdout, &stderr])
+                .map_err(|error| with_context("cannot isolate it", error))?;
+        } else {
+            self.isolator.keep_ssh_working()?;
+        }
+        // Use a new process group, so that a script that signals its group does not hit the sandbox.
+        // Only special settings use pre_exec, because it makes std use fork instead of posix_spawn.
+        command.stdin(stdin).stdout(stdout).stderr(stderr).process_group(0);
+        let starter = match &self.starter {
+            Some(starter) => starter,
+            None => self.starter.insert(Starter::new()?),
+        };
+        // Isolating the task may have waited for a disk.
+        if self.deadline.has_passed() {
+            return Err(io::Error::other("the lease has expired"));
+        }
+        let started = sys::boottime();
+        let pid = match starter.spawn(command) {
+            Ok(child) => child.id(),
+            Err(error) if settings.isolation.as_ref().is_some_and(|it| it.user.is_some()) => {
+                let context = "its `user` must be able to run its program, and to enter its working \
+                directory and the parents of the worker's data directory";
+                return Err(with_context(context, error));
+            }
+            Err(error) => return Err(error),
+        };
+        let (left, kill_at, killed_names) = (None, None, Vec::new());
+        Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed_names })
     }
 
     /// Reaps all exited children, and kills the others if their grace period is over.
@@ -280,55 +325,6 @@ impl Sandbox {
         // The keeper reads each message before it sends the next order, so the socket has space.
         sys::send(self.socket.as_fd(), &message, &[]).map_err(|_| Disconnected)
     }
-}
-
-fn start(
-    program: Invocation,
-    settings: &TaskSettings,
-    join_cgroups: impl FnOnce(&mut Command) -> io::Result<()>,
-    isolator: &mut Isolator,
-    mut pipes: Vec<OwnedFd>,
-    leftover_grace: DurationMs,
-    deadline: SharedDeadline,
-) -> io::Result<Task> {
-    let Invocation { argv, env, directory } = program;
-    let invalid = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
-    let stdin = pipes.split_off(pipes.len().min(2)).pop().map_or_else(Stdio::null, Stdio::from);
-    let Ok([stdout, stderr]) = <[OwnedFd; 2]>::try_from(pipes) else {
-        return Err(invalid("expected two pipe descriptors"));
-    };
-    let [program, arguments @ ..] = argv.as_slice() else {
-        return Err(invalid("the command is empty"));
-    };
-    let mut command = Command::new(program);
-    command.args(arguments).env_clear().envs(env).current_dir(directory);
-    join_cgroups(&mut command)?;
-    if let Some(confinement) = &settings.isolation {
-        isolator
-            .confine(confinement, &settings.view, &mut command, [&stdout, &stderr])
-            .map_err(|error| with_context("cannot isolate it", error))?;
-    } else {
-        isolator.keep_ssh_working()?;
-    }
-    // Use a new process group, so that a script that signals its group does not hit the sandbox.
-    // Only special settings use pre_exec, because it makes std use fork instead of posix_spawn.
-    command.stdin(stdin).stdout(stdout).stderr(stderr).process_group(0);
-    // Isolating the task may have waited for a disk.
-    if deadline.has_passed() {
-        return Err(io::Error::other("the lease has expired"));
-    }
-    let started = sys::boottime();
-    let pid = match priority::as_task(|| command.spawn()) {
-        Ok(child) => child.id(),
-        Err(error) if settings.isolation.as_ref().is_some_and(|it| it.user.is_some()) => {
-            let context = "its `user` must be able to run its program, and to enter its working \
-                directory and the parents of the worker's data directory";
-            return Err(with_context(context, error));
-        }
-        Err(error) => return Err(error),
-    };
-    let (left, kill_at, killed_names) = (None, None, Vec::new());
-    Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed_names })
 }
 
 /// Explains an error, unless it is a shortage, which must stay recognizable.

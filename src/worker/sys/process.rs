@@ -78,6 +78,18 @@ fn catch(signal: i32, handler: extern "C" fn(libc::c_int)) -> io::Result<()> {
     .map(drop)
 }
 
+/// Blocks or unblocks SIGCHLD in this thread.
+#[allow(unsafe_code, reason = "std has no signal masks")]
+pub(crate) fn block_child_signal(is_blocked: bool) {
+    let how = if is_blocked { libc::SIG_BLOCK } else { libc::SIG_UNBLOCK };
+    // SAFETY: all zeros is an empty set, and the calls cannot fail with these arguments.
+    unsafe {
+        let mut signals: libc::sigset_t = mem::zeroed();
+        libc::sigaddset(&raw mut signals, libc::SIGCHLD);
+        libc::pthread_sigmask(how, &raw const signals, ptr::null_mut());
+    }
+}
+
 /// Signals every other process in the PID namespace. This process must be its PID 1.
 #[allow(unsafe_code, reason = "std cannot signal")]
 pub(crate) fn signal_namespace(signal: i32) {
