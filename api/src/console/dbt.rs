@@ -1,9 +1,12 @@
 //! Reads the nodes of a dbt invocation from its `run_results.json` and `manifest.json`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::widgets;
 
@@ -12,34 +15,68 @@ const SQL_CHARS_MAX: usize = 100_000;
 const MESSAGE_CHARS_MAX: usize = 2_000;
 
 #[derive(Deserialize)]
-struct RunResults {
-    results: Vec<NodeResult>,
+struct RunResults<Text> {
+    results: Vec<NodeResult<Text>>,
 }
 
+/// `Text` is [`IgnoredAny`] for a reader that does not need the SQL, which is most of the file.
 #[derive(Deserialize)]
-struct NodeResult {
+struct NodeResult<Text> {
     unique_id: String,
     status: String,
     execution_time: Option<f64>,
     message: Option<Value>,
     adapter_response: Option<Value>,
-    compiled_code: Option<String>,
+    compiled_code: Option<Text>,
+}
+
+impl<Text> NodeResult<Text> {
+    fn summary(&self) -> Summary {
+        let took = self.execution_time.and_then(|it| Duration::try_from_secs_f64(it).ok());
+        Summary {
+            outcome: Outcome::of(&self.status),
+            took_ms: took.and_then(|took| took.as_millis().try_into().ok()),
+            // Some adapters report -1 for a view.
+            rows: self.adapter_response.as_ref().and_then(|it| it["rows_affected"].as_u64()),
+        }
+    }
+}
+
+/// The result of a node in one invocation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Summary {
+    pub(crate) outcome: Outcome,
+    pub(crate) took_ms: Option<u64>,
+    pub(crate) rows: Option<u64>,
+}
+
+/// Reads the result of each node from a `run_results.json`, by the node's id.
+pub(crate) fn summaries(results: &[u8]) -> serde_json::Result<BTreeMap<String, Summary>> {
+    let RunResults::<IgnoredAny> { results } = serde_json::from_slice(results)?;
+    let entry = |result: NodeResult<_>| {
+        let summary = result.summary();
+        (result.unique_id, summary)
+    };
+    Ok(results.into_iter().map(entry).collect())
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Manifest {
-    nodes: BTreeMap<String, Entry>,
-    sources: BTreeMap<String, Entry>,
-    unit_tests: BTreeMap<String, Entry>,
+struct Manifest<'a> {
+    #[serde(borrow)]
+    nodes: BTreeMap<String, Entry<'a>>,
+    sources: BTreeMap<String, Entry<'a>>,
+    unit_tests: BTreeMap<String, Entry<'a>>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Entry {
+struct Entry<'a> {
     name: Option<String>,
     depends_on: Option<DependsOn>,
-    compiled_code: Option<String>,
+    /// Decoded only for a node whose result has no SQL.
+    #[serde(borrow)]
+    compiled_code: Option<&'a RawValue>,
 }
 
 #[derive(Default, Deserialize)]
@@ -110,15 +147,13 @@ impl Node {
         Self { id, name, outcome, took_ms, rows, message, sql, parents, children }
     }
 
-    fn of(result: NodeResult) -> Self {
-        let took =
-            result.execution_time.and_then(|it| std::time::Duration::try_from_secs_f64(it).ok());
+    fn of(result: NodeResult<String>) -> Self {
+        let Summary { outcome, took_ms, rows } = result.summary();
         let message = result.message.as_ref().map(widgets::value).unwrap_or_default();
         Self {
-            outcome: Outcome::of(&result.status),
-            took_ms: took.and_then(|took| took.as_millis().try_into().ok()),
-            // Some adapters report -1 for a view.
-            rows: result.adapter_response.and_then(|it| it["rows_affected"].as_u64()),
+            outcome,
+            took_ms,
+            rows,
             message: widgets::clip(&message, MESSAGE_CHARS_MAX),
             sql: widgets::clip(result.compiled_code.unwrap_or_default().trim(), SQL_CHARS_MAX),
             ..Self::new(result.unique_id)
@@ -141,7 +176,7 @@ impl Project {
     /// Without a manifest, the nodes have no edges.
     pub(crate) fn parse(results: &[u8], manifest: Option<&[u8]>) -> serde_json::Result<Self> {
         let RunResults { results } = serde_json::from_slice(results)?;
-        let mut manifest: Manifest =
+        let mut manifest: Manifest<'_> =
             manifest.map(serde_json::from_slice).transpose()?.unwrap_or_default();
         let mut nodes: Vec<Node> = results.into_iter().map(Node::of).collect();
         nodes.sort_by_key(|node| node.outcome);
@@ -161,9 +196,11 @@ impl Project {
         Ok(project)
     }
 
-    fn complete(&mut self, at: usize, Entry { name, depends_on, compiled_code }: Entry) {
+    fn complete(&mut self, at: usize, Entry { name, depends_on, compiled_code }: Entry<'_>) {
         let node = &mut self.nodes[at];
-        let compiled = compiled_code.unwrap_or_default();
+        let compiled = compiled_code.filter(|_| node.sql.is_empty());
+        let compiled = compiled.and_then(|it| serde_json::from_str::<String>(it.get()).ok());
+        let compiled = compiled.unwrap_or_default();
         if let Some(name) = name {
             node.name = name;
         }
@@ -208,12 +245,6 @@ impl Project {
             }
         }
         found
-    }
-
-    /// Drops the texts, which a list of earlier results does not need.
-    pub(crate) fn without_sql(mut self) -> Self {
-        self.nodes.iter_mut().for_each(|node| (node.sql, node.message) = Default::default());
-        self
     }
 }
 

@@ -1,5 +1,6 @@
 //! The models and tests of a dbt task, from the files that it keeps as artifacts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use askama::Template;
@@ -15,7 +16,7 @@ use super::cause::Lineage;
 use super::task::Head;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::dbt::{Node, Outcome, Project};
+use crate::console::dbt::{self, Node, Outcome, Project, Summary};
 use crate::console::memo::Memo;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
@@ -44,7 +45,7 @@ const RECENT_RUNS: &str = "7";
 pub(crate) type Projects = Memo<(RunId, Name, u32), (String, Project), 4>;
 
 /// The results of a task in finished runs. `None` if the run has none.
-pub(crate) type Results = Memo<(RunId, Name), Option<Project>, 64>;
+pub(crate) type Results = Memo<(RunId, Name), Option<BTreeMap<String, Summary>>, 64>;
 
 #[derive(Template)]
 #[template(path = "models.html")]
@@ -173,7 +174,8 @@ async fn project(
         Some(path) => Some(download(context, run, &task.id, &path).await?),
         None => None,
     };
-    Ok(Some(projects.put(key, (path, parse(results, manifest).await?))))
+    let project = parse(move || Project::parse(&results, manifest.as_deref())).await?;
+    Ok(Some(projects.put(key, (path, project))))
 }
 
 async fn download(
@@ -190,8 +192,10 @@ async fn download(
     Ok(bytes.map_err(|error| ApiError::new(Code::Conflict, failed(error)))?)
 }
 
-async fn parse(results: Bytes, manifest: Option<Bytes>) -> Result<Project, ApiError> {
-    let parsed = tokio::task::spawn_blocking(move || Project::parse(&results, manifest.as_deref()));
+async fn parse<T: Send + 'static>(
+    read: impl FnOnce() -> serde_json::Result<T> + Send + 'static,
+) -> Result<T, ApiError> {
+    let parsed = tokio::task::spawn_blocking(read);
     let parsed = parsed.await.map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
     let invalid = |error| format!("{RESULTS} or {MANIFEST} is not a file of dbt: {error}");
     parsed.map_err(|error| ApiError::new(Code::Conflict, invalid(error)))
@@ -212,8 +216,7 @@ async fn recent(
     let runs = runs.items.into_iter().filter(|run| run.state.is_final());
     let found = runs.map(|run| async move {
         let results = results(context, run.id, task, path).await?;
-        let project = results.as_ref().as_ref()?;
-        let Node { outcome, took_ms, rows, .. } = project.nodes[project.position(&node.id)?];
+        let Summary { outcome, took_ms, rows } = *results.as_ref().as_ref()?.get(&node.id)?;
         Some((run, outcome, took_ms, rows))
     });
     Ok(join_all(found).await.into_iter().flatten().collect())
@@ -224,16 +227,16 @@ async fn results(
     run: RunId,
     task: &Name,
     path: &str,
-) -> Option<Arc<Option<Project>>> {
+) -> Option<Arc<Option<BTreeMap<String, Summary>>>> {
     let (memo, key) = (&context.console.memos.results, (run, task.clone()));
     if let Some(known) = memo.get(&key) {
         return Some(known);
     }
-    let project = match download(context, run, task, path).await {
-        Ok(bytes) => parse(bytes, None).await.ok().map(Project::without_sql),
+    let summaries = match download(context, run, task, path).await {
+        Ok(bytes) => parse(move || dbt::summaries(&bytes)).await.ok(),
         Err(PageError(problem)) if problem.status == 404 => None,
         // The worker may be back later.
         Err(_) => return None,
     };
-    Some(memo.put(key, project))
+    Some(memo.put(key, summaries))
 }
