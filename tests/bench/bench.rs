@@ -125,6 +125,7 @@ async fn run(arguments: Vec<String>) -> Result<()> {
         scale.sizes = sizes.leak();
     }
     scale.shape_percent = options.shape_percent.unwrap_or(scale.shape_percent);
+    scale.rounds = options.rounds.unwrap_or(scale.rounds);
     println!("{}", works::machine());
     if let Some(baseline) = compare::baseline() {
         println!("The baseline is {}.", baseline.display());

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::http::{call, get};
-use crate::peer::nth_start;
+use crate::peer::{idle_mib, nth_start};
 use crate::report::median;
 use crate::servers::eventually;
 use crate::works::{Result, now, stamp, text};
@@ -38,6 +38,8 @@ pub(crate) struct Measured {
     pub(crate) jobs_seconds: f64,
     /// The median time from killing the leader until the next job starts.
     pub(crate) failover_ms: f64,
+    /// The proportional memory of a node that has run one job.
+    pub(crate) idle_mib: f64,
 }
 
 /// Returns `None`, with a message, if this machine cannot run Nomad in a namespace.
@@ -98,6 +100,7 @@ pub(crate) async fn inside(arguments: &[String]) -> Result<String> {
     for node in 0..NODES {
         run_one(&folder, &format!("first-{node}"), node).await?;
     }
+    let idle_mib = idle_mib(agents.iter().map(Child::id).collect()).await?;
     let mut gaps = Vec::new();
     for round in 0..failovers {
         let leader = leader().await?;
@@ -116,7 +119,8 @@ pub(crate) async fn inside(arguments: &[String]) -> Result<String> {
     let calls: JoinSet<_> = (0..jobs).map(|_| dispatch(leader, "job".to_owned())).collect();
     calls.join_all().await.into_iter().collect::<Result<()>>()?;
     let jobs_seconds = nth_start(&ledger, jobs).await? - called;
-    serde_json::to_string(&Measured { jobs_seconds, failover_ms: median(&mut gaps) }).map_err(text)
+    let failover_ms = median(&mut gaps);
+    serde_json::to_string(&Measured { jobs_seconds, failover_ms, idle_mib }).map_err(text)
 }
 
 /// Fails unless this process is in new namespaces, where no interface is up. Then enables loopback.

@@ -25,6 +25,7 @@ pub(crate) struct Options {
     /// The numbers of finished runs at which G1 and G2 measure, in ascending order.
     pub(crate) sizes: Option<Vec<u64>>,
     pub(crate) shape_percent: Option<usize>,
+    pub(crate) rounds: Option<usize>,
     /// The ids of the rows to run, in order.
     pub(crate) rows: Vec<&'static str>,
 }
@@ -46,6 +47,7 @@ impl Options {
                 "--scale" => options.rows.extend(SCALE_ROWS),
                 "--shapes" => options.rows.extend(SHAPE_ROWS),
                 "--shape-percent" => options.shape_percent = Some(percent(&value()?)?),
+                "--rounds" => options.rounds = Some(rounds(&value()?)?),
                 "--projects" => options.rows.extend(["W11", "W12"]),
                 "--remote" => options.rows.push("R1"),
                 "--security" => options.rows.push("security"),
@@ -84,6 +86,11 @@ fn program(path: &str) -> Result<PathBuf> {
 fn percent(text: &str) -> Result<usize> {
     let percent = text.parse().ok().filter(|percent| (1..=1_000).contains(percent));
     percent.ok_or_else(|| format!("invalid --shape-percent {text:?}; give a number from 1 to 1000"))
+}
+
+fn rounds(text: &str) -> Result<usize> {
+    let rounds = text.parse().ok().filter(|rounds| (1..=1_000).contains(rounds));
+    rounds.ok_or_else(|| format!("invalid --rounds {text:?}; give a number from 1 to 1000"))
 }
 
 fn sizes(list: &str) -> Result<Vec<u64>> {

@@ -1,4 +1,4 @@
-//! N1: short jobs and failover on three nodes, against Nomad.
+//! N1: short jobs, failover and idle memory on three nodes, against Nomad.
 
 use std::fs;
 use std::path::Path;
@@ -9,19 +9,26 @@ use tokio::task::JoinSet;
 
 use crate::compare::{Samples, binaries};
 use crate::nomad;
-use crate::report::Figure;
+use crate::report::{Figure, Goal, median};
 use crate::servers::{Launch, Servers, eventually};
+use crate::usage::shared_mib;
 use crate::works::{self, Result, Scale, now, stamp, starts, text};
 
 /// Leader kills. Nomad needs several seconds for each.
 const FAILOVERS_MAX: usize = 3;
+
+/// How long nodes rest before their memory is read.
+const REST: Duration = Duration::from_secs(10);
 
 pub(crate) async fn against_nomad(scale: Scale) -> Result<Vec<Figure>> {
     let failovers = scale.failovers.min(FAILOVERS_MAX);
     let Some(nomad) = nomad::measure(scale.jobs, failovers)? else {
         return Ok(Vec::new());
     };
-    let mut jobs = Samples::new();
+    let (mut jobs, mut memory) = (Samples::new(), Samples::new());
+    for (binary, mib) in binaries().iter().zip(&mut memory.sides) {
+        mib.push(after_first_jobs(binary).await?);
+    }
     for (binary, took) in binaries().iter().zip(&mut jobs.sides) {
         for _ in 0..scale.rounds.min(3) {
             took.push(short_jobs(binary, scale.jobs).await?);
@@ -33,7 +40,27 @@ pub(crate) async fn against_nomad(scale: Scale) -> Result<Vec<Figure>> {
         jobs.figure("N1", 3, &measure, "s").against("Nomad", Some(nomad.jobs_seconds)),
         gaps.figure("N1", 3, "leader killed to next job started, p50", "ms")
             .against("Nomad", Some(nomad.failover_ms)),
+        memory
+            .figure("N1", 3, "idle memory of a node (PSS)", "MiB")
+            .against("Nomad", Some(nomad.idle_mib))
+            .aiming(Goal::TimesYardstick(1.0)),
     ])
+}
+
+/// Runs one task on each of three nodes, and returns their idle memory.
+async fn after_first_jobs(binary: &'static Path) -> Result<f64> {
+    let servers = Servers::launch(Launch::of(binary), 3, &[]).await?;
+    for node in 0..3 {
+        let source = format!("runs_on: {{bench: node-{node}}}\nrun: 'true'\n");
+        works::run(&servers.client()?, "first", source).await?;
+    }
+    idle_mib(servers.pids()).await
+}
+
+/// Returns the median proportional memory of nodes after a rest, each with its descendants.
+pub(crate) async fn idle_mib(pids: Vec<u32>) -> Result<f64> {
+    tokio::time::sleep(REST).await;
+    Ok(median(&mut pids.into_iter().map(shared_mib).collect::<Result<Vec<_>>>()?))
 }
 
 /// Submits `count` runs of one task at once, and returns the seconds until the last has started.

@@ -74,19 +74,18 @@ impl Memory {
     }
 }
 
-/// The proportional set size of a process and its children, in MiB.
+/// The proportional set size of a process and its descendants, in MiB.
 pub(crate) fn shared_mib(pid: u32) -> Result<f64> {
-    let mut kib = 0.0;
-    let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-    let children = children.unwrap_or_default();
-    let family = children.split_whitespace().filter_map(|child| child.parse().ok());
-    for pid in std::iter::once(pid).chain(family) {
-        let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).map_err(text)?;
-        let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"));
-        let value = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-        kib += value.unwrap_or(0.0);
-    }
-    Ok(kib / 1_024.0)
+    let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).map_err(text)?;
+    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"));
+    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
+    // Each thread lists only the children that it has started.
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).map_err(text)?.flatten();
+    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
+    let children: String = lists.collect();
+    let children = children.split_whitespace().filter_map(|child| child.parse().ok());
+    // A child may have exited since.
+    Ok(kib.unwrap_or(0.0) / 1_024.0 + children.flat_map(shared_mib).sum::<f64>())
 }
 
 /// The allocated MiB of each entry of a folder.

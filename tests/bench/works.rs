@@ -1,5 +1,6 @@
 //! The task workloads and their yardsticks.
 
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
@@ -34,11 +35,10 @@ pub(crate) const IN_FLIGHT: u32 = 512;
 
 /// The targets on three nodes: W3 and W4 relative to bare starts, and T1 relative to etcd.
 const FAN_OUT_GOAL: Goal = Goal::TimesYardstick(1.25);
-const CHAIN_GOAL: Goal = Goal::TimesYardstick(2.0);
+const CHAIN_GOAL: Goal = Goal::TimesYardstick(1.8);
 const TRANSITIONS_GOAL: Goal = Goal::AtLeastTimesYardstick(8.0);
 
-/// The targets of an idle server.
-const IDLE_MEMORY_GOAL: Goal = Goal::AtMost(35.0);
+/// The target of an idle server. N1 has the one for its memory.
 const IDLE_CPU_GOAL: Goal = Goal::TimesBaseline(1.0 / 3.0);
 
 /// The target without delays. The margin allows for the random election timeout and the pre-vote.
@@ -230,15 +230,18 @@ pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
     time_script(&format!("seq {count} | xargs -P2 -I_ true"))
 }
 
-/// The locale of a task. Loading one takes a fifth of bash's start, so bare starts load it too.
-fn locale() -> String {
-    std::env::var("LANG").unwrap_or_else(|_| "C.UTF-8".to_owned())
+/// Returns a command with the least environment that a task has. Every variable slows bash down.
+fn bare_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    // With a socket as stdin, bash would read its startup files.
+    command.env("LANG", "C.UTF-8").stdin(Stdio::null());
+    command
 }
 
 fn time_script(script: &str) -> Result<Duration> {
     let begun = Instant::now();
-    let status =
-        Command::new("sh").args(["-c", script]).env("LANG", locale()).status().map_err(text)?;
+    let status = bare_command("sh").args(["-c", script]).status().map_err(text)?;
     if status.success() { Ok(begun.elapsed()) } else { Err(format!("`{script}` failed")) }
 }
 
@@ -253,13 +256,7 @@ pub(crate) async fn chain(setup: Setup<'_>) -> Result<Figure> {
     let bare = || {
         let begun = Instant::now();
         for _ in 0..count {
-            // With a socket as stdin, bash would read its startup files.
-            Command::new(&shell)
-                .args(["-c", "true"])
-                .env("LANG", locale())
-                .stdin(Stdio::null())
-                .status()
-                .map_err(text)?;
+            bare_command(&shell).args(["-c", "true"]).status().map_err(text)?;
         }
         Ok(begun.elapsed().as_secs_f64() * 1_000.0 / count as f64)
     };
@@ -334,8 +331,7 @@ fn idle_figures(servers: &Servers, timers: &[CpuTimer]) -> Result<Vec<Figure>> {
     let new = |measure, value, unit| Figure::new("W6", nodes, measure, value, unit);
     Ok(vec![
         new("cold start to ready, first node", servers.first_ready.as_secs_f64() * 1e3, "ms"),
-        new("idle resident memory, largest server", largest(|one| one.resident), "MiB")
-            .aiming(IDLE_MEMORY_GOAL),
+        new("idle resident memory, largest server", largest(|one| one.resident), "MiB"),
         new("idle anonymous memory, largest server", largest(|one| one.anonymous), "MiB"),
         new("idle memory of a node (PSS)", median(&mut shared), "MiB"),
         new("idle CPU of a node", cpu, "%").aiming(IDLE_CPU_GOAL),
