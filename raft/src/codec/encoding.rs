@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bincode::error::EncodeError;
 use quorate_model::{Entry, FormatVersion, UnixMs};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,7 @@ const DECODED_BYTES_MAX: usize = 8 * FRAME_BYTES_MAX;
 
 /// Bincode with variable-length integers and a limit on the allocation that a forged length can
 /// cause.
-pub(super) fn encoding() -> impl bincode::config::Config {
+fn encoding() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<DECODED_BYTES_MAX>()
 }
 
@@ -25,7 +26,30 @@ pub(super) fn encoding() -> impl bincode::config::Config {
 ///
 /// If the value's `Serialize` implementation fails, which none of ours does.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    bincode::serde::encode_to_vec(value, encoding()).expect("our types serialize")
+    let mut bytes = Vec::new();
+    append(value, &mut bytes).expect("our types serialize");
+    bytes
+}
+
+/// Appends a value to `bytes`. Each type of writer would get its own copy of every `Serialize`.
+pub(super) fn append<T: Serialize + ?Sized>(
+    value: &T,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    bincode::serde::encode_into_writer(value, Appender(bytes), bincode::config::standard())
+}
+
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl bincode::enc::write::Writer for Appender<'_> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        // Most values take one byte, for which a call of `memcpy` is several times slower.
+        match bytes {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
 }
 
 /// Encodes a value of any size in the oldest format that can hold it, but not older than `floor`.
@@ -39,7 +63,7 @@ pub(crate) fn encode_oldest<T: Serialize + ?Sized>(
 ) -> (FormatVersion, Vec<u8>) {
     let attempt = |format: FormatVersion| {
         let mut bytes = Vec::new();
-        format.scope(|| encode_into(value, &mut bytes)).ok().map(|()| (format, bytes))
+        format.scope(|| append(value, &mut bytes)).ok().map(|()| (format, bytes))
     };
     floor.and_newer().find_map(attempt).expect("the latest format holds every value")
 }
@@ -91,11 +115,11 @@ pub(crate) fn decode_entry(entry: &LogEntry) -> Result<Entry, FrameError> {
 /// Encodes a value of any size into `writer`.
 pub(crate) fn encode_into<T: Serialize + ?Sized>(
     value: &T,
-    writer: &mut impl io::Write,
+    writer: &mut dyn io::Write,
 ) -> io::Result<()> {
-    let config = bincode::config::standard();
-    bincode::serde::encode_into_std_write(value, writer, config).map_err(io::Error::other)?;
-    Ok(())
+    let (mut writer, config) = (io::BufWriter::new(writer), bincode::config::standard());
+    bincode::serde::encode_into_std_write(value, &mut writer, config).map_err(io::Error::other)?;
+    writer.into_inner().map(drop).map_err(io::IntoInnerError::into_error)
 }
 
 /// Decodes a value of any size from a reader that holds at most `bytes` bytes.

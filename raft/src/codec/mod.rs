@@ -29,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::platform::cluster_id::ClusterId;
 
-use encoding::encoding;
 pub(crate) use encoding::{
     decode, decode_entry, decode_from, decode_prefix, encode, encode_entry, encode_into,
     encode_oldest,
@@ -352,7 +351,7 @@ pub(crate) fn append_frame<T: Serialize + ?Sized>(
 ) -> Result<(), FrameError> {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; HEADER_BYTES]);
-    if let Err(error) = bincode::serde::encode_into_std_write(message, buffer, encoding()) {
+    if let Err(error) = encoding::append(message, buffer) {
         buffer.truncate(start);
         return Err(FrameError::Malformed(error.to_string()));
     }

@@ -13,6 +13,7 @@ pub(crate) mod disk_space;
 pub(crate) mod kv;
 pub mod runtime;
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
 use std::fs::File;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -204,7 +206,8 @@ pub(crate) fn store<S: Store + 'static>(
 
 /// Spawns `work` as a [`task`].
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    tokio::spawn(task(work))
+    // Tokio compiles 200 functions for each type of future, and a box has only one type.
+    tokio::spawn(task(work.boxed()))
 }
 
 /// Wraps `work` so that it makes no progress while a simulation has paused its process.
@@ -229,7 +232,15 @@ pub async fn blocking<T: Send + 'static>(
     if simulated().is_some() {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await
+    let result = run_blocking(Box::new(move || Box::new(work()))).await?;
+    Ok(*result.downcast().unwrap_or_else(|_| unreachable!("the work returns this type")))
+}
+
+/// Not generic, so that tokio's code is compiled once.
+fn run_blocking(
+    work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
+) -> JoinHandle<Box<dyn Any + Send>> {
+    tokio::task::spawn_blocking(work)
 }
 
 /// Runs a producer like [`blocking`] and streams its items, buffering up to `ahead` of them. The

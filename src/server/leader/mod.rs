@@ -23,6 +23,7 @@ mod waits;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use quorate_model::command::{AssignTask, FailTask};
 use quorate_model::{ArchivedRun, Command, Request, RunId};
 use quorate_raft::{HistoryError, Node, ProposeError, platform};
@@ -97,37 +98,22 @@ fn begin(
     // Subscribe first, so that every effect is either received here or found as outstanding.
     let effects = node.effects();
     sessions.begin_term(term, stop.clone());
-    duties.spawn(platform::task(clock::run(node.clone(), term, stop.clone())));
-    duties.spawn(platform::task(planner::run(
-        node.clone(),
-        Arc::clone(sessions),
-        Arc::clone(caps),
-        term,
-        stop.clone(),
-    )));
-    duties.spawn(platform::task(schedules::run(
-        node.clone(),
-        Arc::clone(caps),
-        term,
-        stop.clone(),
-    )));
-    duties.spawn(platform::task(resolutions::run(node.clone(), term, stop.clone())));
-    duties.spawn(platform::task(alerts::run(
-        node.clone(),
-        Arc::clone(notifier),
-        term,
-        stop.clone(),
-    )));
-    duties.spawn(platform::task(certificates::run(
-        node.clone(),
-        Arc::clone(notifier),
-        term,
-        stop.clone(),
-    )));
-    duties.spawn(platform::task(purge::run(node.clone(), term, stop.clone())));
-    duties.spawn(platform::task(upgrade::run(node.clone(), term, stop.clone())));
-    duties.spawn(platform::task(Arc::clone(sessions).dispatch_effects(effects, stop.clone())));
-    duties.spawn(platform::task(Arc::clone(sessions).watch_leases(term, stop.clone())));
+    let loops = [
+        clock::run(node.clone(), term, stop.clone()).boxed(),
+        planner::run(node.clone(), Arc::clone(sessions), Arc::clone(caps), term, stop.clone())
+            .boxed(),
+        schedules::run(node.clone(), Arc::clone(caps), term, stop.clone()).boxed(),
+        resolutions::run(node.clone(), term, stop.clone()).boxed(),
+        alerts::run(node.clone(), Arc::clone(notifier), term, stop.clone()).boxed(),
+        certificates::run(node.clone(), Arc::clone(notifier), term, stop.clone()).boxed(),
+        purge::run(node.clone(), term, stop.clone()).boxed(),
+        upgrade::run(node.clone(), term, stop.clone()).boxed(),
+        Arc::clone(sessions).dispatch_effects(effects, stop.clone()).boxed(),
+        Arc::clone(sessions).watch_leases(term, stop.clone()).boxed(),
+    ];
+    for duty in loops {
+        duties.spawn(platform::task(duty));
+    }
     duties.close();
     duties
 }
