@@ -148,8 +148,12 @@ impl<'n> Reader<'n> {
 }
 
 /// Finds the first `$NAME` or `${name}` outside templates. A lower-case `$name` is left alone,
-/// because it is common in password hashes and query languages.
+/// because it is common in password hashes and query languages. So is a value with a line break,
+/// which is a script or a file for a program that reads the `$` itself.
 fn shell_reference(text: &str) -> Option<&str> {
+    if text.contains('\n') {
+        return None;
+    }
     let word = |text: &str| {
         let length = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let is_name = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');

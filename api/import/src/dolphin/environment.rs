@@ -178,6 +178,9 @@ impl<'c, 'a: 'c> Context<'c, 'a> {
             secret
         });
         self.scope.owner = None;
+        // Without a line break, `apply` would take `$NAME` for a mistake.
+        let script =
+            if script.contains('\n') || script.is_empty() { script } else { script + "\n" };
         let env = env.with(SCRIPT, escape(&script));
         let definition = Map::new().with("env", env).with("setup", SETUP);
         self.shared.environments.insert(code.to_owned(), (name.clone(), definition));

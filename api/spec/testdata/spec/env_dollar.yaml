@@ -4,4 +4,6 @@ env:
   PRICE: $5 or 6$
   HASH: $2b$10$abcDEF
   QUOTED: "${{ '$' }}HOME ${{ '$USER' }}"
+  SCRIPT: |
+    export PATH=$TOOL/bin:$PATH
 run: echo "$DATA"
