@@ -1,4 +1,5 @@
 //! Finds the commit that `quorate version` shows, and passes it to the crate as `BUILD_COMMIT`.
+//! Sets `cfg(node)` if the build includes the server and the worker.
 //!
 //! Cargo recompiles the crate whenever this script runs again. A debug build therefore ignores git
 //! and has no commit, so that committing does not cost a rebuild.
@@ -37,7 +38,13 @@ fn main() -> Result<(), String> {
     for path in found.watched {
         println!("cargo::rerun-if-changed={}", path.display());
     }
-    if !is_release && env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux");
+    // The same condition selects the dependencies of a node in `Cargo.toml`.
+    println!("cargo::rustc-check-cfg=cfg(node)");
+    if is_linux && env::var_os("CARGO_CFG_CLIENT_ONLY").is_none() {
+        println!("cargo::rustc-cfg=node");
+    }
+    if !is_release && is_linux {
         // A debug binary has 600,000 relocations, which would cost 10 ms at every start.
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }

@@ -8,10 +8,14 @@
 //! | `commands` | The command line, and the commands that start or open a node |
 //! | `daemon` | Configures and starts a server process, with its embedded worker |
 //!
+//! The client-only build lacks everything under `cfg(node)`, which `build.rs` sets.
+//!
 //! Every change to another crate recompiles this one, so keep it small.
 
 mod commands;
+#[cfg(node)]
 mod daemon;
+#[cfg(node)]
 #[doc(hidden)]
 pub mod internal;
 

@@ -1,12 +1,15 @@
 //! `airflow`: dispatches to [`quorate_cli::commands::airflow`], and starts the node of `run`.
 
+#[cfg(node)]
 use quorate_cli::commands::airflow::folder::FolderArgs;
+#[cfg(node)]
 use quorate_cli::commands::airflow::run::LocalDags;
 use quorate_cli::commands::airflow::{apply, check, settings};
 use quorate_cli::session::executor::block_on;
 use quorate_cli::session::exit::Exit;
 use quorate_cli::session::options::Global;
 
+#[cfg(node)]
 use super::local::{self, Job, RunOptions};
 
 #[derive(Debug, clap::Subcommand)]
@@ -14,6 +17,7 @@ pub(crate) enum AirflowVerb {
     /// Check which DAGs of a folder can run, and explain the others
     Check(Box<check::CheckArgs>),
     /// Run a DAG locally, without a server
+    #[cfg(node)]
     Run(Box<RunArgs>),
     /// Store the DAGs of a folder as workflows; new schedules start paused
     Apply(Box<apply::ApplyArgs>),
@@ -22,6 +26,7 @@ pub(crate) enum AirflowVerb {
 }
 
 /// Arguments of `quorate airflow run`.
+#[cfg(node)]
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
@@ -37,12 +42,14 @@ pub(crate) struct RunArgs {
 pub(crate) fn airflow(global: &Global, verb: AirflowVerb) -> anyhow::Result<Exit> {
     match verb {
         AirflowVerb::Check(args) => block_on(check::check(global, *args)),
+        #[cfg(node)]
         AirflowVerb::Run(args) => block_on(run(global, *args)),
         AirflowVerb::Apply(args) => block_on(apply::apply(global, *args)),
         AirflowVerb::Import(args) => block_on(settings::import(global, *args)),
     }
 }
 
+#[cfg(node)]
 async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> {
     let RunArgs { folder, dag_id, options, exports } = args;
     let (to, declared) = options.settings(global, folder.dir()?)?;

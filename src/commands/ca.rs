@@ -1,22 +1,20 @@
 //! `cluster ca`: prints the certificate of the cluster's CA.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_api::client::{Client, Fingerprint};
 use quorate_cli::render::stdio::stdout;
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_cli::session::options::Global;
-use quorate_server::tls::{Authority, pem};
+use quorate_client::{Client, Fingerprint};
+use quorate_runtime::authority::{common_name, pem};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-
-use crate::daemon::cluster_key;
 
 /// Timeout of a handshake with one node.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
@@ -39,9 +37,7 @@ pub(crate) struct CaArgs {
 /// Fails if the key file is unusable, or no trusted server presents the cluster's CA.
 pub(crate) async fn ca(global: &Global, args: &CaArgs) -> anyhow::Result<Exit> {
     let certificates = match &args.cluster_key {
-        Some(file) => {
-            cluster_key::read(file)?.iter().map(|key| Authority::of(key).certificate).collect()
-        }
+        Some(file) => derive(file)?,
         None => fetch(&connect::cluster_client(global).await?).await?,
     };
     let mut out = stdout();
@@ -53,6 +49,24 @@ pub(crate) async fn ca(global: &Global, args: &CaArgs) -> anyhow::Result<Exit> {
     }
     out.flush()?;
     Ok(Exit::Done)
+}
+
+#[cfg(node)]
+fn derive(file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let keys = crate::daemon::cluster_key::read(file)?;
+    Ok(keys.iter().map(|key| quorate_server::tls::Authority::of(key).certificate).collect())
+}
+
+#[cfg(not(node))]
+fn derive(_: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    Err(super::absent::refusal("--cluster-key", "omit it, to ask a server for the CA"))
+}
+
+/// Whether a certificate has the name and the key of a cluster CA. This verifies nothing.
+fn is_cluster_ca(certificate: &[u8]) -> bool {
+    let Some(fingerprint) = Fingerprint::of_certificate(certificate) else { return false };
+    let name = common_name(&fingerprint);
+    certificate.windows(name.len()).any(|part| part == name.as_bytes())
 }
 
 /// Returns the CA certificates from the chain of a verified server.
@@ -69,7 +83,7 @@ async fn fetch(client: &Client) -> anyhow::Result<Vec<CertificateDer<'static>>> 
     for address in client.addresses() {
         let handshake = tokio::time::timeout(HANDSHAKE_MAX, chain(&connector, address));
         let Ok(Ok(mut chain)) = handshake.await else { continue };
-        chain.retain(|certificate| Authority::is_named_in(certificate));
+        chain.retain(|certificate| is_cluster_ca(certificate));
         if !chain.is_empty() {
             return Ok(chain);
         }

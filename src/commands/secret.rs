@@ -1,13 +1,16 @@
 //! `secret`: adds `new-key`, which writes a node's key file, to the client's subcommands.
 
 use std::ffi::OsString;
+#[cfg(node)]
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use quorate_cli::commands::admin::secret::{self, VALUE_HINT};
+#[cfg(node)]
 use quorate_cli::render::stdio::eprint_line;
 use quorate_cli::session::exit::Exit;
 use quorate_cli::session::options::Global;
+#[cfg(node)]
 use quorate_server::keyring;
 
 use super::help::usage;
@@ -18,10 +21,12 @@ pub(crate) enum SecretVerb {
     #[command(flatten)]
     Client(secret::SecretVerb),
     /// Add a new encryption key to a key file for `quorate server --secret-keys`
+    #[cfg(node)]
     NewKey(NewKeyArgs),
 }
 
 /// Arguments of `quorate secret new-key`.
+#[cfg(node)]
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NewKeyArgs {
     /// Key file; if missing, it is created readable only by its owner
@@ -32,6 +37,7 @@ pub(crate) struct NewKeyArgs {
 pub(crate) fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
     match verb {
         SecretVerb::Client(verb) => secret::secret(global, verb),
+        #[cfg(node)]
         SecretVerb::NewKey(args) => {
             let id = keyring::add_key(&args.file)?;
             eprint_line(format_args!("added key {id} to {}", args.file.display()));

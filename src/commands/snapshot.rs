@@ -7,22 +7,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
-use quorate_api::time::Time;
 use quorate_cli::commands::admin::raft_log;
 use quorate_cli::render::local_time;
 use quorate_cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
 use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::{Exit, Failure};
-use quorate_cli::session::options::{Global, user};
+use quorate_cli::session::options::Global;
 use quorate_model::FormatVersion;
-use quorate_raft::{Backup, NewerBackup, inspect, inspect_newer, restore_as};
+use quorate_raft::{Backup, NewerBackup, inspect, inspect_newer};
 use quorate_runtime::bucket::S3Settings;
-use quorate_worker::isolation::make_private;
+use quorate_wire::time::Time;
 use serde::Serialize;
 
 use super::stored_backup::StoreArgs;
-use crate::daemon::cluster_key;
 
 /// The suffix of a backup file that is still being downloaded.
 const PARTIAL: &str = "partial";
@@ -36,6 +34,7 @@ pub(crate) enum SnapshotVerb {
     /// Verify a backup and show its contents
     Inspect(InspectArgs),
     /// Create a new cluster from a backup
+    #[cfg(node)]
     Restore(RestoreArgs),
 }
 
@@ -64,6 +63,7 @@ pub(crate) struct InspectArgs {
 }
 
 /// Arguments of `quorate snapshot restore`.
+#[cfg(node)]
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
     /// Backup file, or the URL of an object store or of a backup in it
@@ -145,6 +145,7 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
             print(&mut out, &output, &view)?;
             warn_if_incomplete(&backup);
         }
+        #[cfg(node)]
         SnapshotVerb::Restore(args) => restored(&mut out, args).await?,
     }
     out.flush()?;
@@ -231,7 +232,14 @@ async fn verify(file: &Path, name: &Path) -> anyhow::Result<Verified> {
     })
 }
 
+#[cfg(node)]
 async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> {
+    use quorate_cli::session::options::user;
+    use quorate_raft::restore_as;
+    use quorate_worker::isolation::make_private;
+
+    use crate::daemon::cluster_key;
+
     let RestoreArgs { file, data: folder, paused, store, output } = args;
     let file = store.fetch(file, S3Settings::default()).await?;
     let backup = inspect_file(file.path(), &file.name).await?;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_runtime::bucket::{Bucket, S3Settings};
+#[cfg(node)]
 use quorate_server::backups::download;
 use tempfile::NamedTempFile;
 
@@ -24,6 +25,11 @@ pub(super) struct StoreArgs {
     /// CA certificates of the S3 service [default: the system's]
     #[arg(long, value_name = "FILE", env = "QUORATE_OBJECT_STORE_CA")]
     object_store_ca: Option<PathBuf>,
+}
+
+#[cfg(not(node))]
+async fn download(_: &Bucket, _: &mut NamedTempFile) -> std::io::Result<String> {
+    Err(std::io::Error::other("this client-only build reads only files; run the command on a node"))
 }
 
 /// A backup on this machine. Dropping it deletes a download.

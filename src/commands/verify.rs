@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_api::client::Client;
 use quorate_cli::render::output::{BOLD, GREEN, OutputArgs, PLAIN, RED, YELLOW, print_id};
 use quorate_cli::render::stdio::{eprint_line, stdout};
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::{self, Exit, Failure};
 use quorate_cli::session::options::Global;
 use quorate_cli::session::scratch::Scratch;
+use quorate_client::Client;
 use quorate_raft::{VerifyReport, holds_node};
 use serde::Serialize;
 use tokio::time::Instant;

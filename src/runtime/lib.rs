@@ -13,6 +13,7 @@
     reason = "these lints are for public libraries, and only the executable uses this crate"
 )]
 
+pub mod authority;
 pub mod bucket;
 pub mod escape;
 pub mod glob;

@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "src/runtime/",
         &[
-            &["escape", "log_filter", "text_file"],
+            &["authority", "escape", "log_filter", "text_file"],
             &["glob", "logging", "http", "protocol"],
             &["bucket", "output"],
         ],

@@ -1,11 +1,8 @@
 //! Packs project files into a bundle and uploads it.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{BufWriter, Seek as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -18,6 +15,7 @@ use quorate_wire::view::BundleFileView;
 use super::exit::{Exit, Failure};
 use super::project::{self, LocalWorkflow};
 use super::selection::Selection;
+use super::temporary::TemporaryFile;
 use super::transfer;
 use crate::render::output::{counted, size};
 use crate::render::stdio::eprint_line;
@@ -28,10 +26,10 @@ const PATCHED_BYTES_MIN: u64 = 256 * 1024;
 /// The most file content in a patch. In Base64, it still fits in a request.
 const PATCH_BYTES_MAX: u64 = 2 << 20;
 
-/// A bundle in a temporary file. It has no name, so it vanishes even if the process is killed.
+/// A bundle in a temporary file.
 #[derive(Debug)]
 pub(crate) struct Archive {
-    file: File,
+    copy: TemporaryFile,
     summary: Summary,
 }
 
@@ -43,9 +41,9 @@ impl Archive {
     /// Fails if a file cannot be read, or the temporary file cannot be written.
     pub(crate) fn pack(files: &Selection) -> anyhow::Result<Self> {
         let context = || format!("could not write to {}", std::env::temp_dir().display());
-        let file = tempfile::tempfile().with_context(context)?;
+        let copy = TemporaryFile::new().with_context(context)?;
         let bar = transfer::bar("packing", files.archive_size());
-        let mut writer = Writer::new(BufWriter::new(bar.wrap_write(&file)));
+        let mut writer = Writer::new(BufWriter::new(bar.wrap_write(&copy.file)));
         for (path, found) in &files.files {
             files
                 .open(path)
@@ -53,7 +51,7 @@ impl Archive {
                 .with_context(|| format!("could not pack {path}"))?;
         }
         let summary = writer.finish().with_context(context)?.0;
-        Ok(Self { file, summary })
+        Ok(Self { copy, summary })
     }
 
     /// Returns the bundle's ID.
@@ -67,8 +65,8 @@ impl Archive {
     ///
     /// Fails if the temporary file cannot be read.
     pub(crate) fn files(&self) -> anyhow::Result<Vec<BundleFileView>> {
-        (&self.file).rewind()?;
-        Ok(bundle::index(&self.file)?.iter().map(BundleFileView::from).collect())
+        (&self.copy.file).rewind()?;
+        Ok(bundle::index(&self.copy.file)?.iter().map(BundleFileView::from).collect())
     }
 
     /// Uploads only the files that differ from `base`, and returns their number and size. Returns
@@ -79,8 +77,8 @@ impl Archive {
         }
         let stored = client.bundle_files(base).await?.into_iter();
         let mut stored: BTreeMap<_, _> = stored.map(|file| (file.path.clone(), file)).collect();
-        (&self.file).rewind()?;
-        let mut changed = bundle::index(&self.file)?;
+        (&self.copy.file).rewind()?;
+        let mut changed = bundle::index(&self.copy.file)?;
         changed.retain(|file| stored.remove(&file.path) != Some(file.into()));
         let (count, bytes) = (changed.len() as u64, changed.iter().map(|file| file.size).sum());
         if bytes > PATCH_BYTES_MAX.min(self.summary.bytes / 2) {
@@ -90,7 +88,7 @@ impl Archive {
             BundlePatch { base, files: Vec::new(), removed: stored.into_keys().collect() };
         for file in changed {
             let mut content = vec![0; usize::try_from(file.size)?];
-            self.file.read_exact_at(&mut content, file.offset)?;
+            self.copy.file.read_exact_at(&mut content, file.offset)?;
             patch.files.push(PatchFile::new(file.path, file.executable, &content));
         }
         client.patch_bundle(self.id(), &patch).await?;
@@ -119,8 +117,7 @@ impl Archive {
     async fn upload(&self, client: &Client) -> anyhow::Result<bool> {
         let bar = transfer::bar("uploading", self.summary.bytes);
         let progress = move |sent: u64| bar.set_position(sent);
-        let path = PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd()));
-        match client.upload_bundle(self.id(), &path, progress).await {
+        match client.upload_bundle(self.id(), &self.copy.path(), progress).await {
             Ok(is_new) => Ok(is_new),
             // Unwrapped, the error gets its own exit code and hint.
             Err(UploadError::Api(error)) => Err(error.into()),

@@ -36,6 +36,7 @@ pub mod scratch;
 pub(crate) mod selection;
 pub mod signals;
 pub mod stranded;
+pub mod temporary;
 pub(crate) mod text_file;
 pub(crate) mod transfer;
 pub(crate) mod trust;

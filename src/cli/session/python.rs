@@ -3,9 +3,8 @@
 //! The binary embeds the package. It therefore needs no `pip install`, and the code that compiles
 //! a workflow always matches the code that runs its tasks.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{LazyLock, OnceLock};
@@ -15,6 +14,7 @@ use quorate_python::{MODULES, read_modules};
 use serde::de::DeserializeOwned;
 
 use super::selection::{SelectedFile, Selection};
+use super::temporary::TemporaryFile;
 
 /// The place of the runtime in a bundle, relative to the workflow file.
 const RUNTIME_FOLDER: &str = "_quorate/quorate";
@@ -67,8 +67,8 @@ impl Runtime {
 struct Module {
     path: String,
     text: String,
-    /// A copy to pack. It has no name, so it vanishes with the process.
-    file: OnceLock<io::Result<File>>,
+    /// A copy to pack.
+    file: OnceLock<io::Result<TemporaryFile>>,
 }
 
 fn package() -> Result<&'static [Module], String> {
@@ -157,11 +157,12 @@ fn unpack() -> io::Result<tempfile::TempDir> {
 pub(super) fn add_runtime(files: &mut Selection, runtime: Runtime) -> Result<(), String> {
     for Module { path, text, file } in package()?.iter().filter(|it| runtime.has(&it.path)) {
         let file = file.get_or_init(|| {
-            tempfile::tempfile().and_then(|mut file| file.write_all(text.as_bytes()).map(|()| file))
+            let mut copy = TemporaryFile::new()?;
+            copy.file.write_all(text.as_bytes()).map(|()| copy)
         });
         let file =
             file.as_ref().map_err(|error| format!("could not write a temporary file: {error}"))?;
-        let source = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let source = file.path();
         let file = SelectedFile { source, size: text.len() as u64, is_executable: false };
         let key = files.key(&format!("{RUNTIME_FOLDER}/{path}"));
         files.files.insert(key, file);

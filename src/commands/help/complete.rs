@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate, PathCompleter};
-use quorate_api::client::{Client, Error, RunQuery};
 use quorate_cli::session::context::Contexts;
 use quorate_cli::session::exit::Exit;
 use quorate_cli::session::options::Global;
 use quorate_cli::session::{connect, namespace};
+use quorate_client::{Client, Error, RunQuery};
 use tokio::runtime::Builder;
 
 use super::usage;
@@ -146,7 +146,7 @@ type Names = Vec<(String, String)>;
 
 async fn newest_runs(client: Client) -> Result<Names, Error> {
     let page = client.runs(&RunQuery { limit: RUNS, ..RunQuery::default() }).await?;
-    let name = |run: quorate_api::view::RunView| {
+    let name = |run: quorate_wire::view::RunView| {
         (run.id.to_string(), format!("{} {}", run.workflow, run.state.text()))
     };
     Ok(page.items.into_iter().map(name).collect())
@@ -165,7 +165,7 @@ async fn tasks_of_run(client: Client) -> Result<Names, Error> {
 }
 
 async fn names(client: Client) -> Result<Names, Error> {
-    let page = client.workflows(None, quorate_api::page::PAGE_LIMIT_MAX).await?;
+    let page = client.workflows(None, quorate_wire::page::PAGE_LIMIT_MAX).await?;
     Ok(page
         .items
         .into_iter()

@@ -2,6 +2,7 @@
 
 use quorate_cli::render::manual::push_wrapped;
 
+#[cfg(node)]
 use crate::daemon::config::{SETTINGS, Setting};
 
 /// Variables that the CLI reads.
@@ -46,6 +47,7 @@ pub(crate) const TASK: [(&str, &str); 6] = [
 const MARGIN: usize = 28;
 
 /// Returns a configuration file with every setting. One without a default is commented out.
+#[cfg(node)]
 pub(crate) fn sample_config() -> String {
     let entry = |setting: &Setting| {
         let (note, prefix) = match setting.default {
@@ -60,6 +62,11 @@ pub(crate) fn sample_config() -> String {
     SETTINGS.iter().map(entry).collect::<Vec<_>>().join("\n")
 }
 
+#[cfg(not(node))]
+pub(crate) fn sample_config() -> String {
+    "For the list of settings, run `quorate help config` on a node.\n".to_owned()
+}
+
 /// Returns the text of `quorate help env`.
 pub(crate) fn text() -> String {
     let row = |out: &mut String, name: &str, about: &str| {
@@ -68,6 +75,7 @@ pub(crate) fn text() -> String {
     let mut out = "Read by the CLI:\n".to_owned();
     CLIENT.iter().for_each(|(name, about)| row(&mut out, name, about));
     out.push_str("\nRead by a server (see also `quorate help config`):\n");
+    #[cfg(node)]
     for setting in SETTINGS {
         row(&mut out, &setting.variable(), &(setting.description() + &setting.default_note()));
     }

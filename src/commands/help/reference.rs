@@ -1,7 +1,7 @@
 //! `help file`: the workflow file reference, built from the JSON Schema.
 
-use quorate_api::spec::JSON_SCHEMA;
 use quorate_cli::render::manual::{MARGIN, push_wrapped};
+use quorate_spec::JSON_SCHEMA;
 use serde_json::{Map, Value};
 
 /// The introduction, shared with the generated reference page.

@@ -95,7 +95,10 @@ const ALIASES: [(&str, &str); 19] = [
 
 /// Returns the full CLI definition. Parsing, help, completion and man pages all use it.
 pub(crate) fn command() -> Command {
-    let command = decorate(Cli::command(), "", &examples());
+    let command = Cli::command();
+    #[cfg(not(node))]
+    let command = crate::commands::absent::add(command);
+    let command = decorate(command, "", &examples());
     let template = overview(&command);
     command.help_template(template)
 }

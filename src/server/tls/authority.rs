@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use p256::ecdsa::signature::Signer as _;
 use p256::ecdsa::{Signature, SigningKey};
 use quorate_api::client::Fingerprint;
 use quorate_raft::codec::ClusterKey;
+use quorate_runtime::authority::common_name;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm,
@@ -20,9 +19,6 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 
 /// The HKDF label of the CA's key. Changing it would invalidate every pinned fingerprint.
 const LABEL: &[u8] = b"quorate https ca 1";
-
-/// The start of the CA's common name.
-const NAME: &str = "Quorate cluster CA";
 
 const DAY: u64 = 24 * 60 * 60;
 
@@ -48,7 +44,7 @@ impl Authority {
     pub fn of(key: &ClusterKey) -> Self {
         let key = CaKey::derive(key);
         let fingerprint = Fingerprint::of_key(&key.subject_public_key_info());
-        let mut params = named(&common_name(fingerprint));
+        let mut params = named(&common_name(&fingerprint));
         params.not_before = date_time_ymd(2000, 1, 1);
         params.not_after = date_time_ymd(2200, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -81,19 +77,6 @@ impl Authority {
         let key = KeyPair::generate()?;
         Ok((params.signed_by(&key, &self.issuer)?.into(), key.into()))
     }
-
-    /// Whether a certificate has the name and the key of a cluster CA. This verifies nothing.
-    pub fn is_named_in(certificate: &[u8]) -> bool {
-        let Some(fingerprint) = Fingerprint::of_certificate(certificate) else { return false };
-        let name = common_name(fingerprint);
-        certificate.windows(name.len()).any(|part| part == name.as_bytes())
-    }
-}
-
-/// Verifiers find an issuer by its name, so each key has a name of its own.
-fn common_name(fingerprint: Fingerprint) -> String {
-    let digits: String = fingerprint.to_string().chars().skip("sha256:".len()).take(12).collect();
-    format!("{NAME} {digits}")
 }
 
 fn named(common_name: &str) -> CertificateParams {
@@ -101,13 +84,6 @@ fn named(common_name: &str) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     params
-}
-
-/// Encodes a certificate as PEM.
-pub fn pem(certificate: &[u8]) -> String {
-    // 48 bytes make a line of 64 characters.
-    let lines: String = certificate.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
-    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
 
 struct CaKey {

@@ -28,10 +28,11 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub use authority::{Authority, pem};
+pub use authority::Authority;
 use authority::{BACKDATE, RENEW_AFTER};
 use files::CertificateFiles;
 pub use names::names;
+use quorate_runtime::authority::pem;
 
 /// The ALPN name of HTTP/1.1.
 const HTTP: &[u8] = b"http/1.1";
