@@ -13,8 +13,8 @@ use crate::sys;
 
 const STARTS: u64 = 50;
 
-/// A contained start creates one process, the thread that gives it its priority, and no namespace.
-/// A PID namespace numbers both consecutively, so anything more would leave a wider gap.
+/// A contained start creates one process, and no thread or namespace. A PID namespace numbers
+/// processes and threads consecutively, so anything more would leave a gap.
 #[tokio::test]
 async fn contained_start_creates_one_process_in_a_reused_sandbox() {
     if lacks(Need::PidNamespace) {
@@ -40,7 +40,7 @@ async fn contained_start_creates_one_process_in_a_reused_sandbox() {
 
     let pids = fs::read_to_string(file).unwrap();
     let pids: Vec<u64> = pids.lines().map(|pid| pid.parse().unwrap()).collect();
-    assert_eq!(pids, Vec::from_iter((0..STARTS).map(|at| pids[0] + 2 * at)));
+    assert_eq!(pids, Vec::from_iter((0..STARTS).map(|at| pids[0] + at)));
     let dir = dir.path().to_str().unwrap();
     until("the keeper and its sandboxes exit", || processes_with(dir).is_empty()).await;
 }
