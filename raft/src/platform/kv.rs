@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rustix::fs::FallocateFlags;
-
 use super::damage::Damage;
+use super::linux::allocate_past_end;
 use crate::error::HistoryError;
 
 /// Size of sled's page cache. Sled counts encoded bytes, and needs about three times as much memory.
@@ -243,7 +242,7 @@ fn preallocate(path: &Path, secured_at: &AtomicU64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let end = file.metadata()?.len();
     if secured_at.swap(end, Ordering::Relaxed) != end {
-        rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, end, AHEAD_BYTES)?;
+        allocate_past_end(&file, end, AHEAD_BYTES)?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ pub(crate) mod damage;
 pub mod disk;
 pub(crate) mod disk_space;
 pub(crate) mod kv;
+pub(crate) mod linux;
 pub mod runtime;
 
 use std::any::Any;

@@ -18,10 +18,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_model::BundleId;
 use ring::digest::{SHA256, digest};
-use rustix::fs::{MemfdFlags, Mode, OFlags};
 
 use crate::platform::disk::{create_directory, sync_directory};
 use crate::platform::disk_space::{DiskPressure, DiskUsage};
+use crate::platform::linux;
 
 const LIST: &str = ".list";
 const CHUNK: &str = ".chunk";
@@ -138,13 +138,12 @@ impl ChunkStore {
 
     /// Uses memory if the disk has no room, so that a node with a full disk can still be backed up.
     fn unnamed_file(&self, bytes_max: u64) -> io::Result<File> {
-        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         if self.pressure_after(bytes_max)? == DiskPressure::Ample
-            && let Ok(file) = rustix::fs::open(&self.folder, flags, Mode::RUSR | Mode::WUSR)
+            && let Ok(file) = linux::unnamed_file(&self.folder)
         {
-            return Ok(file.into());
+            return Ok(file);
         }
-        Ok(rustix::fs::memfd_create("bundle", MemfdFlags::CLOEXEC)?.into())
+        linux::memory_file("bundle")
     }
 
     /// Removes an archive, if it exists. Its chunks stay until the next [`sweep`](Self::sweep).

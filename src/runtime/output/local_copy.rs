@@ -20,8 +20,12 @@ pub enum LocalCopy {
 
 /// Whether an error shows that a copy is bad. Other errors, such as too many open files, pass.
 pub(super) fn is_damage(error: &io::Error) -> bool {
+    let codes = cfg_select! {
+        target_os = "linux" => [libc::EIO, libc::EBADMSG, libc::EUCLEAN],
+        _ => [libc::EIO, libc::EBADMSG],
+    };
     matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
-        || matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+        || error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 impl LocalCopy {
