@@ -10,7 +10,7 @@ use quorate_cli::session::exit::{Exit, Failure};
 /// The path of each command, and what to do instead.
 const COMMANDS: [(&str, &str); 10] = [
     ("demo", ON_LINUX),
-    ("run", "run the workflow on a cluster with `quorate submit FILE`"),
+    ("run", "use a cluster: `quorate apply FOLDER`, and then `quorate submit WORKFLOW`"),
     ("airflow run", "store the DAG with `quorate airflow apply`, and `quorate submit` it"),
     ("server", ON_LINUX),
     ("doctor", ON_NODE),
@@ -21,8 +21,19 @@ const COMMANDS: [(&str, &str); 10] = [
     ("secret new-key", ON_NODE),
 ];
 
-pub(super) const ON_LINUX: &str = "use the full build, which runs on Linux";
-const ON_NODE: &str = "run it on a node";
+pub(super) const ON_LINUX: &str =
+    "install the full build, which runs on Linux; see Installing in the manual";
+pub(super) const ON_NODE: &str = "run it on a node";
+
+/// Replaces the examples of the top-level help, which start nodes.
+pub(super) const EXAMPLES: [&str; 6] = [
+    "# Check the workflows in this folder",
+    "quorate validate .",
+    "# Sign in to a cluster, deploy them, and start one",
+    "quorate login prod https://10.0.0.1:8780",
+    "quorate apply .",
+    "quorate submit etl --wait",
+];
 
 /// Arguments of `quorate worker`.
 #[derive(Clone, Debug, clap::Args)]
@@ -30,8 +41,9 @@ const ON_NODE: &str = "run it on a node";
 pub(crate) struct WorkerArgs {
     #[command(subcommand)]
     pub(crate) verb: Option<WorkerVerb>,
-    #[arg(hide = true, allow_hyphen_values = true)]
-    ignored: Vec<OsString>,
+    /// Takes the rest of a command line that starts a worker.
+    #[arg(long, hide = true, num_args = 1.., allow_hyphen_values = true)]
+    server: Vec<OsString>,
 }
 
 fn message(feature: &str) -> String {
@@ -45,13 +57,15 @@ pub(super) fn refusal(feature: &str, hint: &str) -> anyhow::Error {
 
 /// Adds the commands, each of which accepts any arguments.
 pub(super) fn add(root: Command) -> Command {
-    let stub = |name: &'static str| {
+    let stub = |name: &'static str, hint: &str| {
         let ignored = Arg::new("ignored").num_args(0..).allow_hyphen_values(true).hide(true);
-        Command::new(name).about("Not in this client-only build").arg(ignored)
+        let about = "Not in this client-only build";
+        Command::new(name).about(about).long_about(format!("{about}; {hint}")).arg(ignored)
     };
-    COMMANDS.iter().fold(root, |root, (path, _)| match path.split_once(' ') {
-        Some((parent, name)) => root.mut_subcommand(parent, |parent| parent.subcommand(stub(name))),
-        None => root.subcommand(stub(path)),
+    let root = root.mut_subcommand("worker", |worker| worker.about("Drain and manage workers"));
+    COMMANDS.iter().fold(root, |root, (path, hint)| match path.split_once(' ') {
+        Some((parent, name)) => root.mut_subcommand(parent, |it| it.subcommand(stub(name, hint))),
+        None => root.subcommand(stub(path, hint)),
     })
 }
 

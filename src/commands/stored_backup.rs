@@ -1,13 +1,8 @@
 //! Fetches a backup from an object store, for `snapshot inspect` and `snapshot restore`.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
-use quorate_cli::session::exit::{Exit, Failure};
-use quorate_runtime::bucket::{Bucket, S3Settings};
-#[cfg(node)]
-use quorate_server::backups::download;
+use quorate_runtime::bucket::S3Settings;
 use tempfile::NamedTempFile;
 
 /// The server's settings for an `s3://` URL.
@@ -25,11 +20,6 @@ pub(super) struct StoreArgs {
     /// CA certificates of the S3 service [default: the system's]
     #[arg(long, value_name = "FILE", env = "QUORATE_OBJECT_STORE_CA")]
     object_store_ca: Option<PathBuf>,
-}
-
-#[cfg(not(node))]
-async fn download(_: &Bucket, _: &mut NamedTempFile) -> std::io::Result<String> {
-    Err(std::io::Error::other("this client-only build reads only files; run the command on a node"))
 }
 
 /// A backup on this machine. Dropping it deletes a download.
@@ -62,17 +52,30 @@ impl StoreArgs {
             region: self.object_store_region.or(configured.region),
             ca: self.object_store_ca.or(configured.ca),
         };
-        let bucket = url.parse().and_then(|url| Bucket::open(url, &settings));
-        let bucket = bucket.map_err(|reason| Failure::new(Exit::Usage, reason))?;
-        let mut file = NamedTempFile::new().context("could not create a file in TMPDIR")?;
-        let url = Box::pin(download(&bucket, &mut file)).await.map_err(|error| {
-            let exit =
-                if error.kind() == ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
-            Failure::new(
-                exit,
-                format!("could not download a backup from {}: {error}", bucket.url()),
-            )
-        })?;
-        Ok(LocalBackup { name: url.into(), download: Some(file) })
+        download(url, &settings).await
     }
+}
+
+#[cfg(node)]
+async fn download(url: &str, settings: &S3Settings) -> anyhow::Result<LocalBackup> {
+    use std::io::ErrorKind;
+
+    use anyhow::Context as _;
+    use quorate_cli::session::exit::{Exit, Failure};
+    use quorate_runtime::bucket::Bucket;
+    use quorate_server::backups;
+
+    let bucket = url.parse().and_then(|url| Bucket::open(url, settings));
+    let bucket = bucket.map_err(|reason| Failure::new(Exit::Usage, reason))?;
+    let mut file = NamedTempFile::new().context("could not create a file in TMPDIR")?;
+    let url = Box::pin(backups::download(&bucket, &mut file)).await.map_err(|error| {
+        let exit = if error.kind() == ErrorKind::NotFound { Exit::NotFound } else { Exit::Error };
+        Failure::new(exit, format!("could not download a backup from {}: {error}", bucket.url()))
+    })?;
+    Ok(LocalBackup { name: url.into(), download: Some(file) })
+}
+
+#[cfg(not(node))]
+async fn download(_: &str, _: &S3Settings) -> anyhow::Result<LocalBackup> {
+    Err(super::absent::refusal("reading a backup from a URL", super::absent::ON_NODE))
 }

@@ -228,6 +228,9 @@ fn hint(error: &client::Error) -> Option<String> {
         return Some(hint.to_owned());
     }
     let hint = match error {
+        client::Error::Unreachable { .. } if super::IS_CLIENT_ONLY => {
+            "select a cluster with `quorate login NAME URL` or --address"
+        }
         client::Error::Unreachable { .. } => {
             "start a server with `quorate server --dev`, or select another with --address"
         }

@@ -41,3 +41,6 @@ pub(crate) mod text_file;
 pub(crate) mod transfer;
 pub(crate) mod trust;
 pub(crate) mod workflow_arg;
+
+/// Whether this build lacks the server and the worker, so hints must not recommend them.
+pub const IS_CLIENT_ONLY: bool = cfg!(any(client_only, not(target_os = "linux")));

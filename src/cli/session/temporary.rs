@@ -10,7 +10,7 @@ use tempfile::{NamedTempFile, TempDir, TempPath};
 
 /// Only Linux can open a file again that has no name. Every client-only build uses names, so that
 /// the tests on Linux run the code for other systems.
-const NEEDS_NAME: bool = cfg!(any(client_only, not(target_os = "linux")));
+const NEEDS_NAME: bool = super::IS_CLIENT_ONLY;
 
 /// The folder of the files with names.
 static FOLDER: Mutex<Option<TempDir>> = Mutex::new(None);

@@ -7,9 +7,9 @@ use anyhow::Context as _;
 use quorate_cli::render::manual;
 use quorate_cli::render::output::{OutputArgs, print_id};
 use quorate_cli::render::stdio::stdout;
-use quorate_cli::session::connect;
 use quorate_cli::session::exit::{EXIT_CODES, Exit, Failure};
 use quorate_cli::session::options::Global;
+use quorate_cli::session::{IS_CLIENT_ONLY, connect};
 
 use super::{env_vars, reference, usage};
 
@@ -55,11 +55,17 @@ pub(crate) async fn version(global: &Global, args: VersionArgs) -> anyhow::Resul
     if args.output.is_human_readable() {
         writeln!(out, "quorate {client}")?;
         writeln!(out, "commit {}", commit.unwrap_or("unknown"))?;
+        if IS_CLIENT_ONLY {
+            writeln!(out, "client-only build")?;
+        }
         if let Some(server) = &server {
             writeln!(out, "server {} (api {})", server.version, server.api)?;
         }
     } else {
-        let body = serde_json::json!({ "client": client, "commit": commit, "server": server });
+        let mut body = serde_json::json!({ "client": client, "commit": commit, "server": server });
+        if IS_CLIENT_ONLY {
+            body["client_only"] = true.into();
+        }
         print_id(&mut out, &args.output, "version", &client, &body)?;
     }
     out.flush()?;

@@ -112,6 +112,8 @@ pub(crate) fn examples() -> BTreeMap<&'static str, Vec<&'static str>> {
             None => sections.entry(path).or_default().push(line),
         }
     }
+    #[cfg(not(node))]
+    sections.insert("", crate::commands::absent::EXAMPLES.into());
     sections
 }
 

@@ -101,7 +101,12 @@ pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
             .with_context(|| format!("could not write {}", path.display()))?;
     }
     let written: Vec<_> = files.iter().map(|(path, ..)| path.to_string_lossy()).collect();
-    eprint_line(format_args!("wrote {}; run it with `quorate run {file}`", written.join(", ")));
+    let next = match (crate::session::IS_CLIENT_ONLY, args.project) {
+        (false, _) => format!("run it with `quorate run {file}`"),
+        (true, false) => format!("run it with `quorate submit {file} --wait`"),
+        (true, true) => format!("deploy it with `quorate apply {}`", dir.display()),
+    };
+    eprint_line(format_args!("wrote {}; {next}", written.join(", ")));
     Ok(Exit::Done)
 }
 
