@@ -185,7 +185,9 @@ fn replacing_every_disk_by_the_runbook_loses_no_file_and_restores_no_evicted_one
     cluster.assert_readable(&kept);
     assert_eq!(cluster.await_copies()["lost"], 0);
     assert!(is_gone(&cluster));
-    let text = cluster.file(&evicted, ROWS).text();
+    // A wiped worker may have a copy until its long lease has ended, which each new leader extends.
+    let request = Request::get(format!("/v1/runs/{evicted}/{ROWS}")).timeout(SOON);
+    let text = cluster.client.try_request(&request, SOON * 3).unwrap().text();
     assert!(text.contains("quorate retention"), "{text}");
 }
 
