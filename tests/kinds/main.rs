@@ -33,3 +33,5 @@ mod whole;
 mod without;
 
 use quorate_test_support::{database, gate, site, user};
+
+quorate_test_support::overlap_tests!(3);

@@ -110,14 +110,17 @@ impl Drop for Gate {
     }
 }
 
-/// Makes this test binary run six tests at once, unless the user chose a number.
+/// Makes this test binary run six tests at once, or the given number, unless the user chose one.
 ///
-/// The default of one per core would leave the machine idle while tests sleep. Use this only where
+/// The default of one per core would leave the machine idle while tests sleep. Use six only where
 /// the gate limits the load. Unit tests have no gate, so `.cargo/config.toml` cannot set the number.
 /// It must not exceed the eight networks that a process of the cluster tests can have.
 #[macro_export]
 macro_rules! overlap_tests {
     () => {
+        $crate::overlap_tests!(6);
+    };
+    ($threads:literal) => {
         #[allow(unsafe_code, reason = "the test runner reads its thread count only from outside")]
         const _: () = {
             #[used]
@@ -127,7 +130,7 @@ macro_rules! overlap_tests {
             extern "C" fn default_test_threads() {
                 if std::env::var_os("RUST_TEST_THREADS").is_none() {
                     // SAFETY: no other thread exists before `main`.
-                    unsafe { std::env::set_var("RUST_TEST_THREADS", "6") };
+                    unsafe { std::env::set_var("RUST_TEST_THREADS", stringify!($threads)) };
                 }
             }
         };
