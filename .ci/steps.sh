@@ -21,7 +21,7 @@ selected=()
 declare -A background=()
 
 # Prints the commit of the checkout, or nothing if the files differ from it.
-clean_commit() { [ -n "$(git status --porcelain)" ] || git rev-parse HEAD; }
+clean_commit() { [ -n "$(git status --porcelain -- ':!.ci/passed')" ] || git rev-parse HEAD; }
 
 # begin "ALL STEPS" [STEP...]: selects the given steps, or all. The summary is printed on exit.
 # In a lane, this runs the steps and exits.

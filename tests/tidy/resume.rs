@@ -27,6 +27,8 @@ fn repository() -> tempfile::TempDir {
         write(folder.path(), name, &text.replace("\n)\n", "\n)\nsteps=(api fuzz mutants)\n"));
     }
     write(folder.path(), ".ci/install", "#!/bin/sh\n");
+    write(folder.path(), ".ci/passed", "");
+    write(folder.path(), "src/main.rs", "");
     for name in ["api", "fuzz", "mutants"] {
         write(folder.path(), &format!("scripts/{name}"), CHECK);
     }
@@ -65,11 +67,28 @@ fn full_tier_runs_only_the_steps_that_have_not_passed_on_this_commit() {
     assert_eq!(full(folder, &["api"]), (false, "api".into(), open("api")));
 
     write(folder, "target/broken", "");
-    write(folder, "new", "");
+    write(folder, "src/new.rs", "");
     let (_, ran, last) = full(folder, &[]);
     assert_eq!(ran, "api fuzz mutants");
     assert!(last.starts_with("nothing was recorded"), "{last}");
     git(folder, "add .");
     git(folder, "commit --quiet -m second");
     assert_eq!(full(folder, &[]).1, "api fuzz mutants");
+}
+
+#[test]
+fn committed_record_holds_in_another_clone_until_the_product_changes() {
+    let folder = repository();
+    let folder = folder.path();
+    let commit = git(folder, "rev-parse HEAD");
+    full(folder, &["api"]);
+    for name in ["docs/figures.md", "src/cli/tests/new.rs", "api/README.md"] {
+        write(folder, name, "");
+    }
+    for line in ["add .", "commit --quiet -m record", "clone --quiet . target/clone"] {
+        git(folder, line);
+    }
+
+    let done = format!("all steps have passed on {commit}");
+    assert_eq!(full(&folder.join("target/clone"), &[]), (true, "fuzz mutants".into(), done));
 }
