@@ -52,6 +52,8 @@ def import_paths(root: Path) -> list[str]:
 def prepare(root: Path, home: Path) -> Path:
     """Set up this process, which must not have imported Airflow yet. Return the DAG folder."""
     os.environ.update(environment(root, home))
+    # Airflow does not load a DAG whose task names an executor that is not configured.
+    os.environ.setdefault("AIRFLOW__CORE__EXECUTOR", "LocalExecutor,CeleryExecutor")
     # As in Airflow, a DAG file such as `requests.py` must not hide an installed package.
     own = import_paths(root)
     sys.path[:] = [folder for folder in sys.path if folder not in own] + own

@@ -153,3 +153,26 @@ def test_retry_and_repair_run_a_fixed_version_with_the_old_xcoms(site: Site) -> 
     assert site.notes() == ["choose", "load 1", "load 2", "small [1, 2] ['1', '2']"]
     site.cli(*REPAIR, "--task=large")
     assert site.notes() == []
+
+
+ALERTING = """
+    from datetime import timedelta
+    alert = {{"on_failure_callback": lambda it: note(it["ti"].task_id, it["exception"])}}
+    with DAG("sales", default_args=alert, dagrun_timeout={}):
+        task(wait_for, queue="b")("gate") >> task(note)("never")
+"""
+
+
+@pytest.mark.long
+def test_a_task_that_is_lost_or_outlasts_its_run_still_alerts(site: Site) -> None:
+    site.deploy(ALERTING.format("timedelta(seconds=5)"))
+    site.cli("submit", "sales", "--wait", code=5)
+    assert site.notes() == ["wait_for the run exceeded its dagrun_timeout"]
+
+    site.deploy(ALERTING.format("None"))
+    before = site.waiting("gate")
+    site.cli("submit", "sales")
+    until(lambda: site.waiting("gate") > before)
+    site.worker.process.kill()
+    site.cli("wait", "@last", code=3)
+    assert site.notes() == ["wait_for the task's worker was lost"]

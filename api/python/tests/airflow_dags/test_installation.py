@@ -72,6 +72,9 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
         [core]
         dags_folder = /opt/airflow/shop/flows
         executor = CeleryExecutor
+        [dag_processor]
+        dag_bundle_config_list = [{"name": "own", "kwargs": {}},
+            {"name": "team", "kwargs": {"path": "/opt/airflow/team"}}]
         [smtp]
         smtp_host = mail.invalid
         smtp_port = 25
@@ -84,8 +87,11 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
     for name in "ab":
         reads = f"Variable.get('tier', 1), os.getenv('STAGE'), os.getenv('ZONE_{name}')"
         dag = ONE_TASK.format(f"'{name}', schedule='@daily'")
-        user.add(f"repo/shop/flows/{name}.py", f"{header}\n{reads}\n{dag}\nURL = '/api/v2/dags'")
+        user.add(f"repo/shop/flows/{name}.py", f"{header}\n{reads}\n{dag}\nURL = '/a/dagRuns'")
     user.add("v.json", '{"kept": "1"}')
+    user.add("repo/.env", "AIRFLOW__CORE__DEFAULT_TIMEZONE=hush\n# AIRFLOW__OLD__KEY=1")
+    unused = "AIRFLOW__CELERY__BROKER_URL: a, AIRFLOW_VAR_KEPT: 1"
+    user.add("repo/docker/compose.yml", f"environment: {{AIRFLOW_CONN_DB: hush, {unused}}}")
     user.env.update(AIRFLOW_VAR_KEPT="1", AIRFLOW_VAR_LOST="hush")
 
     said = user.cli("airflow", "check", "repo", "--variables=v.json")
@@ -97,6 +103,8 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
         "your shell: AIRFLOW_VAR_LOST\n",
         "does not serve: shop/flows/a.py, shop/flows/b.py\n",
         "Airflow 2: a, b\n",
+        "bundles too: team\n",
+        "of .env, docker/compose.yml: AIRFLOW_CONN_DB, AIRFLOW__CORE__DEFAULT_TIMEZONE\n",
     ):
         assert said.count(words) == 1, said
     user.env["AIRFLOW__SCHEDULER__CATCHUP_BY_DEFAULT"] = "False"
@@ -126,6 +134,29 @@ def test_listeners_and_callbacks_learn_how_a_run_ended(tmp_path: Path, airflow: 
         "started works",
         "succeeded works",
     ]
+
+
+def test_the_default_pool_limits_tasks_and_a_trigger_checks_its_conf(
+    tmp_path: Path, airflow: Airflow, quorate: Quorate
+) -> None:
+    user = User(tmp_path, airflow, quorate)
+    source = """
+        import os, time
+        from airflow.providers.standard.operators.trigger_dagrun import TriggerDagRunOperator
+        from airflow.sdk import Param
+        from ledger import HOME
+        def alone(): os.mkdir(HOME + "/busy"), time.sleep(2), os.rmdir(HOME + "/busy")
+        with DAG("parent", default_args={"on_failure_callback": lambda it: note(it["ti"].task_id)}):
+            for name in "ab": task(alone, task_id=name, executor="CeleryExecutor")()
+            TriggerDagRunOperator(task_id="call", trigger_dag_id="child", conf={"n": "7"})
+        with DAG("child", params={"n": Param(1, type="integer")}): task(note)("child")
+    """
+    user.dag("both", source)
+    user.add("p.json", '{"default_pool": {"slots": 1}}')
+    user.cli("airflow", "import", "--pools=p.json")
+    user.apply()
+    assert "its param n is invalid" in user.cli("submit", "parent", "--wait", code=3)
+    assert user.notes() == ["call"] and len(list(quorate.items("/v1/runs"))) == 1
 
 
 @pytest.mark.long

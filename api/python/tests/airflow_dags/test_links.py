@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
+import pytest
+
 from .harness import Airflow, Quorate
 from .scheduler import eventually
 from .user import User
@@ -77,6 +79,28 @@ def test_a_repair_follows_sensors_and_triggers(
     assert settle() == everything
     assert not stale("down") and not stale("called")
     assert "backfill up --at" in user.cli("submit", "up", "--logical-time=2024-04-01")
+
+
+@pytest.mark.long
+def test_a_sensor_follows_a_dag_of_another_folder(
+    tmp_path: Path, airflow: Airflow, quorate: Quorate
+) -> None:
+    (tmp_path / "other").mkdir()
+    user, other = User(tmp_path, airflow, quorate), User(tmp_path / "other", airflow, quorate)
+    source = """
+with DAG("down", schedule=Intervals("0 0 * * *", "UTC"), start_date=datetime(2024, 1, 1)):
+    ExternalTaskSensor(task_id="wait", external_dag_id="up") >> task(note)("{{ ds }}")
+"""
+    user.dag("down", IMPORTS + source)
+    assert "the namespace lacks: up" in user.apply()
+    other.dag("up", "with DAG('up', schedule='@daily'): task(note)()")
+    other.apply()
+    assert "the namespace lacks" not in user.apply()
+    user.cli("submit", "up", "--logical-time=2024-03-05", "--wait")
+    user.cli("backfill", "down", "--at=2024-03-06", "--wait")
+    day = ("--from=2024-03-05", "--to=2024-03-05")
+    user.cli("repair", "up", *day, "--task=note", "--downstream", "--yes", "--wait")
+    assert user.notes() == ["2024-03-05"] * 2
 
 
 def first_task(quorate: Quorate) -> str:

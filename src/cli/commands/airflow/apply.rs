@@ -26,6 +26,9 @@ use crate::session::project::LocalWorkflow;
 /// The label that the parser gives to each workflow.
 const LABEL: (&str, &str) = ("airflow", "dag");
 
+/// The pool of the tasks that name none, if it exists.
+const DEFAULT_POOL: &str = "default_pool";
+
 /// Arguments of `quorate airflow apply`.
 #[derive(Debug, clap::Args)]
 pub struct ApplyArgs {
@@ -62,11 +65,15 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     let (dir, projects) = (args.folder.dir()?, args.folder.projects()?);
     let to = Destination::of_dir(global, &args.target, dir)?;
     let (declared, client) = (Declarations::load_for(&projects, &to)?, to.client(global).await?);
+    let mut stored = super::settings::snapshot(&client).await?;
+    if declared.has("pool", &DEFAULT_POOL.parse()?) {
+        stored["pools"][DEFAULT_POOL] = serde_json::Value::Null;
+    }
     let mut folder = args.folder.parse(&Request {
         command: "apply",
         env: environment(Some(&client), &args.workers, &declared).await?,
         workers: args.workers.clone(),
-        settings: vec![super::settings::snapshot(&client).await?],
+        settings: vec![stored],
         declared: declared.variables(),
         exports: Some(args.exports.read(&args.folder.python())?.snapshot()),
         omits_links: client.upgrade_status().await?.cluster_version < FormatVersion::V4.0.into(),

@@ -74,6 +74,9 @@ pub(super) fn render_all(problems: &[Problem], dir: &Path) -> Vec<String> {
     groups.iter().map(|(first, all)| merge(first, all).render(dir)).collect()
 }
 
+/// How many names a note lists. A warning lists all, because each needs an action.
+const NOTED_MAX: usize = 5;
+
 fn merge(first: &Problem, all: &[&Problem]) -> Problem {
     let mut merged = first.clone();
     if all.len() == 1 || first.file == Path::new("") {
@@ -82,7 +85,13 @@ fn merge(first: &Problem, all: &[&Problem]) -> Problem {
     if let Some((summary, _)) = &first.listed {
         let names: BTreeSet<_> =
             all.iter().filter_map(|it| Some(&*it.listed.as_ref()?.1)).collect();
-        merged.message = format!("{summary}: {}", Vec::from_iter(names).join(", "));
+        let mut names = Vec::from_iter(names);
+        let rest = format!("and {} more", names.len().saturating_sub(NOTED_MAX));
+        if first.severity == Severity::Note && names.len() > NOTED_MAX {
+            names.truncate(NOTED_MAX);
+            names.push(&rest);
+        }
+        merged.message = format!("{summary}: {}", names.join(", "));
         (merged.dag, merged.file, merged.line) = (None, PathBuf::new(), None);
     } else {
         let others = counted(all.len() - 1, "other place");

@@ -9,6 +9,7 @@ use quorate_client::Client;
 use quorate_model::plan::SECRET_VARIABLE_PREFIX;
 use quorate_model::{Endpoint, Name};
 use quorate_spec::connection::{EXTRA_BYTES_MAX, separate};
+use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::ConnectionAccess;
 use quorate_wire::view::{Connection, ConnectionView, Content, Secret, Variable};
 use serde::{Deserialize, Serialize};
@@ -179,7 +180,7 @@ impl Exports {
 
     /// Returns the input of `Snapshot` in `quorate/_airflow/settings.py`.
     pub(super) fn snapshot(&self) -> Value {
-        json!({"variables": self.variables, "connections": self.connections})
+        json!({"variables": self.variables, "connections": self.connections, "pools": self.pools})
     }
 
     /// Creates or replaces all settings.
@@ -301,5 +302,18 @@ pub(super) async fn snapshot(client: &Client) -> anyhow::Result<Value> {
     for view in client.connections().await? {
         all["connections"][view.connection.name.local_str()] = readable(&view);
     }
-    Ok(all)
+    for pool in client.pools().await? {
+        all["pools"][pool.name.local_str()] = Value::Null;
+    }
+    let mut token = None;
+    loop {
+        let page = client.workflows(token.as_deref(), PAGE_LIMIT_MAX).await?;
+        for workflow in page.items.iter().filter(|it| it.name.is_in(client.namespace())) {
+            all["workflows"][workflow.name.local_str()] = json!(workflow.labels);
+        }
+        token = page.next_page_token;
+        if token.is_none() {
+            return Ok(all);
+        }
+    }
 }

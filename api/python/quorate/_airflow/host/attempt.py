@@ -12,6 +12,7 @@ import signal
 import sys
 import time
 from datetime import timedelta
+from itertools import islice
 from pathlib import Path
 
 from ..cluster import Cluster
@@ -27,6 +28,7 @@ from .xcoms import RETURN_VALUE
 # The engine keeps 16 KiB for a rescheduled task.
 SAVED_BYTES_MAX = 15 * 1024
 PAST_POLL_SECONDS = 15
+INTERRUPTED_MAX = 100
 
 
 def main(task: str) -> None:
@@ -126,9 +128,28 @@ class Attempt:
         reason = "started" if me.callback == "start" else reason
         me.saved.update(reason=reason, state=task_state(view))
         notes = self.supervisor.run()
-        if notes.get("called") and "cause" not in notes:
-            return 0
-        return _fail({"cause": self._cause(notes)}, self.log)
+        cause = None if notes.get("called") and "cause" not in notes else self._cause(notes)
+        if me.callback == "failure":
+            self._alert_for_interrupted()
+        return _fail({"cause": cause}, self.log) if cause else 0
+
+    def _alert_for_interrupted(self) -> None:
+        """Send the callbacks and emails of the tasks that failed without a process to send them."""
+        me, runs = self.me, self.api.runs
+        causes = {"lost": "the task's worker was lost"}
+        if runs.own.view.get("ending") == "timed_out":
+            causes["cancelled"] = "the run exceeded its dagrun_timeout"
+        interrupted = (
+            (task["id"], index, view)
+            for task in runs.cluster.tasks(runs.own.id)
+            if task_state(task) == "failed" and not task.get("done_by")
+            for index, view in runs.instances(runs.own, task)
+            if view["state"] in causes and view.get("attempts")
+        )
+        me.callback = None
+        for task_id, index, view in islice(interrupted, INTERRUPTED_MAX):
+            me.task_id, me.map_index, me.try_number = task_id, index, try_number(view)
+            self.supervisor.run(failure={"cause": causes[view["state"]], "final": True})
 
     def _cause(self, notes: Json) -> str:
         """Explain why a process ended without reporting a state."""

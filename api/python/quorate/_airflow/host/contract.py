@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Union
 
 Json = dict[str, Any]
@@ -20,6 +21,8 @@ SKIPPED = 99
 RETRY_ON = [f"exit:{FAILED}", "signal"]
 
 ARTIFACTS = "_xcom"
+
+SCHEMAS_BYTES_MAX = 8 * 1024
 
 # The versions of the Task Execution API that the stand-in implements. That of Airflow 3.0.0 is
 # left out, because its supervisor hangs if a task is stopped during a request.
@@ -60,14 +63,32 @@ def workflow_env(dag: Any, file: str, schedule: str) -> dict[str, str]:
         prefixed = {one for one in dag.task_dict if stored_id(one).startswith(f"{name}.")}
         if name and members != prefixed:
             spec.setdefault("groups", {})[name] = sorted(members)
+    if schemas := _schemas(dag):
+        spec["schemas"] = schemas
     return {"DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
+
+
+def _schemas(dag: Any) -> Json:
+    """Return the JSON schemas of a DAG's params, as far as they fit into a task's environment."""
+    found, room = {}, SCHEMAS_BYTES_MAX
+    for name in dag.params:
+        with suppress(TypeError, ValueError):
+            schema = dag.params.get_param(name).schema
+            if schema and (size := len(json.dumps({name: schema}))) <= room:
+                found[name], room = schema, room - size
+    return found
+
+
+def spec_of(workflow: Json) -> Json:
+    """Return the facts that `workflow_env` has put into a stored workflow."""
+    text = workflow.get("env", {}).get("DAG_SPEC", "{}")
+    return dict(json.loads(text.removeprefix(_PER_ATTEMPT)))
 
 
 def group_members(workflow: Json, group: str) -> list[str]:
     """Return the ids of the tasks in a task group of a stored workflow."""
-    spec = json.loads(workflow.get("env", {}).get("DAG_SPEC", "{}").removeprefix(_PER_ATTEMPT))
     prefixed = [task["id"] for task in workflow["tasks"] if task["id"].startswith(f"{group}.")]
-    return list(spec.get("groups", {}).get(group, prefixed))
+    return list(spec_of(workflow).get("groups", {}).get(group, prefixed))
 
 
 def task_keys(task: Any, length_of: Callable[[str], Formula]) -> Json:

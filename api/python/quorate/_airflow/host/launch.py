@@ -9,9 +9,10 @@ from __future__ import annotations
 import hashlib
 import json
 from datetime import timedelta
+from importlib import import_module
 
 from .. import dates
-from .contract import Json
+from .contract import Json, spec_of
 from .handover import Handover
 from .instance import NotYet, Refused, now, parse_time
 from .runs import Runs
@@ -46,6 +47,7 @@ class Launcher:
         if self.runs.find(dag_id, run_id) or date and self._is_taken(dag_id, date):
             return False
         conf, declared = request.get("conf") or {}, workflow.get("params", {})
+        _check_conf(dag_id, spec_of(workflow).get("schemas", {}), conf)
         params = conf
         if "conf" in declared:
             required = [name for name in declared if declared[name].get("default") is None]
@@ -99,3 +101,14 @@ class Launcher:
         started, is_new = cluster.start_run(dag_id, key, params, labels, date, note)
         # The client repeats a request whose response was lost, and then finds its own run.
         return is_new or self._origin in (cluster.run(started) or {}).get("labels", {}).values()
+
+
+def _check_conf(dag_id: str, schemas: Json, conf: Json) -> None:
+    """Airflow fails the trigger, instead of starting a run whose tasks cannot start."""
+    jsonschema = import_module("jsonschema")
+    for name in sorted(schemas.keys() & conf.keys()):
+        try:
+            jsonschema.validate(conf[name], schemas[name], format_checker=jsonschema.FormatChecker())
+        except jsonschema.ValidationError as error:
+            why = f"the value for its param {name} is invalid: {error.message}"
+            raise NotYet(f"cannot trigger DAG {dag_id}: {why}") from None

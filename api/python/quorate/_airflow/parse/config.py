@@ -7,6 +7,7 @@ options become part of each workflow, so none of them may hold a credential.
 from __future__ import annotations
 
 import configparser
+import json
 import os
 import sys
 from fnmatch import fnmatch
@@ -45,9 +46,15 @@ REPLACED = """api/* api_auth/* celery*/* cli/* dag_processor/* database/* edge/*
 # Without its backend, `Variable.get` would silently return its default.
 BACKENDS = (("secrets", "backend"), ("workers", "secrets_backend"))
 
+BUNDLES = ("dag_processor", "dag_bundle_config_list")
+
 
 def variable(section: str, key: str) -> str:
     return f"AIRFLOW__{section}__{key}".upper()
+
+
+def is_replaced(section: str, key: str) -> bool:
+    return any(fnmatch(f"{section}/{key}", pattern) for pattern in REPLACED.split())
 
 
 def find(request: Request) -> Path | None:
@@ -131,8 +138,7 @@ def subfolder(root: Path, written: str | None, is_own: bool) -> Path | None:
 
 def check_dropped(request: Request, others: dict[tuple[str, str], str], conf: Any) -> list[Problem]:
     """Name the options that could matter to a task, and for which it would get another value."""
-    patterns = REPLACED.split()
-    used = [it for it in others if not any(fnmatch("/".join(it), one) for one in patterns)]
+    used = [it for it in others if not is_replaced(*it)]
     if used:
         # A generated airflow.cfg repeats the defaults of all providers.
         manager = import_module("airflow.providers_manager").ProvidersManager()
@@ -145,6 +151,24 @@ def check_dropped(request: Request, others: dict[tuple[str, str], str], conf: An
     advice = f"set those that tasks need as AIRFLOW__SECTION__KEY through {flag}"
     message = f"DAG files and tasks do not get these options of Airflow: {names}"
     return [Problem("", None, message, advice, "warning")]
+
+
+def check_bundles(request: Request, others: dict[tuple[str, str], str]) -> list[Problem]:
+    """Name the DAG bundles whose files are not in the DAG folder."""
+    folder = layout.dags_folder(request.root)
+
+    def is_parsed(options: dict[str, Any]) -> bool:
+        found = subfolder(request.root, options.get("path"), True)
+        return found.is_relative_to(folder) if found else not options.keys() - {"refresh_interval"}
+
+    try:
+        bundles = json.loads(others.get(BUNDLES) or request.env.get(variable(*BUNDLES)) or "[]")
+        names = ", ".join(str(it["name"]) for it in bundles if not is_parsed(it["kwargs"]))
+    except (ValueError, TypeError, KeyError, AttributeError):
+        names = f"those of {BUNDLES[1]}, which is invalid"
+    message = f"only {folder.name}/ is parsed, but Airflow has these DAG bundles too: {names}"
+    advice = "apply the folder of each bundle, without --prune if they share a namespace"
+    return [Problem("", None, message, advice, "warning")] if names else []
 
 
 def without_defaults(options: dict[str, str], conf: Any) -> dict[str, str]:

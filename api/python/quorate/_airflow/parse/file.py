@@ -22,7 +22,7 @@ from .watch import Watch, is_installed
 # `quorate airflow apply --prune` deletes only the workflows that have this label.
 LABEL = {"airflow": "dag"}
 
-REST_API = re.compile(rb"\bairflow_client\b|/api/v[12]/(?:dags|dagRuns|importErrors)\b")
+REST_API = re.compile(rb"\bairflow_client\b|/(?:api/v[12]/(?:dags|importErrors)|dagRuns)\b")
 
 
 def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets) -> Report:
@@ -43,7 +43,7 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
         watch.problems += [errors.explain(text, watch) for text in bag.import_errors.values()]
     is_loaded = all(problem.severity != "error" for problem in watch.problems)
     report, reads = Report([], watch.problems, local_env), watch.reads()
-    awaited = check_listeners(watch) if dags else []
+    awaited, pools = check_listeners(watch) if dags else [], request.stored("pools")
     for dag in sorted(dags, key=lambda dag: (dag.dag_id, watch.line_of(dag))):
         origin = watch.origins.get(id(dag), watch.file)
         entry = Dag(dag.dag_id, watch.file, watch.line_of(dag), origin, reads=reads)
@@ -51,7 +51,7 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
         if not is_loaded:
             continue
         entry.awaited_assets = sorted(links.awaited_assets(dag))
-        result = translate(dag, str(path.relative_to(folder)), watch.line_of, awaited)
+        result = translate(dag, str(path.relative_to(folder)), watch.line_of, awaited, pools)
         for severity, found in (("error", result.refusals), ("warning", result.warnings)):
             report.problems += [
                 Problem(watch.file, it.line, it.message, it.help, severity, entry.id)

@@ -23,7 +23,7 @@ from typing import Any
 
 from ..._compiler.templates import escape
 from .. import layout
-from . import config, file, installation, links, lookups, shell
+from . import config, deployment, file, installation, links, lookups, shell
 from .report import Dag, Fatal, Problem, Report
 from .request import Request
 from .secrets import DECOY, Secrets
@@ -40,10 +40,12 @@ AIRFLOW_IMPORT = re.compile(rb"^(?:from|import) (airflow\.[\w.]+)", re.MULTILINE
 def parse(request: Request) -> dict[str, Any]:
     version, shared = installation.version(), request.worker_keys()
     (options, others), problems = config.read(request), shell.check_settings(request)
+    problems += deployment.check(request)
     request.keeps_dates = any(it in options or it in request.env for it in config.DATE_OPTIONS)
     conf = installation.load(request, options)
     options = config.without_defaults(options, conf)
     problems += config.check_dropped(request, others, conf) + installation.check_policy()
+    problems += config.check_bundles(request, others)
     shared["env"] = {name: escape(text) for name, text in options.items()}
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
@@ -66,7 +68,9 @@ def parse(request: Request) -> dict[str, Any]:
     whole.problems += links.check_assets(whole.dags) + links.check_sensors(whole.dags)
     whole.problems += links.check_triggers(whole.dags)
     if not request.omits_links:
-        links.connect(whole.dags)
+        links.connect(whole.dags, request.stored("workflows"))
+    if request.command == "apply":
+        whole.problems += links.check_unknown(whole.dags, request.stored("workflows"))
     for dag in whole.dags:
         dag.draft = None
     whole.problems += problems + lookups.check_declared(request) + siblings(request)

@@ -17,9 +17,13 @@ from .report import Dag, Draft, Problem
 
 LINKS_MAX = 100
 
+Labels = dict[str, str]
 
-def connect(dags: list[Dag]) -> None:
+
+def connect(dags: list[Dag], stored: dict[str, Labels]) -> None:
+    """`stored` has the workflows of the namespace, which may come from other folders."""
     drafts = {dag.id: dag.draft for dag in dags if dag.draft}
+    labels = stored | {name: draft.keys["labels"] for name, draft in drafts.items()}
     # For each DAG, the entries of each task.
     entries: dict[str, dict[str, list[dict[str, Any]]]] = defaultdict(lambda: defaultdict(list))
     ambiguous = _triggered_with_intervals(drafts)
@@ -27,7 +31,7 @@ def connect(dags: list[Dag]) -> None:
         for link in draft.links:
             other, is_clear = drafts.get(link.dag or ""), link.dag not in ambiguous
             if link.relation == "waits_for":
-                offsets = _read_offsets(link, draft, other or draft) if is_clear else None
+                offsets = _read_offsets(link, name, labels) if is_clear else None
                 entries[name][link.task] += _entries("waits_for", link.dag, link.tasks, offsets)
                 continue
             offsets = link.offsets if is_clear and other and other is not draft else None
@@ -99,11 +103,26 @@ def check_assets(dags: list[Dag]) -> list[Problem]:
     ]
 
 
-def _read_offsets(link: Link, own: Draft, other: Draft) -> Offsets | None:
-    """A DAG from another folder is assumed to have the same intervals as this one."""
-    if link.delta is None or link.dag is None:
+def check_unknown(dags: list[Dag], stored: dict[str, Labels]) -> list[Problem]:
+    """Warn about a sensor on a DAG whose data intervals are not known yet."""
+    known = {*stored, *(dag.id for dag in dags)}
+    summary = "repairs cannot follow the sensors on DAGs that the namespace lacks"
+    advice = "apply those DAGs, and then this folder again"
+    return [
+        Problem(
+            *(dag.file, dag.line, f"{summary}: {link.dag}", advice, "warning", dag.id),
+            listed=(summary, link.dag),
+        )
+        for dag in dags
+        for link in (dag.draft.links if dag.draft else [])
+        if link.relation == "waits_for" and link.dag and link.dag not in known
+    ]
+
+
+def _read_offsets(link: Link, own: str, labels: dict[str, Labels]) -> Offsets | None:
+    if link.delta is None or link.dag not in labels:
         return None
-    return of_sensor(interval_of(own.keys["labels"]), interval_of(other.keys["labels"]), link.delta)
+    return of_sensor(interval_of(labels[own]), interval_of(labels[link.dag]), link.delta)
 
 
 def _entries(

@@ -37,6 +37,10 @@ class Request:
         layers.insert(len(layers) if self.command == "run" else 0, {"variables": declared})
         return [Snapshot(layer) for layer in layers]
 
+    def stored(self, kind: str) -> dict[str, Any]:
+        """Return the `pools` or the labels of the `workflows` that the namespace will have."""
+        return {name: it for layer in self.settings for name, it in layer.get(kind, {}).items()}
+
     def literal_env(self) -> dict[str, str]:
         """Return `env` without the templates, whose values only a worker learns."""
         is_local = self.command == "run"

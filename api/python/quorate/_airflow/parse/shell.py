@@ -46,9 +46,9 @@ def check_settings(request: Request) -> list[Problem]:
     """Report the shell's variables and connections. Airflow's exports leave them out."""
     if request.command == "run":
         return []
-    stored = _stored(request)
+    known = stored(request)
     names = [it for it in os.environ if it.startswith(SETTINGS) and it not in request.env]
-    lost = [it for it in names if it not in stored or stored[it] not in (None, os.environ[it])]
+    lost = [it for it in names if it not in known or known[it] not in (None, os.environ[it])]
     if not lost:
         return []
     message = f"tasks would not get these values of your shell: {', '.join(sorted(lost))}"
@@ -56,7 +56,7 @@ def check_settings(request: Request) -> list[Problem]:
     return [Problem("", None, message, advice, "warning")]
 
 
-def _stored(request: Request) -> dict[str, str | None]:
+def stored(request: Request) -> dict[str, str | None]:
     """Return the settings of tasks by environment variable. `None` cannot be compared."""
     found: dict[str, str | None] = {}
     for snapshot in reversed(request.snapshots()):

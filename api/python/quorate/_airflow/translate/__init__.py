@@ -29,11 +29,15 @@ DESCRIPTION_CHARS_MAX = 16_000
 
 
 def translate(
-    dag: Any, file: str, line_of: Callable[[Any], int], awaited: Collection[str] = ()
+    dag: Any,
+    file: str,
+    line_of: Callable[[Any], int],
+    awaited: Collection[str] = (),
+    pools: Collection[str] = (),
 ) -> Translation:
     """`file` is relative to the DAG folder. `line_of` finds the line of a DAG or a task.
 
-    `awaited` has the hooks for which a plugin has a listener.
+    `awaited` has the hooks for which a plugin has a listener, and `pools` the pools that exist.
     """
     report = Report(line_of)
     if len(dag.task_dict) > TASKS_MAX:
@@ -44,7 +48,7 @@ def translate(
     graph = Graph(dag, tuple(int(it) for it in re.findall(r"\d+", release)[:3]))
     document = _workflow(dag, awaited, report)
     document["result_from"] = list(map(contract.stored_id, graph.deciders()))
-    document["tasks"] = _tasks(graph, bool(dag.catchup and dag.schedule), report)
+    document["tasks"] = _tasks(graph, bool(dag.catchup and dag.schedule), pools, report)
     result = report.finish()
     try:
         plan = dates.plan(dag)
@@ -74,6 +78,9 @@ def _workflow(dag: Any, awaited: Collection[str], report: Report) -> Keys:
     document["decide_early"] = True
     if dag.dagrun_timeout:
         document["timeout"] = text.duration(dag.dagrun_timeout.total_seconds())
+    # The hook also alerts for the tasks that were stopped before they could do so.
+    if any(task.on_failure_callback or task.email for task in dag.tasks):
+        awaited = {*awaited, "failure"}
     for result in ("start", "success", "failure"):
         if getattr(dag, f"on_{result}_callback", None) or result in awaited:
             document.setdefault("hooks", {})[result] = contract.hook_keys(result)
@@ -92,7 +99,7 @@ def _labels(dag: Any, report: Report) -> dict[str, str]:
     return labels
 
 
-def _tasks(graph: Graph, catches_up: bool, report: Report) -> list[Keys]:
+def _tasks(graph: Graph, catches_up: bool, pools: Collection[str], report: Report) -> list[Keys]:
     loops = mapping.find_loops(graph, report)
     conditions = Conditions(graph, loops, report)
     skips = Skips(graph, loops, report)
@@ -113,7 +120,7 @@ def _tasks(graph: Graph, catches_up: bool, report: Report) -> list[Keys]:
         else:
             keys["priority"] = priorities[name]
             keys.update(execution.retry_keys(task, graph, report))
-            keys.update(execution.placement_keys(task, report))
+            keys.update(execution.placement_keys(task, pools, report))
             keys.update(_invocation(task, loops, skips))
         tasks.append(_with_stored_ids(keys))
     return tasks

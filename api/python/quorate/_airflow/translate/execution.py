@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import math
+from collections.abc import Collection
 from datetime import timedelta
 from typing import Any
 
@@ -51,13 +52,13 @@ def retry_keys(task: Any, graph: Graph, report: Report) -> Keys:
     return {"retry": retry}
 
 
-def placement_keys(task: Any, report: Report) -> Keys:
+def placement_keys(task: Any, pools: Collection[str], report: Report) -> Keys:
     keys: Keys = {}
-    if task.pool and task.pool != "default_pool":
+    if task.pool and (task.pool != "default_pool" or task.pool in pools):
         keys["pool"] = {"name": stored_name(task.pool), "slots": task.pool_slots}
     elif task.pool_slots != 1:
-        fix = "name a `pool`; without one, the task takes one slot of its worker"
-        report.warn(task, "sets `pool_slots` in the default pool, which Quorate does not have", fix)
+        fix = "import the pools; without a pool, the task takes one slot of its worker"
+        report.warn(task, "sets `pool_slots` in the default pool, which does not exist", fix)
     if task.queue and task.queue != _setting("operators", "default_queue"):
         if not text.is_label(task.queue):
             fix = f"use plain text of up to {text.LABEL_BYTES_MAX} bytes"
