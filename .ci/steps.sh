@@ -3,7 +3,7 @@
 
 source .ci/env.sh
 # Incremental state would take several GB, and a fresh clone never reuses it.
-export CARGO_INCREMENTAL=0
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 # The summary reads cargo's output.
 export CARGO_TERM_COLOR=never
 # A test that cannot run on this machine fails instead of being skipped.
