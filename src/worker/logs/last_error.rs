@@ -13,8 +13,11 @@ use quorate_runtime::output::retention::Part;
 use super::Logs;
 use crate::workspace::directory::{AttemptDir, open_to_read};
 
-/// How much of the end of the log is searched. An earlier line is unlikely to explain the exit.
-const TAIL_BYTES: u64 = 16 * 1024;
+/// How much of the end of the log is searched. A program may flush much output after its error.
+const TAIL_BYTES: u64 = 1024 * 1024;
+
+/// The starts of the worker's own lines that do not explain an exit.
+const ADVICE: [&str; 3] = ["quorate: hint: ", "quorate: warning: ", "quorate: output beyond "];
 
 /// Maximum size of a message. It is stored with the run, and sent in alerts.
 const ERROR_BYTES_MAX: usize = 400;
@@ -44,7 +47,11 @@ fn read_verified_tail(place: AttemptDir, files: AttemptFiles) -> Option<String> 
         .filter(|manifest| manifest.checksum() == Some(checksum))?;
     let from = checksum.bytes.saturating_sub(TAIL_BYTES);
     let offset = from - from % BLOCK_BYTES as u64;
-    let bytes = copy.read(None, offset, u32::MAX).ok()?.bytes;
+    let mut bytes = Vec::new();
+    while offset + (bytes.len() as u64) < checksum.bytes {
+        let part = copy.read(None, offset + bytes.len() as u64, u32::MAX).ok()?.bytes;
+        bytes.extend_from_slice(Some(&part[..]).filter(|part| !part.is_empty())?);
+    }
     let good = manifest.find(None)?.verified_length(offset, &bytes);
     let tail = bytes.get(usize::try_from(from - offset).ok()?..good)?;
     (offset + good as u64 == checksum.bytes).then(|| String::from_utf8_lossy(tail).into_owned())
@@ -67,9 +74,9 @@ pub(crate) fn error_in(log: &Path) -> Option<String> {
 fn last_error(tail: &str) -> Option<String> {
     let mut stderr = String::new();
     for line in tail.lines() {
-        let fields: Vec<&str> = line.splitn(4, ' ').collect();
-        let [_, "stderr", flag, text] = fields[..] else { continue };
-        if !text.starts_with("quorate: hint: ") && !text.starts_with("quorate: warning: ") {
+        let rest = line.split_once(' ').and_then(|(_, rest)| rest.strip_prefix("stderr "));
+        let Some((flag, text)) = rest.and_then(|rest| rest.split_once(' ')) else { continue };
+        if !ADVICE.iter().any(|start| text.starts_with(start)) {
             stderr.push_str(text);
             stderr.extend((flag == "F").then_some('\n'));
         }
@@ -96,10 +103,11 @@ mod tests {
 
     #[test]
     fn damaged_log_supplies_no_error_message() {
-        for lines in [0, 20_000] {
+        for lines in [0, 60_000] {
             let dir = tempfile::tempdir().unwrap();
             let place = AttemptDir::of(dir.path(), Default::default(), quorate_model::Attempt(1));
-            let log = "T stdout F row\n".repeat(lines) + "T stderr F no table\n";
+            let rows = "T stdout F row\n".repeat(lines);
+            let log = format!("{rows}T stderr F no table\n{rows}");
             place.create().and_then(|()| std::fs::write(place.log(), &log)).unwrap();
             let manifest =
                 LocalCopy::Original(place.clone()).scan(Part::Logs, &mut |_| true).unwrap();
