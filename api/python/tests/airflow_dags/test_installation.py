@@ -20,7 +20,9 @@ from airflow.plugins_manager import AirflowPlugin
 from ledger import note
 class Pager:
     @hookimpl
-    def on_dag_run_failed(self, dag_run, msg): note("failed", dag_run.dag_id, msg)
+    def on_dag_run_failed(self, dag_run, msg):
+        (it,) = dag_run.get_task_instances(state=["failed"])
+        note("failed", dag_run.dag_id, msg, it.task_id, dag_run.queued_at <= it.end_date)
     @hookimpl
     def on_dag_run_success(self, dag_run): note("succeeded", dag_run.dag_id)
     @hookimpl
@@ -90,6 +92,9 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
         user.add(f"repo/shop/flows/{name}.py", f"{header}\n{reads}\n{dag}\nURL = '/a/dagRuns'")
     user.add("v.json", '{"kept": "1"}')
     user.add("repo/.env", "AIRFLOW__CORE__DEFAULT_TIMEZONE=hush\n# AIRFLOW__OLD__KEY=1")
+    user.add("repo/values.yaml", "config: {core: {default_task_retries: 3}, api: {port: 1}}")
+    user.add("repo/Dockerfile", "ENV TARGET=hush\nENV UNREAD=1")
+    user.add("repo/shop/flows/load.sh", "echo ${TARGET:-dev}")
     unused = "AIRFLOW__CELERY__BROKER_URL: a, AIRFLOW_VAR_KEPT: 1"
     user.add("repo/docker/compose.yml", f"environment: {{AIRFLOW_CONN_DB: hush, {unused}}}")
     user.env.update(AIRFLOW_VAR_KEPT="1", AIRFLOW_VAR_LOST="hush")
@@ -104,7 +109,8 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
         "does not serve: shop/flows/a.py, shop/flows/b.py\n",
         "Airflow 2: a, b\n",
         "bundles too: team\n",
-        "of .env, docker/compose.yml: AIRFLOW_CONN_DB, AIRFLOW__CORE__DEFAULT_TIMEZONE\n",
+        "of .env, Dockerfile, docker/compose.yml, values.yaml: AIRFLOW_CONN_DB, ",
+        "DB, AIRFLOW__CORE__DEFAULT_TASK_RETRIES, AIRFLOW__CORE__DEFAULT_TIMEZONE, TARGET\n",
     ):
         assert said.count(words) == 1, said
     user.env["AIRFLOW__SCHEDULER__CATCHUP_BY_DEFAULT"] = "False"
@@ -129,7 +135,7 @@ def test_listeners_and_callbacks_learn_how_a_run_ended(tmp_path: Path, airflow: 
     assert "no effect: airflow.cfg, plugins/" in user.cli("airflow", "check", "repo/dags", code=1)
     assert user.notes() == [
         "True",
-        "failed fails task_failure",
+        "failed fails task_failure only True",
         "started fails",
         "started works",
         "succeeded works",

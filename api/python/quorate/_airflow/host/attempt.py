@@ -15,8 +15,9 @@ from datetime import timedelta
 from itertools import islice
 from pathlib import Path
 
+from .. import listeners
 from ..cluster import Cluster
-from . import contract, deferral, sdk
+from . import contract, deferral, listened_run, sdk
 from .api import Api
 from .contract import Json
 from .instance import Instance, Refused, now, parse_time
@@ -127,6 +128,8 @@ class Attempt:
         reason = reasons.get(runs.own.view.get("ending", ""), "task_failure")
         reason = "started" if me.callback == "start" else reason
         me.saved.update(reason=reason, state=task_state(view))
+        if listeners.may_exist(Path(os.environ["AIRFLOW_HOME"])):
+            me.saved["run"] = listened_run.read(runs)
         notes = self.supervisor.run()
         cause = None if notes.get("called") and "cause" not in notes else self._cause(notes)
         if me.callback == "failure":

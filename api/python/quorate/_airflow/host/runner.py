@@ -28,6 +28,7 @@ from .. import listeners
 from . import contract, deferral, drift, logs, sdk
 from .contract import Json
 from .instance import Instance, now
+from .listened_run import ListenedRun
 
 
 class Runner:
@@ -121,15 +122,16 @@ class Runner:
         ti.hostname = ti.hostname or sdk.client.get_hostname()
         callbacks = callbacks if isinstance(callbacks, list) else [callbacks]
         calls, root = [partial(it, context) for it in callbacks], Path(os.environ["AIRFLOW_HOME"])
-        if listeners.may_exist(root):
-            given = {"dag_run": context["dag_run"], "msg": me.saved["reason"]}
+        if "run" in me.saved:
+            run = ListenedRun(context["dag_run"], ti.task.dag, me.saved["run"])
+            given = {"dag_run": run, "msg": me.saved["reason"]}
             found = listeners.find(root, listeners.EVENTS[str(me.callback)])
             calls += [partial(it.function, *(given[name] for name in it.argnames)) for it in found]
         for call in calls:
             try:
                 call()
             except Exception as error:
-                log.exception("The DAG's callback failed")
+                log.exception("A callback or listener of the DAG failed")
                 self._note(cause=f"{type(error).__name__}: {error}")
         self._note(called=True)
 

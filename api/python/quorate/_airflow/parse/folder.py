@@ -40,12 +40,12 @@ AIRFLOW_IMPORT = re.compile(rb"^(?:from|import) (airflow\.[\w.]+)", re.MULTILINE
 def parse(request: Request) -> dict[str, Any]:
     version, shared = installation.version(), request.worker_keys()
     (options, others), problems = config.read(request), shell.check_settings(request)
-    problems += deployment.check(request)
+    given = {name for name in os.environ if name.startswith("AIRFLOW_")}
     request.keeps_dates = any(it in options or it in request.env for it in config.DATE_OPTIONS)
     conf = installation.load(request, options)
     options = config.without_defaults(options, conf)
     problems += config.check_dropped(request, others, conf) + installation.check_policy()
-    problems += config.check_bundles(request, others)
+    problems += config.check_bundles(request, others) + deployment.check(request, given)
     shared["env"] = {name: escape(text) for name, text in options.items()}
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
