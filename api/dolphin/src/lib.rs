@@ -9,6 +9,7 @@ mod call;
 mod codes;
 mod dinky;
 mod failure;
+mod family;
 mod instance;
 mod options;
 mod params;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_import::live;
 use quorate_model::AlertKind;
 use quorate_model::workflow::{OnFailure, WorkKind};
 use quorate_wire::view::{TaskDefinitionView, WorkflowView};
@@ -218,7 +219,7 @@ fn environment(call: &Call, workflow: &Workflow, ids: &Value, code: u64) -> Resu
         if !call.options.since(2) {
             grouped.contains(it.id.as_str())
         } else if posted.is_null() {
-            it.environment.is_some()
+            live::has_own_environment(&it.env).unwrap_or_else(|| it.environment.is_some())
         } else {
             text(&posted["environmentCode"]).parse::<u64>().is_ok_and(|code| code > 0)
         }
@@ -226,8 +227,11 @@ fn environment(call: &Call, workflow: &Workflow, ids: &Value, code: u64) -> Resu
     let differs = |task: &&TaskDefinitionView| task.environment.as_deref() != name.as_str();
     let may_be_of_schedule =
         call.options.since(2) && workflow.posted.is_none() && !view.schedules.is_empty();
-    let why = if may_be_of_schedule && open.is_empty() && own.iter().any(differs) {
-        "cannot tell which tasks inherit the schedule's environment; change it in the workflow file"
+    let is_unclear =
+        |it: &&TaskDefinitionView| differs(it) && live::has_own_environment(&it.env).is_none();
+    let all_have_one = open.iter().all(|task| task.environment.is_some());
+    let why = if may_be_of_schedule && all_have_one && own.iter().any(is_unclear) {
+        "the file does not show which tasks inherit the schedule's environment; change it there"
     } else if open.iter().any(differs) && ids["environment_secrets"][code.to_string()].is_array() {
         "the environment has passwords; give it to the tasks or to the schedule"
     } else {

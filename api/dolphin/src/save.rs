@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::failure::{Failure, Result, Status};
+use crate::family::{Family, referenced};
 use crate::project::{Project, only_workflow};
 use crate::settings::local_name;
 use crate::workflow::{Workflow, property, text};
@@ -20,34 +21,161 @@ use crate::{codes, dinky, settings, source};
 
 const PASSWORDS_MAX: usize = 100;
 
-/// Stores an export as a new workflow, or as the next version of `earlier`. Returns the findings.
+/// Stores an export as a new workflow, or as the next version of `earlier`, and updates the
+/// relatives that it affects. Returns the findings.
 pub(crate) async fn export(
     call: &Call,
     project: &Project,
     earlier: Option<&Workflow>,
-    mut export: Value,
+    export: Value,
 ) -> Result<Vec<String>> {
-    let dinky_tasks = dinky::to_scripts(&mut export)?;
     let definition = &export["processDefinition"];
     let code = definition["code"].as_u64().unwrap_or_default();
     let name = match earlier {
         Some(earlier) => earlier.view.name.clone(),
         None => free_name(project, &text(&definition["name"]), code)?,
     };
-    let mut posted =
-        Posted::new(export, name.clone(), call.options.version, &call.options.timezone);
-    posted.ids = settings::ids(call, project).await?;
-    posted.others = others(call, project, &posted.export, code).await?;
-    posted.project_params = project_params(call, project, earlier).await?;
-    // Old versions and their runs keep their own passwords.
-    posted.secret_tag = format!("{code}_{:X}", codes::random());
-    let mut converted = convert(posted).await?;
-    dinky::restore(&mut converted.export, dinky_tasks);
-    if converted.secrets.len() > PASSWORDS_MAX {
-        let why = format!("a definition may hold at most {PASSWORDS_MAX} different passwords");
-        return Err(Status::NotConverted.because(why));
+    let family = &Family::read(call, project, earlier, (code, &export)).await?;
+    let mut change = Change { call, project, family, pending: None };
+    let own = change.convert((code, &name), earlier, export).await?;
+    change.pending = Some((code, &name, &own.export));
+    let mut below = change.affected(family.descendants(code)).await?;
+    // The running instances of a parent still pass the values that it no longer has.
+    below.retain(|(child, new)| {
+        let (then, now) = (interface(&child.view.source), interface(&new.file));
+        then == now || !now.is_subset(&then)
+    });
+    let above = change.affected(family.ancestors(code)).await?;
+
+    // A sub-workflow must accept a value before its parent passes it.
+    for (child, new) in &below {
+        store(call, project, &child.view.name, Some(child), new).await?;
     }
-    check_needs(call, project, &converted.needs).await?;
+    store(call, project, &name, earlier, &own).await?;
+    for (parent, new) in &above {
+        store(call, project, &parent.view.name, Some(parent), new).await?;
+    }
+    let mut findings = own.findings.clone();
+    if earlier.is_some_and(|it| interface(&it.view.source) != interface(&own.file)) {
+        findings.extend(family.fixed_parents.iter().map(|parent| {
+            format!(
+                "the parent {parent} still exchanges only the earlier parameters; update it too"
+            )
+        }));
+    }
+    Ok(findings)
+}
+
+/// Lists the parameters and outputs of a workflow file.
+fn interface(file: &str) -> BTreeSet<(&'static str, String)> {
+    let names = |key: &'static str| {
+        let all = source::get(file, key).as_object().cloned().unwrap_or_default();
+        all.into_iter().map(move |(name, _)| (key, name))
+    };
+    names("params").chain(names("outputs")).collect()
+}
+
+/// Converts all definitions of one request, before any is stored.
+struct Change<'a> {
+    call: &'a Call,
+    project: &'a Project,
+    family: &'a Family,
+    /// The code, the name and the export of the posted workflow, once it is converted.
+    pending: Option<(u64, &'a Name, &'a Value)>,
+}
+
+impl<'a> Change<'a> {
+    async fn convert(
+        &self,
+        (code, name): (u64, &Name),
+        earlier: Option<&Workflow>,
+        mut export: Value,
+    ) -> Result<Converted> {
+        let &Self { call, project, .. } = self;
+        let dinky_tasks = dinky::to_scripts(&mut export)?;
+        let mut posted =
+            Posted::new(export, name.clone(), call.options.version, &call.options.timezone);
+        posted.ids = settings::ids(call, project).await?;
+        posted.others = self.others(&posted.export, code).await?;
+        posted.project_params = project_params(call, project, earlier).await?;
+        // Old versions and their runs keep their own passwords.
+        posted.secret_tag = format!("{code}_{:X}", codes::random());
+        let mut converted = convert(posted).await?;
+        dinky::restore(&mut converted.export, dinky_tasks);
+        if converted.secrets.len() > PASSWORDS_MAX {
+            let why = format!("a definition may hold at most {PASSWORDS_MAX} different passwords");
+            return Err(Status::NotConverted.because(why));
+        }
+        check_needs(call, project, &converted.needs).await?;
+        Ok(converted)
+    }
+
+    /// Converts relatives again, and returns those whose file changes.
+    async fn affected(&self, codes: Vec<u64>) -> Result<Vec<(&'a Workflow, Converted)>> {
+        let mut found = Vec::new();
+        for code in codes {
+            let Some(other) = self.family.members.get(&code) else { continue };
+            let (name, export) = (&other.view.name, other.export(self.call));
+            let new =
+                self.convert((code, name), Some(other), export).await.map_err(|mut failure| {
+                    failure.message = format!("{name} would change too: {}", failure.message);
+                    failure
+                })?;
+            if source::with_posted(&new.file, &new.export) != other.view.source {
+                found.push((other, new));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads the workflows that an export calls or waits for, and its relatives.
+    async fn others(&self, export: &Value, own: u64) -> Result<Vec<Stored>> {
+        let &Self { call, project, family, pending } = self;
+        let mut wanted = BTreeSet::from_iter(family.descendants(own));
+        wanted.retain(|&code| project.workflow(code).is_ok());
+        wanted.extend(family.ancestors(own));
+        referenced(&export["taskDefinitionList"], &mut wanted);
+        wanted.remove(&own);
+        let mut others = Vec::new();
+        if let Some((_, name, export)) = pending.filter(|(code, ..)| wanted.remove(code)) {
+            let mut stored = Stored::new(name.clone(), export.clone());
+            stored.can_change = true;
+            others.push(stored);
+        }
+        let is_local = wanted.iter().all(|&code| project.workflow(code).is_ok());
+        let projects = if is_local { Vec::new() } else { Project::all(call).await? };
+        for code in wanted {
+            if let Some(member) = family.members.get(&code) {
+                others.push(stored(call, member, true));
+                continue;
+            }
+            let listed = project.workflow(code).or_else(|_| {
+                let all = projects.iter().flat_map(|project| project.workflows.values());
+                only_workflow(all.filter(|one| one.code == code).collect(), &code.to_string())
+            })?;
+            others.push(stored(call, &Workflow::latest(call, listed).await?, false));
+        }
+        Ok(others)
+    }
+}
+
+fn stored(call: &Call, other: &Workflow, can_change: bool) -> Stored {
+    let view = &other.view;
+    let mut stored = Stored::new(view.name.clone(), other.export(call));
+    stored.params = view.params.keys().cloned().collect();
+    stored.outputs = view.outputs.keys().cloned().collect();
+    stored.tasks = view.tasks.iter().map(|it| (other.task_code(&it.id), it.id.clone())).collect();
+    stored.can_change = can_change;
+    stored
+}
+
+async fn store(
+    call: &Call,
+    project: &Project,
+    name: &Name,
+    earlier: Option<&Workflow>,
+    converted: &Converted,
+) -> Result<()> {
     let bundle = upload(call, project, &converted.files).await?;
     let file = source::with_posted(&converted.file, &converted.export);
     let store = async {
@@ -55,7 +183,7 @@ pub(crate) async fn export(
             let body = json!({"value": value, "workflows": [name]});
             call.api.write(Method::PUT, &secret_uri(project, secret), &body).await?;
         }
-        put(call, &name, earlier, file, bundle).await
+        put(call, name, earlier, file, bundle).await
     };
     let result = store.await;
     // After any other error, the workflow may have been stored.
@@ -64,7 +192,7 @@ pub(crate) async fn export(
             drop(call.api.delete(&secret_uri(project, secret)).await);
         }
     }
-    result.map(|()| converted.findings)
+    result
 }
 
 pub(crate) async fn convert(posted: Posted) -> Result<Converted> {
@@ -118,39 +246,6 @@ fn free_name(project: &Project, original: &str, code: u64) -> Result<Name> {
         return Ok(name);
     }
     full(&format!("{:.50}-{code}", name.local_str())).map_err(Failure::internal)
-}
-
-/// Reads the workflows that an export calls or waits for.
-async fn others(call: &Call, project: &Project, export: &Value, own: u64) -> Result<Vec<Stored>> {
-    let mut wanted = BTreeSet::new();
-    referenced(&export["taskDefinitionList"], &mut wanted);
-    wanted.remove(&own);
-    let is_local = wanted.iter().all(|&code| project.workflow(code).is_ok());
-    let projects = if is_local { Vec::new() } else { Project::all(call).await? };
-    let mut others = Vec::new();
-    for code in wanted {
-        let listed = project.workflow(code).or_else(|_| {
-            let all = projects.iter().flat_map(|project| project.workflows.values());
-            only_workflow(all.filter(|one| one.code == code).collect(), &code.to_string())
-        })?;
-        let other = Workflow::latest(call, listed).await?;
-        let view = &other.view;
-        let mut stored = Stored::new(view.name.clone(), other.export(call));
-        stored.params = view.params.keys().cloned().collect();
-        stored.outputs = view.outputs.keys().cloned().collect();
-        stored.tasks =
-            view.tasks.iter().map(|it| (other.task_code(&it.id), it.id.clone())).collect();
-        others.push(stored);
-    }
-    Ok(others)
-}
-
-fn referenced(value: &Value, codes: &mut BTreeSet<u64>) {
-    for key in ["definitionCode", "processDefinitionCode", "workflowDefinitionCode"] {
-        codes.extend(text(&value[key]).parse::<u64>().ok().filter(|&code| code > 0));
-    }
-    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
-    fields.chain(value.as_array().into_iter().flatten()).for_each(|one| referenced(one, codes));
 }
 
 /// The variables of the namespace stand for project parameters. An import puts those in `vars`.

@@ -57,7 +57,7 @@ pub(crate) fn resolve(
             wanted: ExpectedResult::Succeeded,
             window: PREVIOUS.to_owned(),
             every_time: Since(true),
-            by_run: Since(false),
+            decided_by: Since::default(),
         };
         task.past = Since(Some(Box::new(Wait {
             condition: vec![Node::Term(Term::Runs(previous))],

@@ -6,7 +6,7 @@
 use quorate_expression::{WINDOWS, Window, Zone};
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, Dependency, ExpectedResult, KindFacts, Node, OnWaitTimeout, Poll, TERMS_MAX,
+    Action, DecidedBy, Dependency, ExpectedResult, KindFacts, Node, OnWaitTimeout, Poll, TERMS_MAX,
     TaskDefinition, Term, Wait,
 };
 use quorate_model::{DurationMs, Name};
@@ -28,9 +28,13 @@ pub(crate) const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
 /// A sample time in the middle of a week and of a month, as Unix milliseconds.
 const SAMPLE_TIME: u64 = 1_795_005_000_000;
 
-/// The values of `require`, each with `every_time` and `by_run` of its dependency.
-const REQUIRED: [(&str, (bool, bool)); 3] =
-    [("every", (true, false)), ("latest", (false, false)), ("latest_run", (false, true))];
+/// The values of `require`, each with `every_time` and `decided_by` of its dependency.
+const REQUIRED: [(&str, (bool, DecidedBy)); 4] = [
+    ("every", (true, DecidedBy::Date)),
+    ("latest", (false, DecidedBy::Date)),
+    ("latest_run", (false, DecidedBy::LastRun)),
+    ("latest_task", (false, DecidedBy::LastRunOfTask)),
+];
 
 pub(crate) static WAIT: Schema = Schema {
     what: "`wait`",
@@ -99,8 +103,9 @@ pub(crate) static TERM: Schema = Schema {
             "default": "same_day", "examples": ["same", "same_day", "last_3_hours", "last_month"],
         },
         /// Whether the period needs `every` scheduled time, or only the `latest` run of each hour
-        /// or day. With `latest_run`, that run counts even if it left out tasks.
-        "require": {"enum": ["every", "latest", "latest_run"]},
+        /// or day. With `latest_run`, the run that ended last decides alone. `latest_task` also
+        /// ignores the runs that did not reach `task`.
+        "require": {"enum": ["every", "latest", "latest_run", "latest_task"]},
         /// State that the upstream runs must reach.
         "state": {"enum": ["succeeded", "failed", "ended"], "default": "succeeded"},
         /// True when all of these conditions are met.
@@ -369,14 +374,14 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
     };
     let (wanted, window) = (wanted.unwrap_or_default(), window.to_owned());
     let place = fields.get("logical_time").unwrap_or(item);
-    let (every_time, by_run) = if let Some(item) = fields.get("require") {
+    let (every_time, decided_by) = if let Some(item) = fields.get("require") {
         reader.one_of(item, &REQUIRED, "value for `require`")
     } else {
         let is_whole = window == "same" || reader.has(edition::EVERY_SCHEDULED_TIME, place);
-        (reader.has(edition::STRICT_WAIT, item) && is_whole, false)
+        (reader.has(edition::STRICT_WAIT, item) && is_whole, DecidedBy::Date)
     };
-    let (every_time, by_run) = (Since(every_time), Since(by_run));
-    Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, by_run }))
+    let (every_time, decided_by) = (Since(every_time), Since(decided_by));
+    Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, decided_by }))
 }
 
 /// Reads the state that the run or task must reach.

@@ -143,15 +143,64 @@ fn posted_workflows_use_stored_workflows_and_settings() {
     api.start(&parent, &Value::Null);
     api.await_state(&waiting, "SUCCESS");
 
-    let bare = with(chain("bare", &[ledger.write("${day}")]), &json!({"globalParams": []}));
-    let bare = api.define(&bare);
-    api.refuses("POST", DEFINE, &call("caller", &bare), 10105, "`day`");
+    api.native("PUT", "workflows/fixed?namespace=sales", &"{origin: {code: 8}, run: date}".into());
+    let returns = json!({"processDefinitionCode": 8, "localParams": [output("rows")]});
+    api.refuses("POST", DEFINE, &one_task("caller", "SUB_PROCESS", &returns), 10105, "`rows`");
 
     assert_eq!(api.list("process-instances", &format!("processDefineCode={child}")), json!([]));
     let tenant = json!({"processDefinitionCode": parent, "tenantCode": "etl"});
     api.refuses("POST", START, &tenant, 10001, "does not reach the sub-workflow");
     api.release(&child, "OFFLINE");
     api.refuses("POST", START, &json!({"processDefinitionCode": parent}), 50004, "the child");
+}
+
+fn output(name: &str) -> Value {
+    with(param(name, ""), &json!({"direct": "OUT"}))
+}
+
+#[test]
+fn values_reach_sub_workflows_whichever_definition_is_stored_last() {
+    let (_cluster, api, ledger) = site();
+    let having = |form, params: &[Value]| with(form, &json!({"globalParams": params}));
+    let call = |name, code| one_task(name, "SUB_PROCESS", &json!({"processDefinitionCode": code}));
+    let leaf = api.define(&having(chain("leaf", &[ledger.write("${a}")]), &[]));
+    let middle = api.define(&having(call("middle", &leaf), &[]));
+    let values = [param("a", "1"), param("b", "2"), param("c", "3")];
+    let top = api.define(&having(call("top", &middle), &values));
+    api.await_state(&api.start(&top, &Value::Null), "SUCCESS");
+
+    api.release(&leaf, "OFFLINE");
+    let changed = having(chain("leaf", &[ledger.write("${b} ${c}")]), &[param("b", "own")]);
+    api.ok("PUT", &format!("{DEFINE}/{leaf}"), &changed);
+    api.release(&leaf, "ONLINE");
+    api.await_state(&api.start(&top, &Value::Null), "SUCCESS");
+    assert_eq!(ledger.lines(), ["1", "2 3"]);
+
+    let reads = api.define(&having(chain("reads", &[ledger.write("${db_password}")]), &[]));
+    let secret = having(call("secret", &reads), &[param("db_password", "hunter2")]);
+    api.refuses("POST", DEFINE, &secret, 10105, "`db_password`");
+}
+
+#[test]
+fn environment_of_a_start_runs_in_the_shell_of_the_task() {
+    let (_cluster, api, ledger) = site();
+    let environment = json!({"env": {"DOLPHIN_ENV": "set -e; db=ods\n"}});
+    api.native("PUT", "environments/environment-5?namespace=sales", &environment);
+    let script = format!("{}; false; {}", ledger.write("$db"), ledger.write("published"));
+    let code = api.define(&chain("plain", &[script]));
+    api.await_state(&api.start(&code, &json!({"environmentCode": 5})), "FAILURE");
+    assert_eq!(ledger.lines(), ["ods"]);
+}
+
+#[test]
+fn instance_and_task_show_their_out_parameters() {
+    let (_cluster, api, _ledger) = site();
+    let params = json!({"rawScript": "echo '#{setValue(row.count=7)}'", "localParams": [output("row.count")]});
+    let id = api.start(&api.define(&one_task("counts", "SHELL", &params)), &Value::Null);
+    for record in [api.await_state(&id, "SUCCESS"), api.tasks(&id)[0].take()] {
+        let pool: Value = serde_json::from_str(&text(&record["varPool"])).unwrap();
+        assert_eq!(pool, json!([with(output("row.count"), &json!({"value": "7"}))]));
+    }
 }
 
 #[test]

@@ -115,6 +115,7 @@ fn start_options_take_effect_or_are_refused_before_anything_runs() {
         {"warningType": "ALL", "warningGroupId": 1}, {"execType": "SCHEDULER"},
         {"processInstancePriority": "TOP"}, {"startParams": "{"}, {"startParams": {"own": "2"}},
         {"startParams": {"db_password": "x"}}, {"startParams": {"day": "${own}"}},
+        {"startParams": {"day": "$(date)"}}, {"startParams": {"day": "\\\"a"}},
     ]);
     for option in refused.as_array().unwrap() {
         let name = option.as_object().unwrap().keys().min().unwrap();
@@ -182,4 +183,21 @@ fn backfill_runs_each_local_date_once_and_every_instance_is_found_by_id() {
     for row in page["totalList"].as_array().unwrap() {
         assert_eq!(api.await_state(&row["id"], "SUCCESS")["scheduleTime"], row["scheduleTime"]);
     }
+}
+
+#[test]
+fn executing_one_task_keeps_the_failure_of_another() {
+    let (_cluster, api, ledger) = site();
+    let code = api.define(&chain("daily", &[ledger.write("a"), "false".to_owned()]));
+    let id = api.start(&code, &Value::Null);
+    api.await_state(&id, "FAILURE");
+    let failed = api.tasks(&id)[1].take();
+    for _ in 0..2 {
+        let form =
+            json!({"processInstanceId": id, "startNodeList": 1, "taskDependType": "TASK_ONLY"});
+        api.ok("POST", "executors/execute-task", &form);
+        api.await_state(&id, "SUCCESS");
+        assert_eq!(api.tasks(&id)[1], failed);
+    }
+    assert_eq!(ledger.lines(), ["a"; 3]);
 }

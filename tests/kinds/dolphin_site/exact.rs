@@ -125,3 +125,31 @@ fn one_password_becomes_one_secret() {
     rig.sh("printf hunter2 | quorate secret set sales::OTHER_PASSWORD; quorate submit sales::parent --wait").exits(0);
     assert_eq!(rig.ledger().trim(), "8");
 }
+
+#[test]
+fn script_keeps_its_own_variables_and_imports_from_its_own_folder() {
+    let python =
+        "open('made.py', 'w').write('N = 3')\nimport made\nprint(made.N, file=open('LEDGER', 'a'))";
+    let python = json!({"taskType": "PYTHON", "taskParams": {"rawScript": python}});
+    let tasks = vec![shell("param_dt=9; echo ${dt} $param_dt >> LEDGER"), python];
+    let mut export = workflow(SALES, 11, "own", tasks);
+    export["processDefinition"]["globalParamList"] = json!([{"prop": "dt", "value": "1"}]);
+    let rig = Rig::new(&[export]);
+    rig.sh(IMPORT).exits(0);
+    rig.sh("quorate submit sales::own --wait").exits(0);
+    assert_eq!(rig.ledger(), "1 9\n3\n");
+}
+
+#[test]
+fn global_parameter_applies_if_a_start_sets_it_or_leaves_out_its_producer() {
+    let sets = with_params(shell("echo '#{setValue(dt=9)}'"), &[("dt", "OUT", "")]);
+    let mut export = workflow(SALES, 11, "days", vec![sets, writes("${dt}")]);
+    export["processDefinition"]["globalParamList"] = json!([{"prop": "dt", "value": "$[yyyy]"}]);
+    let rig = Rig::new(&[export]);
+    rig.sh(&IMPORT.replace("--out", "--dolphinscheduler-version 3.2.2 --out")).exits(0);
+    for options in ["", "--from t1", "-p dt=5"] {
+        rig.sh(&format!("quorate submit sales::days --logical-time 2025-03-01 --wait {options}"))
+            .exits(0);
+    }
+    assert_eq!(rig.ledger(), "9\n2025\n5\n");
+}

@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::stand_in::{local, now};
-use super::{FINANCE, IMPORT, RESULTS, Rig, SALES, awaits, calls, scheduled, workflow, writes};
+use super::{
+    FINANCE, IMPORT, RESULTS, Rig, SALES, awaits, calls, scheduled, shell, workflow, writes,
+};
 
 const DAY: u64 = 86_400;
 
@@ -96,4 +98,58 @@ fn run_of_some_tasks_satisfies_a_dependency_on_its_workflow_but_not_on_all_tasks
     rig.sh(&format!("quorate submit sales::report {options}")).exits(0);
     rig.sh("quorate ls --namespace sales --workflow strict").exits(0).prints("running");
     assert_eq!(rig.ledger(), "second\nreport\n");
+}
+
+#[test]
+fn run_that_ended_last_decides_a_dependency() {
+    let early_fails = "[ $[HH] = 04 ] || { until [ -s LEDGER ]; do sleep 0.1; done; false; }";
+    let rig = Rig::new(&[
+        scheduled("0 0 * * * ? *", workflow(SALES, 11, "load", vec![shell(early_fails)])),
+        workflow(SALES, 12, "report", vec![awaits(11, 0, "today"), writes("report")]),
+    ]);
+    rig.sh(IMPORT).exits(0);
+    rig.sh("early=$(quorate submit sales::load --logical-time 2025-03-01T02:00 -q)
+        quorate submit sales::load --logical-time 2025-03-01T04:00 --wait
+        echo open > ledger; quorate wait $early")
+        .exits(3);
+    rig.sh("quorate submit sales::report --logical-time 2025-03-01T09:00 --wait").exits(3);
+    assert_eq!(rig.ledger(), "open\n");
+
+    // Marking an older run as succeeded does not make it the last.
+    rig.sh("older=$(quorate submit sales::load --logical-time 2025-03-03T01:00 -q)
+        ! quorate wait $older
+        ! quorate submit sales::load --logical-time 2025-03-03T02:00 --wait
+        quorate retry $older --mark-success t0 --wait")
+        .exits(0);
+    rig.sh("quorate submit sales::report --logical-time 2025-03-03T09:00 --wait").exits(3);
+
+    // A manual run beats a scheduled one that began earlier, even after a rerun of that one.
+    rig.sh("quorate backfill sales::load --at 2025-03-02T04:00 --wait
+        scheduled=$(quorate ls --namespace sales -q --limit 1)
+        ! quorate submit sales::load --logical-time 2025-03-02T05:30 --wait
+        quorate retry $scheduled --all --wait")
+        .exits(0);
+    rig.sh("quorate submit sales::report --logical-time 2025-03-02T09:00 --wait").exits(3);
+}
+
+#[test]
+fn run_without_the_awaited_task_counts_only_in_older_releases() {
+    for (release, code, ledger) in [("3.1.9", 3, "load\n"), ("3.2.2", 0, "load\nreport\nreport\n")]
+    {
+        let rig = Rig::new(&[
+            workflow(SALES, 11, "load", vec![shell("[ ! -s LEDGER ]"), writes("load")]),
+            workflow(SALES, 12, "report", vec![awaits(11, 111, "today"), writes("report")]),
+        ]);
+        rig.sh(&IMPORT.replace("--out", &format!("--dolphinscheduler-version {release} --out")))
+            .exits(0);
+        let run = |what: &str| {
+            rig.sh(&format!("quorate submit sales::{what} --logical-time 2025-03-01T09:00 --wait"))
+        };
+        run("load").exits(0);
+        for failing in ["load --until t0", "load"] {
+            run(failing).exits(3);
+            run("report").exits(code);
+        }
+        assert_eq!(rig.ledger(), ledger, "{release}");
+    }
 }

@@ -292,8 +292,15 @@ fn term(text: &str, wanted: ExpectedResult) -> Term {
     let task = (!task.is_empty()).then(|| name(task));
     let every_time = quorate_model::format::Since(window.starts_with("all_of_"));
     let window = window.trim_start_matches("all_of_").to_owned();
-    let by_run = quorate_model::format::Since(false);
-    Term::Runs(Dependency { workflow: name(workflow), task, wanted, window, every_time, by_run })
+    let decided_by = quorate_model::format::Since::default();
+    Term::Runs(Dependency {
+        workflow: name(workflow),
+        task,
+        wanted,
+        window,
+        every_time,
+        decided_by,
+    })
 }
 
 fn poll(text: &str) -> Result<Poll, String> {

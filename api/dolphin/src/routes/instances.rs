@@ -23,6 +23,9 @@ pub(super) async fn get(call: &Call) -> Answer {
     let found = Instance::find(call, &project, call.required_number("id")?).await?;
     let workflow = Workflow::version(call, found.workflow, found.version()).await?;
     let mut record = found.record(call);
+    let mut all = tasks::of_run(call, found.run.id).await?;
+    all.sort_by_key(|task| task.ended_at.map(|at| at.0));
+    record["varPool"] = workflow.as_ref().map(|workflow| tasks::var_pool(workflow, &all)).into();
     record["dagData"] = workflow.map(|workflow| workflow.graph(call, &project)).into();
     Ok(success(record))
 }

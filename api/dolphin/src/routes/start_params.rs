@@ -97,6 +97,12 @@ pub(super) async fn read(
         if has_password {
             return Err(refuse("a run stores its parameters unencrypted; use a secret"));
         }
+        if view.tasks.iter().any(|task| live::would_interpret(&task.params, &name, &value)) {
+            return Err(refuse(
+                "a script would get its quotes, escapes or commands as text; send the final value, \
+                 and quote the parameter in the script",
+            ));
+        }
         let default = declared.and_then(|param| param.default.as_ref());
         let value = evaluate(call, workflow, value, default, at).await;
         match (value.map_err(|failure| refuse(&failure.message))?, declared) {

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_import::live;
 use quorate_model::{Name, RunId};
 use quorate_wire::view::{RunState, RunView, TaskState, TaskView};
 use serde_json::{Value, json};
 
-use crate::call::{Answer, Call, success};
+use crate::call::{Answer, Call, merged, success};
 use crate::codes;
 use crate::failure::{Result, Status};
 use crate::instance::{self, Instance, Scan};
 use crate::project::Project;
-use crate::workflow::Workflow;
+use crate::workflow::{Workflow, items, property, text};
 
 #[rustfmt::skip]
 const STATES: [&str; 10] = [
@@ -88,6 +89,24 @@ async fn origins(
     Ok(origins)
 }
 
+/// Lists the tasks of a run. Those that `execute-task` has left out keep their earlier failure.
+async fn with_earlier_results(call: &Call, run: &RunView) -> Result<Vec<TaskView>> {
+    let repeated =
+        |run: &RunView| Some(run.retry.as_ref().filter(|it| it.reason == "EXECUTE_TASK")?.of);
+    let (mut tasks, mut earlier) = (of_run(call, run.id).await?, repeated(run));
+    while let Some(id) = earlier
+        && let Some(found) = call.api.find(&format!("/v1/runs/{id}?stale=true")).await?
+    {
+        for (task, old) in tasks.iter_mut().zip(of_run(call, id).await?) {
+            if task.state == TaskState::Skipped && task.id == old.id && has_failed(&old) {
+                *task = TaskView { done_by: old.done_by.or(Some(id)), ..old };
+            }
+        }
+        earlier = repeated(&found);
+    }
+    Ok(tasks)
+}
+
 /// Lists the tasks of an instance that pass the request's filters.
 async fn records(call: &Call, instance: &Instance<'_>) -> Result<Vec<Value>> {
     let (Instance { project, workflow: listed, run }, mut rows) = (instance, Vec::new());
@@ -102,7 +121,7 @@ async fn records(call: &Call, instance: &Instance<'_>) -> Result<Vec<Value>> {
         Some(workflow) => workflow,
         None => Workflow::latest(call, listed).await?,
     };
-    let tasks = of_run(call, run.id).await?;
+    let tasks = with_earlier_results(call, run).await?;
     let origins = origins(call, &tasks).await?;
     let open = tasks.iter().filter(|task| !task.state.is_final()).map(|task| &task.id).collect();
     for task in &tasks {
@@ -135,9 +154,31 @@ async fn records(call: &Call, instance: &Instance<'_>) -> Result<Vec<Value>> {
             "endTime": task.ended_at.map(|at| call.time(at)), "duration": task.duration,
             "host": host(task), "retryTimes": task.attempts_begun.saturating_sub(1),
             "maxRetryTimes": task.retries_max, "dryRun": u8::from(instance::is_dry(run)),
+            "varPool": var_pool(&workflow, [task]),
         })));
     }
     Ok(rows)
+}
+
+/// Writes the outputs of tasks as `OUT` parameters. A later task wins.
+pub(super) fn var_pool<'t>(
+    workflow: &Workflow,
+    tasks: impl IntoIterator<Item = &'t TaskView>,
+) -> String {
+    let mut pool = BTreeMap::new();
+    for task in tasks {
+        let posted = workflow.posted_task(&task.id);
+        let locals = items(&posted["taskParams"]["localParams"]);
+        for (name, value) in task.outputs.iter().filter_map(Value::as_object).flatten() {
+            let declared =
+                locals.iter().find(|it| live::parameter_name(&text(&it["prop"])) == *name);
+            let found =
+                declared.cloned().or_else(|| posted.is_null().then(|| property(name, value)));
+            let set = json!({"direct": "OUT", "value": text(value)});
+            pool.extend(found.map(|param| (name, merged(param, set))));
+        }
+    }
+    Value::from_iter(pool.into_values()).to_string()
 }
 
 pub(super) fn host(task: &TaskView) -> Option<String> {

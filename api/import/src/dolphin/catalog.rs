@@ -326,8 +326,9 @@ impl<'a> Catalog<'a> {
             let call = |task| Some((parent, task, self.child(workflow, task)?));
             calls.extend(workflow.tasks.iter().filter_map(call));
         }
-        calls.retain(|&(.., child)| {
-            has_environments && self.entries[child].workflow.stored_as.is_none()
+        let is_new = |at: usize| self.entries[at].workflow.stored_as.is_none();
+        calls.retain(|&(parent, _, child)| {
+            has_environments && is_new(child) && (is_new(parent) || !self.installation.is_live)
         });
         for &(parent, task, child) in calls.iter().cycle().take(calls.len() * NESTING_MAX) {
             let Entry { workflow, run_environments, .. } = &self.entries[parent];

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use super::catalog::Entry;
-use super::context::Context;
+use super::context::{Context, Shared};
 use super::fields;
-use super::model::{Code, Task, Workflow};
+use super::model::{Code, Installation, Task, Workflow};
 use super::text::{Text, escape, quote};
 use crate::report::NeedKind;
 use crate::yaml::Map;
@@ -18,8 +18,11 @@ use crate::{names, password};
 /// The variable that holds the script.
 const SCRIPT: &str = "DOLPHIN_ENV";
 
-/// The variable by which a task says that it evaluates the script itself.
+/// The variable by which a task says that it evaluates the script itself. Its value says whose
+/// environment the task gets.
 pub(super) const IN_TASK: &str = "DOLPHIN_ENV_IN_TASK";
+pub(super) const OF_RUN: &str = "run";
+pub(super) const OF_TASK: &str = "task";
 
 /// Bash code that runs the script. The `:` keeps a last line such as `test -f x && . x` from ending
 /// a shell that has `set -e`.
@@ -94,6 +97,14 @@ impl<'c, 'a: 'c> Context<'c, 'a> {
 
     pub(super) fn has_environment(&self) -> bool {
         !self.environment_codes().is_empty()
+    }
+
+    /// The value of [`IN_TASK`], if the task has an environment or a start can give it one.
+    pub(super) fn environment_source(&self) -> Option<&'static str> {
+        let site = self.catalog.installation;
+        let follows = self.workflow.follows_run(self.task(self.scope.task?));
+        let may_get = follows && (site.is_live || !site.environments.is_empty());
+        (may_get || self.has_environment()).then_some(if follows { OF_RUN } else { OF_TASK })
     }
 
     /// The scripts of these environments as one text, or `None` if the input lacks one.
@@ -178,12 +189,29 @@ impl<'c, 'a: 'c> Context<'c, 'a> {
             secret
         });
         self.scope.owner = None;
-        // Without a line break, `apply` would take `$NAME` for a mistake.
-        let script =
-            if script.contains('\n') || script.is_empty() { script } else { script + "\n" };
-        let env = env.with(SCRIPT, escape(&script));
-        let definition = Map::new().with("env", env).with("setup", SETUP);
-        self.shared.environments.insert(code.to_owned(), (name.clone(), definition));
+        self.shared.environments.insert(code.to_owned(), (name.clone(), definition(env, script)));
         name
+    }
+}
+
+fn definition(secrets: Map, script: String) -> Map {
+    // Without a line break, `apply` would take `$NAME` for a mistake.
+    let script = if script.contains('\n') || script.is_empty() { script } else { script + "\n" };
+    Map::new().with("env", secrets.with(SCRIPT, escape(&script))).with("setup", SETUP)
+}
+
+/// Declares the environments that no task names, because a start can select any. Those with a
+/// password are left out, since each would need a secret in every namespace.
+pub(super) fn declare_unused(installation: &Installation, shared: &mut Shared<'_>) {
+    for (code, found) in &installation.environments {
+        let mut has_password = false;
+        let script = password::hide_in_shell(&found.script.replace("\r\n", "\n"), &mut |_| {
+            has_password = true;
+            String::new()
+        });
+        if !has_password && !script.trim().is_empty() && !shared.environments.contains_key(code) {
+            let name = shared.environment_names.claim(&names::workflow(&found.name));
+            shared.environments.insert(code.clone(), (name, definition(Map::new(), script)));
+        }
     }
 }

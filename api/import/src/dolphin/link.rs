@@ -207,8 +207,14 @@ fn term(context: &mut Context<'_, '_>, item: &Fields) -> Result<Map, String> {
         "logical_time",
         window.ok_or_else(|| format!("the period {period:?} is unknown"))?,
     );
-    // The code -1 asks for every task, and the other codes for the state of the instance.
-    term.set("require", if matches!(&*task, "" | "0" | "ALL") { "latest_run" } else { "latest" });
+    // The code -1 asks for every task, and 0 for the state of the instance.
+    let require = match &*task {
+        "-1" => "latest",
+        "" | "0" | "ALL" => "latest_run",
+        _ if context.workflow.since(3, 2, 2) => "latest_task",
+        _ => "latest_run",
+    };
+    term.set("require", require);
     match period.as_str() {
         "last24Hours" => {
             context.changed("`last_24_hours` ends at the current hour, not at midnight")
@@ -257,5 +263,9 @@ fn awaited_task(
     let at = other
         .task(code)
         .ok_or_else(|| format!("it waits for task {code}, which is not in {}", other.name))?;
+    let accepts_forbidden = context.workflow.since(3, 2, 0) && !context.workflow.since(3, 2, 2);
+    if other.workflow.tasks[at].disabled && !accepts_forbidden {
+        context.changed("the awaited task is forbidden to run, which counts as a success here");
+    }
     Ok(Some(other.ids[at].clone()))
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::catalog::{Catalog, Entry};
 use super::context::Shared;
+use super::environment::{IN_TASK, OF_RUN, OF_TASK};
 use super::model::{Installation, Workflow};
 use super::read::{read, read_params};
 use super::vault::{MARKER, Vault};
@@ -22,7 +23,7 @@ pub use super::vault::SECRET_PREFIX;
 pub struct Posted {
     /// The definition, as one item of an export.
     pub export: Value,
-    /// The workflows that it refers to.
+    /// The workflows that it refers to, and its parents and sub-workflows of all levels.
     pub others: Vec<Stored>,
     /// The value of the variable `dolphinscheduler_ids`, or null.
     pub ids: Value,
@@ -45,6 +46,9 @@ pub struct Stored {
     pub outputs: BTreeSet<Name>,
     /// Its task ids, by code.
     pub tasks: BTreeMap<u64, Name>,
+    /// Whether it is converted again if it lacks a value that a parent exchanges.
+    #[doc(hidden)]
+    pub can_change: bool,
     name: Name,
     export: Value,
 }
@@ -84,25 +88,28 @@ impl Stored {
     #[must_use]
     pub fn new(name: Name, export: Value) -> Self {
         let (params, outputs, tasks) = Default::default();
-        Self { params, outputs, tasks, name, export }
+        Self { params, outputs, tasks, can_change: false, name, export }
     }
 
-    /// An import would add the values that a parent exchanges, but this workflow does not change.
+    /// Keeps the stored task ids. Fails if the workflow lacks a value, and cannot gain it.
     fn settle(&self, entry: &mut Entry<'_>) -> Result<(), String> {
         for (task, id) in entry.workflow.tasks.iter().zip(&mut entry.ids) {
             if let Some(stored) = task.code.parse().ok().and_then(|code| self.tasks.get(&code)) {
                 *id = stored.to_string();
             }
         }
-        let lacks = |all: &BTreeSet<Name>, name: &str| !all.contains(&*names::identifier(name));
+        let lacks = |all: &BTreeSet<Name>, name: &str| {
+            !self.can_change && !all.contains(&*names::identifier(name))
+        };
         let input = entry.inherited.keys().find(|name| lacks(&self.params, name));
         let output = entry.returned.iter().find(|name| lacks(&self.outputs, name));
         let missing = input.map(|name| (name, "IN")).or_else(|| Some((output?, "OUT")));
-        missing.map_or(Ok(()), |(name, direction)| {
-            let child = &entry.workflow.name;
-            Err(format!("first declare `{name}` as a global {direction} parameter of {child}"))
-        })
+        missing.map_or(Ok(()), |(name, direction)| Err(undeclared(entry, name, direction)))
     }
+}
+
+fn undeclared(child: &Entry<'_>, name: &str, direction: &str) -> String {
+    format!("first declare `{name}` as a global {direction} parameter of {}", child.workflow.name)
 }
 
 impl Posted {
@@ -158,6 +165,12 @@ impl Posted {
         for (stored, entry) in self.others.iter().zip(&mut catalog.entries[1..]) {
             stored.settle(entry)?;
         }
+        // Only the workflow that was posted with a password may use its secret.
+        for entry in &catalog.entries {
+            if let Some((name, _)) = entry.inherited.iter().find(|(_, is_password)| **is_password) {
+                return Err(undeclared(entry, name, "IN"));
+            }
+        }
         let own = &mut catalog.entries[0];
         self.name.local_str().clone_into(&mut own.name);
         // A parent may be posted later.
@@ -209,4 +222,25 @@ pub fn has_password(name: &str, value: &str) -> bool {
 #[must_use]
 pub fn is_shadowed(file: &str, name: &str) -> bool {
     file.contains(&workflow::shadow_comment(name))
+}
+
+/// Whether an imported task has an environment of its own, if its variables say so.
+#[doc(hidden)]
+#[must_use]
+pub fn has_own_environment(env: &BTreeMap<String, String>) -> Option<bool> {
+    match env.get(IN_TASK)?.as_str() {
+        OF_TASK => Some(true),
+        OF_RUN => Some(false),
+        _ => None,
+    }
+}
+
+/// Whether DolphinScheduler would run a parameter's value as shell code, where the imported task
+/// with these settings gets it as text.
+#[doc(hidden)]
+#[must_use]
+pub fn would_interpret(settings: &Value, name: &str, value: &str) -> bool {
+    let mut scripts = Vec::new();
+    super::catalog::strings(settings, &mut scripts);
+    scripts.iter().any(|script| super::shell::would_interpret(script, name, value))
 }

@@ -104,10 +104,11 @@ impl Context<'_, '_> {
 /// Fills the project file of each namespace.
 pub(super) fn declare(
     installation: &Installation,
-    homes: BTreeMap<&str, Shared<'_>>,
+    mut homes: BTreeMap<&str, Shared<'_>>,
     output: &mut Output,
 ) {
     if let Some(server) = &installation.server {
+        homes.values_mut().for_each(|it| super::environment::declare_unused(installation, it));
         report_unused(server, installation, &homes, output);
     }
     report_divided_pools(&homes, output);
@@ -158,7 +159,11 @@ fn report_unused(
     let instances =
         instances.filter(|(id, _)| homes.values().all(|it| !it.channels.contains_key(*id)));
     let sources = sources.map(|(_, it)| ("data source", &it.name));
-    for (kind, name) in sources.chain(instances.map(|(_, it)| ("alert instance", &it.name))) {
+    let instances = instances.map(|(_, it)| ("alert instance", &it.name));
+    let environments = (installation.environments.iter())
+        .filter(|(code, _)| homes.values().all(|it| !it.environments.contains_key(*code)))
+        .map(|(_, it)| ("environment", &it.name));
+    for (kind, name) in sources.chain(instances).chain(environments) {
         let reason = format!("no imported workflow uses the {kind} {name}");
         output.skipped.push(Problem { source: server.to_owned(), reason });
     }

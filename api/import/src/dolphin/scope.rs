@@ -50,7 +50,7 @@ pub(super) struct Scope {
     /// The sources of the expressions that names were resolved to.
     pub(super) inputs: HashMap<String, Input>,
     /// Whether global parameters hide the values of tasks.
-    prefers_global: bool,
+    pub(super) prefers_global: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -59,7 +59,7 @@ pub(super) fn shell(context: &mut Context<'_, '_>, params: &Fields) -> Converted
 /// `bash` and no options.
 pub(super) fn command(context: &mut Context<'_, '_>, source: &str) -> Converted {
     let mut source = unix_lines(source)?;
-    if context.has_environment() {
+    if context.environment_source().is_some() {
         source.insert_str(0, &format!("BASEDIR=$PWD; {EVALUATE}\n"));
     } else if source.contains("BASEDIR") || !context.scope.resources.is_empty() {
         source.insert_str(0, "BASEDIR=$PWD\n");
@@ -72,11 +72,13 @@ pub(super) fn command(context: &mut Context<'_, '_>, source: &str) -> Converted 
 
 /// The value of [`Launch::parent`] for a script that is a file of its own.
 fn parent(context: &Context<'_, '_>, source: &str) -> Option<&'static str> {
-    context.has_environment().then_some(if source.contains("${system.task.execute.path}") {
-        "export param_directory=$PWD; BASEDIR=$PWD; "
-    } else {
-        "BASEDIR=$PWD; "
-    })
+    context.environment_source().is_some().then_some(
+        if source.contains("${system.task.execute.path}") {
+            "export param_directory=$PWD; BASEDIR=$PWD; "
+        } else {
+            "BASEDIR=$PWD; "
+        },
+    )
 }
 
 fn unix_lines(source: &str) -> Result<String, String> {
@@ -97,7 +99,8 @@ fn start(
     let environment = context.environment_scripts().unwrap_or_default();
     let finds_folder = |code: &str| OWN_PATH.iter().any(|word| code.contains(word));
     // Python searches the script's folder for modules, and a sourced resource may read `$0`.
-    let needs_copy = finds_folder(&launch.outline)
+    let needs_copy = extension == "py"
+        || finds_folder(&launch.outline)
         || finds_folder(&environment)
         || !context.scope.resources.is_empty();
     launch.copy = needs_copy.then_some(if extension == "py" { ".task.py" } else { ".task.sh" });
@@ -105,7 +108,7 @@ fn start(
     launch.reader = output_reader(context);
     launch.resources.clone_from(&context.scope.resources);
     body.keys.set("run", block(script));
-    body.env.set_nonempty(IN_TASK, context.has_environment().then_some("1"));
+    body.env.set_nonempty(IN_TASK, context.environment_source());
     Body { launch: Some(launch), ..body }
 }
 

@@ -83,6 +83,7 @@ pub(super) fn fill(
                 let value = Text::value(expression).template().into();
                 let mut name = format!("param_{}", ascii(&input.name));
                 while name == "param_directory"
+                    || occurrences(&all, &name).next().is_some()
                     || body.env.get(&name).is_some_and(|it| *it != value)
                 {
                     name.push('_');
@@ -93,6 +94,22 @@ pub(super) fn fill(
         }
     }
     Ok(script)
+}
+
+/// Whether a converted script reads a parameter where the shell would interpret `value` if it were
+/// pasted. A `"` is let through in double quotes, since a here-document would keep it.
+pub(super) fn would_interpret(script: &str, name: &str, value: &str) -> bool {
+    let (quoting, name) = (scan(script), format!("param_{}", ascii(name)));
+    let has_pair = |pairs: &[&str]| pairs.iter().any(|pair| value.contains(pair));
+    script.match_indices(&variable(&name, Quoting::None)).any(|(at, _)| {
+        let is_code = value.contains('`') || value.contains("$(");
+        match quoting[at] {
+            Quoting::Double if at > 1 && quoting[at - 2] == Quoting::Single => value.contains('\''),
+            Quoting::Double => is_code || has_pair(&["\\\"", "\\\\", "\\$"]),
+            Quoting::None => is_code || value.contains(['\'', '"', '\\']),
+            Quoting::Single | Quoting::Comment | Quoting::Verbatim => false,
+        }
+    })
 }
 
 /// Whether the code may print its functions for another shell, which would lack their variables.

@@ -78,7 +78,12 @@ impl Context<'_, '_> {
         let is_final =
             |one: &Producer| self.always_succeeds(one.task) && self.always_sets(one.task);
         let first = producers.iter().rposition(is_final);
-        let weaker = if first.is_none() { weaker(self, name) } else { None };
+        // A start of some tasks may leave out even a task that always sets the value.
+        let has_value =
+            |it: &Param| !it.value.is_empty() && !text::names(&it.value).contains(&it.name);
+        let is_declared = self.entry.params.contains_key(name)
+            || self.declarations().any(|it| it.name == name && has_value(it));
+        let weaker = if first.is_none() || is_declared { weaker(self, name) } else { None };
         let mut shape = weaker.as_ref().map(|one| self.shape(&one.text)).unwrap_or_default();
         let mut value = self.fallback(name, &weaker.map(|one| one.text).unwrap_or_default());
         for producer in &producers[first.unwrap_or(0)..] {
@@ -98,8 +103,31 @@ impl Context<'_, '_> {
         if shape.is_open && self.scope.task.is_some_and(|at| self.task(at).kind != "SWITCH") {
             value = self.with_placeholders(&value);
         }
+        let value = self.unless_started_with(name, &value).unwrap_or(value);
         let text = self.tracked(value, Input { name: name.to_owned(), shape, default: None });
         Some(Resolved { text, kind: last.param.kind, origin: Origin::Upstream })
+    }
+
+    /// Whether the values of a start beat those of upstream tasks, as in 3.2.1 and 3.2.2.
+    pub(super) fn prefers_start(&self) -> bool {
+        self.workflow.since(3, 2, 1) && !self.workflow.since(3, 3, 0)
+    }
+
+    /// The run parameter that only a start can change, because no parent passes it.
+    pub(super) fn start_param(&self, name: &str) -> Option<&String> {
+        self.entry.params.get(name).filter(|_| !self.entry.given.contains_key(name))
+    }
+
+    /// Lets a start that has changed a global parameter override its upstream `value`.
+    fn unless_started_with(&mut self, name: &str, value: &str) -> Option<String> {
+        let is_logical = matches!(&*self.task(self.scope.task?).kind, "SWITCH" | "SUB_PROCESS");
+        let new = self.start_param(name).filter(|_| self.prefers_start() && !is_logical)?.clone();
+        let param = self.entry.global(name)?;
+        let outer = std::mem::replace(&mut self.scope.prefers_global, true);
+        let default = self.inline(param, Origin::Global);
+        self.scope.prefers_global = outer;
+        let default = default?.text.expression()?;
+        Some(format!("({value} if params.{new} == {default} else params.{new})"))
     }
 
     /// Fills the placeholders in a computed value, such as a row of a configuration table.
@@ -133,7 +161,7 @@ impl Context<'_, '_> {
         let or = |other: &str| format!("{task}.outputs.{} | default({other})", producer.output);
         let is_query = matches!(self.task(at).kind.as_str(), "SQL" | "PROCEDURE");
         let mut kept = Vec::new();
-        if !self.always_succeeds(at) {
+        if !self.always_succeeds(at) || earlier != quote("") {
             kept.push(format!("{task}.state != \"succeeded\""));
         }
         if !is_query && !self.always_sets(at) {

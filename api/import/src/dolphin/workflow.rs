@@ -126,7 +126,8 @@ impl Context<'_, '_> {
     fn shadowed(&self) -> BTreeSet<String> {
         let locals = self.workflow.tasks.iter().flat_map(super::catalog::locals);
         let own = locals.filter(|it| {
-            it.value != format!("${{{}}}", it.name) && !(it.out && it.value.is_empty())
+            let yields = !self.prefers_start() || self.start_param(&it.name).is_some();
+            it.value != format!("${{{}}}", it.name) && !(it.out && it.value.is_empty() && yields)
         });
         own.map(|param| param.name).collect()
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::date_parts::originals;
+use crate::types::date_parts::{Work, originals};
 use crate::types::date_record::{DATE_RUNS_MAX, Outline, Part, RunRecord, TaskRecord};
 use crate::types::id::{LogIndex, Name, RunId, UnixMs};
 use crate::types::run::RunEnd;
@@ -209,18 +209,14 @@ impl Date {
     }
 
     /// Combines only the runs that do the same work as `run`. Runs that were started with other
-    /// variables, or with other parameters in the same version, may each process their own data.
+    /// variables or parameters may each process their own data.
     #[must_use]
     pub fn like(&self, run: RunId) -> Self {
         let runs = self.runs_around(run);
         let all: Vec<_> = runs.iter().zip(originals(runs)).collect();
         let own = all.iter().find(|(found, _)| found.run == run).map(|(_, original)| *original);
-        let alike = all.iter().filter(|(_, other)| {
-            own.is_some_and(|own| {
-                own.vars_hash == other.vars_hash
-                    && (own.params_hash == other.params_hash || own.version != other.version)
-            })
-        });
+        let work = Work::of(all.iter().map(|(_, original)| *original));
+        let alike = all.iter().filter(|(_, other)| own.is_some_and(|own| work.is_same(own, other)));
         Self::fold_where(
             (self.at, Vec::new()),
             alike.map(|(run, _)| RunRecord::clone(run)).collect(),

@@ -76,8 +76,40 @@ impl Date {
     }
 }
 
+/// The parameters that the runs of a date had, by version and variables: all, and the newest.
+pub(super) struct Work(BTreeMap<(u32, Option<u64>), (BTreeSet<u64>, u64)>);
+
+impl Work {
+    /// The runs must be sorted oldest first.
+    pub(super) fn of<'r>(runs: impl Iterator<Item = &'r RunRecord>) -> Self {
+        let mut work = Self(BTreeMap::new());
+        for run in runs {
+            let (all, newest) = work.0.entry((run.version, run.vars_hash)).or_default();
+            all.insert(run.params_hash);
+            *newest = run.params_hash;
+        }
+        work
+    }
+
+    /// Whether two runs do the same work. A new version may add a parameter or change a default, so
+    /// its run continues the newest run of an older version, unless one has the same parameters.
+    pub(super) fn is_same(&self, one: &RunRecord, other: &RunRecord) -> bool {
+        let (old, new) = if one.version < other.version { (one, other) } else { (other, one) };
+        let continues = |(all, newest): &(BTreeSet<u64>, u64)| {
+            let is_next = match (&old.schedule, &new.schedule) {
+                (Some(then), Some(now)) if !new.outline.schedules.is_empty() => then == now,
+                _ => *newest == old.params_hash,
+            };
+            is_next && !all.contains(&new.params_hash)
+        };
+        old.vars_hash == new.vars_hash
+            && (old.params_hash == new.params_hash
+                || self.0.get(&(old.version, old.vars_hash)).is_some_and(continues))
+    }
+}
+
 /// Returns the first run of each run's chain of reruns. The runs must be sorted oldest first.
-pub(super) fn originals(runs: &[RunRecord]) -> Vec<&RunRecord> {
+pub(crate) fn originals(runs: &[RunRecord]) -> Vec<&RunRecord> {
     let mut known = BTreeMap::new();
     let all = runs.iter().map(|run| {
         let original = run.rerun_of.and_then(|of| known.get(&of).copied()).unwrap_or(run);

@@ -24,7 +24,7 @@ pub(crate) mod child;
 pub(crate) mod concurrency;
 pub(crate) mod connection;
 pub(crate) mod date;
-mod date_parts;
+pub(crate) mod date_parts;
 pub(crate) mod date_record;
 pub(crate) mod effect;
 pub(crate) mod exit;

@@ -4,6 +4,7 @@
 //! [`RunRecord`]s of the dates that it needs, and gives the same answer on every node.
 
 mod gate;
+mod last_run;
 mod previous;
 mod staleness;
 mod timetable;
@@ -21,9 +22,10 @@ use quorate_expression::{Window, Zone};
 use crate::state::State;
 use crate::state::log_time::Reset;
 use crate::types::date::Date;
+use crate::types::date_parts::originals;
 use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, RunId, UnixMs};
-use crate::types::run::{ArchivedRun, Run};
+use crate::types::run::{ArchivedRun, Run, RunEnd};
 pub use gate::{PlannedDates, Reader};
 pub use previous::SKIPPED_DATES_MAX;
 use timetable::Timetable;
@@ -207,6 +209,26 @@ impl<'a> Dates<'a> {
         limit: usize,
     ) -> Result<Vec<Date>, String> {
         self.fold(workflow, range, limit, false)
+    }
+
+    /// Lists the later runs that have done the work of a sub-workflow run or are doing it, also for
+    /// another namespace. Each comes with whether it is a rerun of that run.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    #[doc(hidden)]
+    pub fn repeats_of_call(&self, call: &ArchivedRun) -> Result<Vec<(RunId, bool)>, String> {
+        let mut found = self.fold(&call.run.workflow, instant(call.run.logical_time), 1, true)?;
+        let Some(date) = found.pop().map(|date| date.like(call.id)) else { return Ok(Vec::new()) };
+        let later = date.runs.iter().zip(originals(&date.runs)).filter(|(run, _)| {
+            run.created.index > call.run.created.index
+                && run
+                    .sibling_call
+                    .is_none_or(|it| call.run.parent.iter().all(|own| own.task.run != it.run))
+                && run.ended.is_none_or(|(end, _)| end == RunEnd::Succeeded)
+        });
+        Ok(later.map(|(run, original)| (run.run, original.run == call.id)).collect())
     }
 
     /// Like [`with_runs`](Self::with_runs). `with_calls` adds the calls from other namespaces.

@@ -1,5 +1,6 @@
 //! Looks up the dates in the windows of wait tasks.
 
+use super::last_run::{self, Order};
 use super::{Dates, PAGE_DATES, PREVIOUS, instant};
 use crate::apply::command::{BeginWait, Command, RefreshWait};
 use crate::format::{FormatVersion, Since};
@@ -8,7 +9,7 @@ use crate::types::date::{Date, DateState};
 use crate::types::id::{Name, TaskId, UnixMs};
 use crate::types::task::TaskEnd;
 use crate::types::wait::{DependencyWindow, Lookup, ObservedRun, Progress};
-use crate::types::workflow::{Dependency, ExpectedResult, Term};
+use crate::types::workflow::{DecidedBy, Dependency, ExpectedResult, Term};
 
 /// A planning pass looks up no further wait after it has read this many records.
 const PASS_RECORDS_MAX: usize = 2_000;
@@ -37,13 +38,14 @@ pub(super) struct Probe<'a> {
 pub(super) struct Finding {
     seen: Option<ObservedRun>,
     lookup: Lookup,
+    order: Order,
     pub(super) at: UnixMs,
     pub(super) state: DateState,
 }
 
 impl Finding {
     fn without_run(lookup: Lookup, at: UnixMs) -> Self {
-        Self { seen: None, lookup, at, state: DateState::Missing }
+        Self { seen: None, lookup, order: Order::default(), at, state: DateState::Missing }
     }
 
     fn holds(&self) -> Option<bool> {
@@ -172,7 +174,7 @@ impl Dates<'_> {
         Ok(found)
     }
 
-    /// Judges the date with the most recently started run. An incomplete date counts only if there
+    /// Judges the date with the latest run. An incomplete date counts only if there
     /// is no other, so that trying out one task does not block a day that has succeeded.
     fn latest_date(
         &self,
@@ -180,15 +182,17 @@ impl Dates<'_> {
         wanted: &Dependency,
         window: &DependencyWindow,
     ) -> Result<Finding, String> {
-        let rank = |Finding { seen, lookup, .. }| {
-            seen.map(|seen| (!matches!(lookup, Lookup::Lacks(_)), seen.started))
-        };
-        let mut best = Finding::without_run(Lookup::None, window.from);
+        let rank =
+            |it: &Finding, index| it.seen.map(|_| (!matches!(it.lookup, Lookup::Lacks(_)), index));
+        let mut best = [Finding::without_run(Lookup::None, window.from); 2];
         self.scan(&wanted.workflow, window.from..window.to, false, |date| {
-            let found = waiter.judge(wanted, &waiter.view(wanted, date));
-            best = found.filter(|&found| rank(found) > rank(best)).unwrap_or(best);
+            let Some(found) = waiter.judge(wanted, &waiter.view(wanted, date)) else { return };
+            let best = &mut best[usize::from(found.order.is_scheduled)];
+            if rank(&found, found.order.last) > rank(best, best.order.last) {
+                *best = found;
+            }
         })?;
-        Ok(best)
+        Ok(std::cmp::max_by_key(best[0], best[1], |it| rank(it, it.order.first)))
     }
 
     /// Judges every scheduled time, and reports a failure or else the earliest open date. A probe
@@ -254,15 +258,13 @@ impl Dates<'_> {
 
 /// Returns whether a date has the expected result, with the run that is responsible.
 fn judge(wanted: &Dependency, date: &Date) -> Finding {
+    if *wanted.decided_by != DecidedBy::Date {
+        return judge_last_run(wanted, date);
+    }
     let at = date.at;
     let Some(newest) = date.newest() else { return Finding::without_run(Lookup::Lacks(at), at) };
     let is_lenient = wanted.window == PREVIOUS;
     let (state, run) = match wanted.task.as_ref().map(|id| date.task(id.as_str())) {
-        None if *wanted.by_run => match newest.ended {
-            None => (DateState::Running, None),
-            Some((crate::types::run::RunEnd::Succeeded, _)) => (DateState::Succeeded, None),
-            Some(_) => (DateState::Failed, None),
-        },
         None => {
             let failed = date.tasks().find(|(_, task)| task.state == DateState::Failed);
             let failed = failed.filter(|_| date.state == DateState::Failed);
@@ -272,7 +274,13 @@ fn judge(wanted: &Dependency, date: &Date) -> Finding {
         Some(None) => {
             let (run, started) = (newest.run, newest.created.index);
             let seen = Some(ObservedRun { run, started, holds: Some(is_lenient) });
-            return Finding { seen, lookup: Lookup::Done, at, state: DateState::Incomplete };
+            return Finding {
+                seen,
+                lookup: Lookup::Done,
+                order: Order::by_start(started),
+                at,
+                state: DateState::Incomplete,
+            };
         }
         Some(Some(task)) => match task.end {
             None | Some(TaskEnd::Succeeded | TaskEnd::Disabled) => (task.state, task.run),
@@ -293,5 +301,22 @@ fn judge(wanted: &Dependency, date: &Date) -> Finding {
     let (run, started) = (run.unwrap_or(newest.run), newest.created.index);
     // A task that never ran leaves a date with runs incomplete.
     let state = if state == DateState::Missing { DateState::Incomplete } else { state };
-    Finding { seen: Some(ObservedRun { run, started, holds }), lookup, at, state }
+    Finding {
+        seen: Some(ObservedRun { run, started, holds }),
+        lookup,
+        order: Order::by_start(started),
+        at,
+        state,
+    }
+}
+
+fn judge_last_run(wanted: &Dependency, date: &Date) -> Finding {
+    let Some((run, state)) = last_run::find(wanted, date) else {
+        return Finding::without_run(Lookup::Lacks(date.at), date.at);
+    };
+    let holds =
+        (state != DateState::Running).then(|| wanted.wanted.is_met(state == DateState::Succeeded));
+    let seen = Some(ObservedRun { run: run.run, started: run.created.index, holds });
+    let order = Order::of(run, date);
+    Finding { seen, lookup: Lookup::Done, order, at: date.at, state }
 }

@@ -67,7 +67,8 @@ pub use schedule::{
 };
 pub use trigger::{EventSource, TriggerDefinition};
 pub use wait::{
-    Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, SENSOR_KIND, TERMS_MAX, Term, Wait,
+    DecidedBy, Dependency, ExpectedResult, Node, OnWaitTimeout, Poll, SENSOR_KIND, TERMS_MAX, Term,
+    Wait,
 };
 pub use workspace::{INPUTS_MAX, Input, PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec};
 

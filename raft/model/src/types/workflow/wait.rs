@@ -78,9 +78,22 @@ pub struct Dependency {
     /// dependency also ignores runs with other variables, and no partial run may bypass it.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub every_time: Since<3, bool>,
-    /// Whether the result of a date's newest run counts by itself, even if that run left out tasks.
+    /// Whose result counts.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub by_run: Since<4, bool>,
+    pub decided_by: Since<4, DecidedBy>,
+}
+
+/// The source of the result that decides a [`Dependency`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum DecidedBy {
+    /// All runs of a date together.
+    #[default]
+    Date,
+    /// The run that ended last, even if it left out tasks.
+    LastRun,
+    /// The same, among the runs that reached the awaited task.
+    LastRunOfTask,
 }
 
 /// The expected result of a run or task.
