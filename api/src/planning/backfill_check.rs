@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::command::{BackfillSegment, StartRun, WorkflowSource};
+use quorate_model::command::{BackfillSegment, StartBackfill, StartRun, WorkflowSource};
 use quorate_model::plan::Reader;
-use quorate_model::{BackfillId, DateState, Gap, RunId, Trigger};
+use quorate_model::{BackfillId, DateState, Gap, Name, RunId, Trigger};
 use quorate_wire::error::ValidationIssue;
 
 use super::date_check::{default_for_event, guest_warning, off_schedule};
 use super::issue::warning;
+use super::link::{Link, LinkKind};
 use crate::resource::date;
 use crate::resource::schedule::workflow_zone;
 use crate::server::request::RequestContext;
@@ -80,4 +81,45 @@ pub(crate) async fn warnings(
         )
     });
     [default, separate, active, call, gap].into_iter().flatten().collect()
+}
+
+/// Names the workflows that wait for runs which a backfill starts only through a trigger. A
+/// backfill cannot tell when those runs have ended, so it leaves their readers out.
+pub(crate) fn behind_triggers(
+    context: &RequestContext,
+    start: &StartBackfill,
+) -> Option<ValidationIssue> {
+    let of = &start.first.schedule.workflow;
+    let links: Vec<(Name, Link)> = context.app.with_state(|state| {
+        let own = state.workflows().iter().filter(|(name, _)| name.is_in(&of.namespace()));
+        let links = own.flat_map(|(name, found)| {
+            let all = Link::all(state.definition(found.latest().1.definition));
+            all.into_iter().map(|link| (name.clone(), link))
+        });
+        links.collect()
+    });
+    let (waits, starts): (Vec<_>, Vec<_>) =
+        links.iter().partition(|(_, link)| matches!(link.kind, LinkKind::Wait(..)));
+    let mut open = Vec::from_iter(start.dependents.iter().map(|it| &it.schedule.workflow));
+    open.push(of);
+    let mut triggered = BTreeSet::new();
+    while let Some(upstream) = open.pop() {
+        let started = starts.iter().filter(|(_, link)| link.upstream == *upstream);
+        open.extend(started.map(|(name, _)| name).filter(|&name| triggered.insert(name)));
+    }
+    let readers = waits.iter().filter(|(name, link)| {
+        triggered.contains(&link.upstream)
+            && !triggered.contains(name)
+            && context.caller.may_read(name)
+    });
+    let names = BTreeSet::from_iter(readers.map(|(name, _)| name.as_str()));
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| {
+        let message =
+            format!("the backfill does not follow the waits for triggered runs in {names}");
+        warning(
+            message,
+            format!("afterwards, run `quorate repair {of} --downstream` for these dates"),
+        )
+    })
 }

@@ -7,6 +7,7 @@ pub(crate) mod approver;
 pub(crate) mod backfill_check;
 pub(crate) mod backfill_times;
 pub(crate) mod bypass;
+pub(crate) mod calls;
 pub(crate) mod date_check;
 pub(crate) mod deletion;
 pub(crate) mod document;

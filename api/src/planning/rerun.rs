@@ -13,10 +13,10 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::issue::{refused, warning};
-use super::latest;
 use super::outdated::{Outdated, vars_of};
 use super::params::{self, read};
 use super::safeguard::{Marks, Safeguard};
+use super::{calls, latest};
 use crate::backend::StoreError;
 use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
@@ -77,6 +77,11 @@ pub(crate) fn checked_rerun(
         let message = format!("this rerun uses version {old}, but version {newer} is the latest");
         warnings.push(warning(message, "to use it, retry with --version latest".to_owned()));
     }
+    let resumed = start.head_start.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
+    let repeated = calls::repeated_work(app, resumed.filter_map(|it| Some(it.origin?.run)))?;
+    let help = "if the work is complete, use `quorate mark-success --rerun` instead";
+    warnings.extend(repeated.into_iter().map(|message| warning(message, help.to_owned())));
+    warnings.extend(calls::without_caller(app, original)?);
     safeguard.check_marks(&marks, earlier, &start)?;
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
     plan::claim_date(&mut start, &earlier.definition, app.backend.cluster_version());

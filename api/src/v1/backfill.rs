@@ -85,6 +85,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     body.schedule = body.schedule.map(|id| write.context.caller.namespace().resolve_schedule(&id));
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
+    let has_dependents = body.dependents;
     let planned = plan(&write.context, body, &times, &settings);
     if is_dry {
         return Ok(
@@ -92,7 +93,13 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         );
     }
     let warnings = match &planned {
-        Ok(start) => backfill_check::warnings(&write.context, &start.first).await,
+        Ok(start) => {
+            let mut all = backfill_check::warnings(&write.context, &start.first).await;
+            if has_dependents {
+                all.extend(backfill_check::behind_triggers(&write.context, start));
+            }
+            all
+        }
         Err(_) => Vec::new(),
     };
     let command = planned.map(|start| Command::StartBackfill(Box::new(start)));

@@ -45,6 +45,18 @@ fn decide(leader: &Leader<'_>) {
     }
 }
 
+/// Records the settings that the ready tasks receive, as the leader does when it assigns them.
+fn record_settings(site: &Site) {
+    let (leader, workers) = (Leader(&site.bare), BTreeSet::from([site.bare.worker().0]));
+    decide(&leader);
+    let draft = leader.read(|state| plan::Draft::new(state, &workers));
+    for (command, ()) in draft.evaluate(|_, command| (command, ())) {
+        if matches!(command, Command::RecordSettings(_)) {
+            site.bare.commit(command);
+        }
+    }
+}
+
 /// Executes all tasks that can start, and returns their ids.
 fn work(site: &Site, failing: &str) -> Vec<String> {
     let (leader, worker) = (Leader(&site.bare), site.bare.worker());
@@ -211,4 +223,116 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
     }
     site.submit_form(&retry, &format!("{}&version=latest", confirmation(&plan))).await;
     assert_eq!(work(&site, ""), ["first", "each.0", "each.1"]);
+    let form = site.page(&format!("/workflows/w/run?from={run}")).await;
+    assert!(form.contains("value=\"2024-01-04T19") && form.contains("date 2024-01-05"), "{form}");
+    let page = site.page(&format!("/runs/{run}")).await;
+    assert!(page.contains("got the date 2024-01-04") && !page.contains("Repaired."), "{page}");
+}
+
+const CHILD: &str = "tasks: [{id: a, run: x}, {id: b, needs: a, run: x}]";
+
+#[tokio::test]
+async fn retry_in_an_active_run_keeps_finished_work_while_its_values_hold() {
+    let site = site(&LOOP.replace("x}]", "x}, {id: open, delay: 20d, run: x}]")).await;
+    let started = site.post("/v1/workflows/w/runs", &json!({})).await.is(201);
+    let id: RunId = started["id"].as_str().unwrap().parse().unwrap();
+    record_settings(&site);
+    work(&site, "each.1");
+    let retry = async |run: RunId, failing: &str| {
+        let done = site.post(&format!("/v1/runs/{run}/tasks/each/retry"), &json!({})).await;
+        assert!(done.status.is_success(), "{}", done.text);
+        work(&site, failing)
+    };
+    assert_eq!(retry(id, "each.1").await, ["each.1"]);
+    set_variable(&site, "yes").await;
+    assert_eq!(retry(id, "").await, ["each.0", "each.1"]);
+
+    site.post(&format!("/v1/runs/{id}/cancel"), &json!({})).await;
+    site.put_yaml("/v1/workflows/child", &[], CHILD).await.is(201);
+    let calls = "tasks: [{id: each, workflow: child}, {id: open, delay: 20d, run: x}]";
+    site.put_yaml("/v1/workflows/w", &[], calls).await;
+    let id = run(&site, json!({}), "b").await;
+    assert_eq!(retry(id, "b").await, ["b"]);
+    site.put_yaml("/v1/workflows/child", &[], &CHILD.replace("id: b", "id: fixed")).await;
+    assert_eq!(retry(id, "").await, ["a", "fixed"]);
+}
+
+#[tokio::test]
+async fn plans_say_that_a_new_version_restarts_a_sub_workflow() {
+    let site = site("tasks: [{id: each, for_each: [eu], workflow: child}]").await;
+    site.put_yaml("/v1/workflows/child", &[], CHILD).await.is(201);
+    let retry = format!("/runs/{}/retry", run(&site, json!({}), "b").await);
+    for is_new in [false, true] {
+        for path in [REPAIR, &retry] {
+            assert_eq!(site.page(path).await.contains("child has a new version"), is_new, "{path}");
+        }
+        site.put_yaml("/v1/workflows/child", &[], &format!("description: new\n{CHILD}")).await;
+    }
+}
+
+#[tokio::test]
+async fn repair_with_a_new_version_does_not_hide_a_failure_with_other_parameters() {
+    for file in [LOOP.replace("run: x", "run: z"), LOOP.replace("r: A", "r: A, added: 1")] {
+        let site = site(LOOP).await;
+        let other = run(&site, json!({}), "each.1").await;
+        let newest = run(&site, json!({"params": {"r": "B"}}), "each.1").await;
+        site.put_yaml("/v1/workflows/w", &[], &file).await;
+        site.submit_form(REPAIR, &confirmation(&site.page(REPAIR).await)).await;
+        work(&site, "");
+        assert!(site.page(&format!("/runs/{newest}")).await.contains("Repaired."));
+        assert!(!site.page(&format!("/runs/{other}")).await.contains("id=\"later\""));
+        assert!(site.page(REPAIR).await.contains(&format!("quorate retry {other}")));
+    }
+}
+
+#[tokio::test]
+async fn backfill_of_dependents_names_the_waits_behind_a_trigger() {
+    let site = site("{schedule: 0 0 * * *, run: x}").await;
+    site.put_yaml("/v1/workflows/middle", &[], "{triggers: [{workflow: w}], run: x}").await.is(201);
+    let last = "{schedule: 0 1 * * *, tasks: [{id: a, wait: {workflow: middle}}]}";
+    site.put_yaml("/v1/workflows/last", &[], last).await.is(201);
+    let body = json!({"schedule": "w", "instants": ["2024-01-05"], "dependents": true});
+    let started = site.post("/v1/backfills", &body).await.is(201);
+    assert!(started["warnings"].to_string().contains("triggered runs in last"), "{started}");
+}
+
+#[tokio::test]
+async fn plans_of_a_caller_and_of_its_sub_workflow_warn_about_each_other() {
+    let site = site("tasks: [{id: each, workflow: child}]").await;
+    site.put_yaml("/v1/workflows/child", &[], CHILD).await.is(201);
+    let parent = run(&site, json!({}), "b").await;
+    let caller = site.get(&format!("/v1/runs/{parent}/tasks/each")).await.is(200);
+    let retry = format!("/runs/{}/retry", caller["runs"][0]["run"].as_str().unwrap());
+    let plan = site.page(&retry).await;
+    assert!(plan.contains("the caller of this run stays failed"), "{plan}");
+    assert!(!site.page(REPAIR).await.contains("already run again"));
+    site.submit_form(&retry, &confirmation(&plan)).await;
+    assert_eq!(work(&site, ""), ["b"]);
+    for path in [REPAIR, &format!("/runs/{parent}/retry")] {
+        assert!(site.page(path).await.contains("child has already run again"), "{path}");
+    }
+    assert!(site.page(&retry).await.contains("has already repeated this call"));
+}
+
+#[tokio::test]
+async fn repair_warns_about_a_link_whose_distance_varies() {
+    let site = site("{schedule: 0 0 * * *, run: x}").await;
+    for (first, is_uneven) in [(-3_600, false), (-172_800, true)] {
+        let link = format!("{{relation: waits_for, workflow: w, seconds: [{first}, 0]}}");
+        let file = format!("{{schedule: 0 0 * * *, tasks: [{{id: a, run: x, links: [{link}]}}]}}");
+        site.put_yaml("/v1/workflows/reader", &[], &file).await;
+        let plan = site.page(&format!("{REPAIR}&downstream=true")).await;
+        assert_eq!(plan.contains("dates of reader and w varies"), is_uneven, "{plan}");
+    }
+}
+
+#[tokio::test]
+async fn retry_warns_if_a_later_run_got_further() {
+    let site = site(CHILD).await;
+    let retry = format!("/runs/{}/retry", run(&site, json!({}), "a").await);
+    let plan = site.page(&retry).await;
+    assert!(!plan.contains("has completed task"), "{plan}");
+    site.submit_form(&retry, &confirmation(&plan)).await;
+    assert_eq!(work(&site, "b"), ["a", "b"]);
+    assert!(site.page(&retry).await.contains("has completed task a since"));
 }

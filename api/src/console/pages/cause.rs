@@ -126,7 +126,16 @@ impl Lineage {
     /// run that is still active, or else reruns the outermost one.
     pub(super) fn retry<'a>(&self, context: &'a PageContext, task: &Name) -> Action<'a> {
         let mut task = task;
-        for run in &self.0 {
+        for (level, run) in self.0.iter().enumerate() {
+            if !run.state.is_final() && level > 0 {
+                return Action::task(
+                    context,
+                    &run.id,
+                    task,
+                    "Retry",
+                    "Retries all failures of the loop or sub-workflow in this run. Work that succeeded runs again only if its values or its version have changed.",
+                );
+            }
             if !run.state.is_final() {
                 return Action::task(
                     context,

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use quorate_expression::Zone;
 use quorate_model::{RunId, UNSAVED_VERSION};
 use quorate_wire::page::Page;
 use quorate_wire::view::{DateView, RunState, RunView};
@@ -21,6 +22,8 @@ pub(super) struct LaterRun {
     /// The parameters with other values. A date does not compare them across versions, so the
     /// later run may have done other work.
     other_params: Vec<String>,
+    /// The later run's name for the date, if its time zone gives another one.
+    other_date: Option<String>,
 }
 
 impl HtmlSafe for LaterRun {}
@@ -51,8 +54,15 @@ impl LaterRun {
                 .is_some_and(|it| it != *value)
         });
         let other_params = other.map(|(name, _)| name.clone()).collect();
-        Some(Self { id, is_active: !later.state.is_final(), other_params })
+        let other_date = Some(local_date(&later)).filter(|date| *date != local_date(root));
+        Some(Self { id, is_active: !later.state.is_final(), other_params, other_date })
     }
+}
+
+/// Returns the logical date as the run's tasks got it.
+pub(super) fn local_date(run: &RunView) -> String {
+    let zone = run.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+    zone.date_time(run.logical_time.0.0)
 }
 
 fn has_failed(run: &RunView) -> bool {

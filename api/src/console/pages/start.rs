@@ -13,6 +13,7 @@ use quorate_wire::view::{RunView, Started, WorkflowView};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
+use super::later::local_date;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
@@ -36,6 +37,7 @@ struct StartPage<'a> {
     workflow: &'a WorkflowView,
     fields: Vec<Field>,
     logical_time: &'a str,
+    old_date: Option<&'a str>,
     labels: &'a str,
     vars: Vec<VarField>,
     /// The idempotency key, so that a double click starts only one run.
@@ -63,16 +65,19 @@ impl StartPage<'_> {
 struct Earlier {
     params: Option<Value>,
     logical_time: String,
+    /// The run's own name for its date, if the workflow's time zone has changed since.
+    old_date: Option<String>,
     labels: BTreeMap<Name, String>,
     vars: BTreeMap<Name, Value>,
 }
 
 impl Earlier {
-    async fn read(context: &PageContext) -> Result<Self, PageError> {
+    async fn read(context: &PageContext, workflow: &WorkflowView) -> Result<Self, PageError> {
         let Ok(from) = context.param("from").parse::<RunId>() else { return Ok(Self::default()) };
         let run: RunView = context.get(&format!("/v1/runs/{from}"), &[]).await?;
-        let zone = run.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+        let zone = Zone::named(&workflow.timezone).unwrap_or_default();
         let local = zone.date_time(run.logical_time.0.0);
+        let old_date = Some(local_date(&run)).filter(|old| *old != local);
         let is_exact = zone.unix_ms(&local) == Some(run.logical_time.0.0);
         let logical_time = if is_exact { local } else { run.logical_time.to_string() };
         let (mut vars, mut parent) = (run.vars, run.parent);
@@ -82,7 +87,7 @@ impl Earlier {
         {
             (vars, parent) = (above.vars.into_iter().chain(vars).collect(), above.parent);
         }
-        Ok(Self { params: run.params, logical_time, labels: run.labels, vars })
+        Ok(Self { params: run.params, logical_time, old_date, labels: run.labels, vars })
     }
 
     fn labels_text(&self) -> String {
@@ -116,7 +121,8 @@ fn one_line(value: &Value) -> String {
 /// `GET /workflows/{name}/run`. With `from`, the form is prefilled from that run.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    let (mut fields, earlier) = (fields(PARAM, &workflow.params), Earlier::read(&context).await?);
+    let (mut fields, earlier) =
+        (fields(PARAM, &workflow.params), Earlier::read(&context, &workflow).await?);
     if let Some(params) = &earlier.params {
         for field in &mut fields {
             field.value = params.get(&field.label).map(widgets::value).unwrap_or_default();
@@ -127,6 +133,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         workflow: &workflow,
         fields,
         logical_time: &earlier.logical_time,
+        old_date: earlier.old_date.as_deref(),
         labels: &earlier.labels_text(),
         vars: earlier.var_fields(&workflow),
         key: Uuid::now_v7(),
@@ -139,7 +146,7 @@ pub(crate) async fn submit(Path(name): Path<Name>, context: PageContext, form: F
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let mut fields = fields(PARAM, &workflow.params);
     let params = fill_in(&workflow, &mut fields, &form)?;
-    let earlier = Earlier::read(&context).await?;
+    let earlier = Earlier::read(&context, &workflow).await?;
     let mut vars = earlier.var_fields(&workflow);
     for var in &mut vars {
         form.one(&format!("{VAR}{}", var.name)).clone_into(&mut var.text);
@@ -171,6 +178,7 @@ pub(crate) async fn submit(Path(name): Path<Name>, context: PageContext, form: F
         workflow: &workflow,
         fields,
         logical_time: form.one("logical_time"),
+        old_date: earlier.old_date.as_deref(),
         labels: form.one("labels"),
         vars,
         key: Uuid::now_v7(),

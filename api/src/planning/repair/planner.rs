@@ -18,6 +18,7 @@ use super::artifacts::Artifacts;
 use super::scope::{Target, Workflow};
 use super::tasks::Selection;
 use super::upstream::{Release, Upstream};
+use crate::planning::calls::repeated_work;
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::{latest, params};
@@ -357,6 +358,15 @@ impl<'a> Planner<'a> {
                     format!("task {id} of {name} runs again in full, including work that succeeded")
                 }
             });
+        }
+        for (&run, tasks) in &kept.resumed {
+            let Some(old) = self.guard.app.run(run)? else { continue };
+            let child = |&at: &u32| {
+                let at = old.definition.position(definition.tasks[at as usize].id.as_str())?;
+                Some(old.run.tasks[at].children.last()?.run)
+            };
+            let calls = tasks.iter().filter_map(child);
+            self.warnings.extend(repeated_work(self.guard.app, calls)?);
         }
         for Gap { wait, workflow: upstream, local: at, state, .. } in gaps {
             let is_chosen = wait.is_some_and(|at| selection.chosen.contains_key(&(at as usize)));

@@ -23,6 +23,9 @@ use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::RequestContext;
 
+/// The seconds by which clock changes alone can vary the distance between two linked dates.
+const CLOCK_CHANGES: u32 = 2 * 3_600;
+
 /// The latest version of a workflow.
 pub(super) struct Workflow {
     pub(super) name: Name,
@@ -207,6 +210,11 @@ impl Scope {
                 let is_unknown =
                     || link.read().is_none() && other.is_none_or(|it| repeated.contains_key(it));
                 let target = other.map_or("a workflow that its code chooses", Name::as_str);
+                let is_uneven = || {
+                    link.seconds.is_some_and(|(first, last)| first.abs_diff(last) > CLOCK_CHANGES)
+                        && repeated.contains_key(name)
+                        && other.is_some_and(|it| repeated.contains_key(it))
+                };
                 match link.relation {
                     Relation::Starts if runs() => {
                         let rest =
@@ -218,6 +226,11 @@ impl Scope {
                     Relation::WaitsFor if is_unknown() => warnings.push(format!(
                         "task {id} of {name} waits for {target}, on dates that this plan cannot \
                          follow; if they are affected, repair {name} with --task {id}"
+                    )),
+                    Relation::WaitsFor | Relation::StartedBy if is_uneven() => warnings.push(format!(
+                        "the distance between the dates of {name} and {target} varies, so this plan \
+                         may repeat dates that read nothing new; to avoid that, repair each \
+                         workflow by itself"
                     )),
                     Relation::Starts | Relation::WaitsFor | Relation::StartedBy => {}
                 }

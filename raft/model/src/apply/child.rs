@@ -124,10 +124,11 @@ fn once_only(state: &State, run: &Run) -> Option<OnceOnly> {
     }
     let tasks = || run.tasks.iter().zip(&state.definition(run.definition).tasks);
     let is_lost = tasks().any(|(task, spec)| task.is_lost(spec));
-    // A reused task may stand for such work in an earlier run.
     let has_any = tasks().any(|(task, spec)| {
-        let has_begun = spec.on_lost != OnLost::Retry && task.attempts_begun.0 > 0;
-        has_begun || task.origin.is_some() || task.once_only().is_some()
+        let has_begun = task.attempts_begun.0 > 0 || task.origin.is_some();
+        // A reused loop or call may stand for such work in an earlier run.
+        let may_hold = task.origin.is_some() && spec.can_reuse_results();
+        (has_begun && spec.on_lost != OnLost::Retry) || may_hold || task.once_only().is_some()
     });
     (is_lost || has_any).then_some(OnceOnly { version: run.version, is_lost })
 }

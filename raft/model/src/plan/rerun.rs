@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::expression::last_attempt;
 use crate::apply::command::{ChildWork, StartChild, StartRun, WorkflowSource};
-use crate::format::Since;
+use crate::format::{FormatVersion, Since};
 use crate::state::{State, trigger_rule};
-use crate::types::child::COLLECTED_BYTES_MAX;
-use crate::types::id::{Json, RunId};
-use crate::types::received::Received;
+use crate::types::child::{COLLECTED_BYTES_MAX, Child};
+use crate::types::id::{Json, RunId, TaskId};
+use crate::types::received::{Received, digest};
 use crate::types::reuse::{Origin, ReusedTask, ReusedTasks};
 use crate::types::run::{ArchivedRun, RunEnd, Trigger};
-use crate::types::task::{TaskEnd, TaskStatus};
+use crate::types::task::{ManualAction, TaskEnd, TaskStatus};
 use crate::types::workflow::{Action, Definition, DefinitionId, Graph};
 
 /// The part of a finished run to rerun. Tasks are identified by position.
@@ -190,6 +190,7 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let found = state.task(start.task).ok()?;
     let attempt = found.children.last().filter(|_| found.once_only().is_some());
     let is_once_only = attempt.is_some();
+    let attempt = attempt.or_else(|| retried_child(state, start.task));
     let run = attempt.map(|child| child.run).or_else(|| found.origin.map(|origin| origin.run))?;
     let ChildWork::Workflow { version, env, .. } = &start.work else {
         return Some(PartialRun { run, executes: None, is_once_only });
@@ -201,6 +202,33 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
         state.version_definition(&call.workflow, *version)?.called_by(task, env).ok()?;
     let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
     Some(PartialRun { run, executes, is_once_only })
+}
+
+/// Returns the child run after which a user has retried a task, if its values are still the same.
+fn retried_child(state: &State, id: TaskId) -> Option<&Child> {
+    let (task, spec) = (state.task(id).ok()?, state.task_definition(id).ok()?);
+    let (run, child) = (state.runs().get(&id.run)?, task.children.last()?);
+    let is_retried = task.decision.as_ref().is_some_and(|decision| {
+        decision.verdict == ManualAction::Retry && decision.mark.index > child.begun.index
+    });
+    let has_new_result = |&need: &u32| {
+        let ended = run.tasks.get(need as usize).and_then(|it| it.ended);
+        ended.is_some_and(|ended| ended.index > child.begun.index)
+    };
+    let namespace = &state.definition(run.definition).namespace;
+    let is_current = |received: &Received| {
+        !received.is_partial
+            && received.digests.iter().all(|(kind, name, then)| {
+                let all = state.settings(*kind);
+                digest(namespace.setting(&all, name.as_str()).map(|it| it.1)) == *then
+            })
+    };
+    // Earlier formats do not record what a child run has received.
+    let can_resume = is_retried
+        && state.cluster_version() >= FormatVersion::V4
+        && !spec.needs.iter().any(has_new_result)
+        && child.received.as_deref().is_none_or(is_current);
+    can_resume.then_some(child)
 }
 
 /// Marks the successful work of an earlier child run as reused, provided that its inputs are
