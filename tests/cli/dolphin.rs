@@ -126,10 +126,14 @@ fn dependent_task_follows_the_runs_of_its_period() {
 
     let failed = submit(&user, &format!("conditions -p prepare_exit=1 {}", on(2)));
     assert!(outcome(&user, &failed).starts_with("failed"));
-    assert_outcomes(
-        &user,
-        &[(&format!("waiter {}", on(3)), "failed wait:failed go:upstream_failed")],
-    );
+    // From 3.2.2, a run that never reached the awaited task does not count.
+    let waiting = submit(&user, &format!("waiter {}", on(3)));
+    assert_outcomes(&user, &[(&format!("switch {}", on(3)), skipped)]);
+    user.run(&format!("quorate why {waiting}"))
+        .exits(0)
+        .prints("waiting for publish in conditions");
+    assert_outcomes(&user, &[(&format!("conditions {}", on(2)), "succeeded repair:skipped")]);
+    assert_eq!(outcome(&user, &waiting), "succeeded");
 }
 
 #[test]

@@ -30,6 +30,9 @@ const SCRIPTS: &str = "scripts/";
 const UNDECLARED_TIME: &str =
     "in a complement, only a global parameter can have a time placeholder; declare it as global";
 
+const STAYS_TEXT: &str = "a script would get its quotes, escapes or commands as text; send the final \
+    value, and quote the parameter in the script";
+
 /// The meaning of a given value.
 enum Meaning {
     /// The same as the default of the parameter.
@@ -98,10 +101,7 @@ pub(super) async fn read(
             return Err(refuse("a run stores its parameters unencrypted; use a secret"));
         }
         if view.tasks.iter().any(|task| live::would_interpret(&task.params, &name, &value)) {
-            return Err(refuse(
-                "a script would get its quotes, escapes or commands as text; send the final value, \
-                 and quote the parameter in the script",
-            ));
+            return Err(refuse(STAYS_TEXT));
         }
         let default = declared.and_then(|param| param.default.as_ref());
         let value = evaluate(call, workflow, value, default, at).await;
