@@ -89,7 +89,7 @@ async fn origins(
     Ok(origins)
 }
 
-/// Lists the tasks of a run. Those that `execute-task` has left out keep their earlier failure.
+/// Lists the tasks of a run. A task that `execute-task` has left out keeps its earlier failure.
 async fn with_earlier_results(call: &Call, run: &RunView) -> Result<Vec<TaskView>> {
     let repeated =
         |run: &RunView| Some(run.retry.as_ref().filter(|it| it.reason == "EXECUTE_TASK")?.of);

@@ -200,8 +200,8 @@ fn definition(secrets: Map, script: String) -> Map {
     Map::new().with("env", secrets.with(SCRIPT, escape(&script))).with("setup", SETUP)
 }
 
-/// Declares the environments that no task names, because a start can select any. Those with a
-/// password are left out, since each would need a secret in every namespace.
+/// Declares the environments that no task names, because a start can select any. An environment
+/// with a password is left out, since it would need a secret in every namespace.
 pub(super) fn declare_unused(installation: &Installation, shared: &mut Shared<'_>) {
     for (code, found) in &installation.environments {
         let mut has_password = false;

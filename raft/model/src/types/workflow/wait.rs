@@ -78,7 +78,7 @@ pub struct Dependency {
     /// dependency also ignores runs with other variables, and no partial run may bypass it.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub every_time: Since<3, bool>,
-    /// Whose result counts.
+    /// Whether the whole date or only its last run decides the dependency.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub decided_by: Since<4, DecidedBy>,
 }
