@@ -1,6 +1,6 @@
 //! Warns about script injection: values that are interpolated into a script and could run as code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_expression::{is_template, references, words};
 use quorate_model::Name;
@@ -10,9 +10,39 @@ use serde_json::Value;
 use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::exposure::{Exposure, strings_at};
 use crate::name;
+use crate::parts::Parts;
 use crate::reference::{Reference, Root, references_in};
 use crate::section::Reader;
 use crate::template::{Scope, Template};
+
+/// How a script protects its values. Reading this once keeps the check of a long script linear.
+#[derive(Debug)]
+pub(crate) struct Quoting {
+    is_shell: bool,
+    /// The references that appear without `shell_quote`. `None` if quoting protects nothing.
+    unquoted: Option<BTreeSet<String>>,
+}
+
+impl Quoting {
+    fn of(task: Option<&TaskDefinition>, script: &str) -> Self {
+        let is_shell = is_given_to_a_shell(task);
+        let unquoted = || {
+            let rest = words::without_quoted(script).replace("${{}}", "x").replace("${%%}", "x");
+            let Parts { names, faults, .. } = Parts::of(&rest, false);
+            let is_complete = faults.iter().all(|fault| fault.block.is_some());
+            let found = references_in(names, &rest).into_iter();
+            is_complete.then(|| found.map(|reference| reference.text).collect())
+        };
+        Self { is_shell, unquoted: is_shell.then(unquoted).flatten() }
+    }
+
+    fn protects(&self, reference: &Reference) -> bool {
+        let names = [&reference.text, &reference.root];
+        self.unquoted
+            .as_ref()
+            .is_some_and(|unquoted| !names.iter().any(|&it| unquoted.contains(it)))
+    }
+}
 
 /// Warns about an untrusted value in a script, unless it is shell-quoted.
 pub(crate) fn check(
@@ -23,13 +53,14 @@ pub(crate) fn check(
     task: usize,
 ) {
     let task = scope.tasks.get(task);
-    let (text, is_shell) = (&reference.text, is_given_to_a_shell(task));
-    let is_untrusted = can_inject(scope.params, reference) || is_open_item(task, &reference.root);
-    let unquoted = || template.unquoted.get_or_init(|| words::without_quoted(template.text));
-    let is_quoted = || is_shell && !unquoted().contains(text.as_str());
-    if !is_untrusted || is_quoted() {
+    if !can_inject(scope.params, reference) && !is_open_item(task, &reference.root) {
         return;
     }
+    let quoting = template.quoting.get_or_init(|| Quoting::of(task, template.text));
+    if quoting.protects(reference) {
+        return;
+    }
+    let (text, is_shell) = (&reference.text, quoting.is_shell);
     let field = reference.fields.last().map_or("value", String::as_str);
     let variable = name::variable_for(field);
     let message =
@@ -64,12 +95,11 @@ pub fn pasted_value(definition: &Definition) -> Option<String> {
 }
 
 fn pasted_into(definition: &Definition, task: &TaskDefinition, script: &str) -> Option<String> {
-    let is_shell = is_given_to_a_shell(Some(task));
-    let unquoted = if is_shell { words::without_quoted(script) } else { script.to_owned() };
+    let quoting = Quoting::of(Some(task), script);
     let all = references_in(references(script).unwrap_or_default(), script);
     let found = all.iter().find(|one| {
         (can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))
-            && (!is_shell || unquoted.contains(one.text.as_str()))
+            && !quoting.protects(one)
     })?;
     Some(format!("the value of `{}` is inserted into the script of {}", found.text, task.id))
 }
@@ -120,5 +150,29 @@ fn can_inject(params: &BTreeMap<Name, Param>, reference: &Reference) -> bool {
         Some(Root::Env | Root::Params | Root::Tasks) => !is_state,
         Some(Root::Workflow) => reference.fields.first().is_some_and(|field| field == "labels"),
         Some(Root::Run | Root::Secrets) | None => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_is_safe_only_if_each_use_is_quoted() {
+        for (rest, is_safe) in [
+            ("", true),
+            ("# prints params.a", true),
+            ("${% set b = params.a | shell_quote %}", true),
+            ("${{ params.a }}", false),
+            ("${{ params['a'] }}", false),
+            ("\"${{ params.a | shell_quote }}\"", false),
+            ("${% set b = params['a'] %}${{ b }}", false),
+        ] {
+            let script = format!("echo ${{{{ params.a | shell_quote }}}} {rest}");
+            let text = format!("params: {{a: x}}\ntasks:\n  - id: t\n    run: |\n      {script}\n");
+            let warnings = crate::parse(&text, Some("w")).unwrap().warnings;
+            let warns = warnings.iter().any(|found| found.code == Code::ScriptInjection);
+            assert_eq!(warns, !is_safe, "{script}");
+        }
     }
 }

@@ -45,8 +45,8 @@ pub(crate) struct Template<'n> {
     node: &'n Node<'n>,
     pub(crate) pointer: String,
     pub(crate) role: Role,
-    /// The parts of the template that are not shell-quoted. Computed on first use.
-    pub(crate) unquoted: OnceCell<String>,
+    /// Computed on first use.
+    pub(crate) quoting: OnceCell<injection::Quoting>,
 }
 
 /// Where a template is used. Task-level variants hold the task's index.
@@ -245,7 +245,7 @@ fn span_of_error(reader: &Reader<'_>, template: &Template<'_>, error: &SyntaxErr
 impl<'n> Template<'n> {
     fn new(item: &Item<'n, '_>, text: &'n str, role: Role) -> Self {
         let (node, pointer) = (item.node, item.path.to_string());
-        Self { text, node, pointer, role, unquoted: OnceCell::new() }
+        Self { text, node, pointer, role, quoting: OnceCell::new() }
     }
 
     fn is_condition(&self) -> bool {
