@@ -22,7 +22,9 @@ use quorate_worker::{Servers, Worker, WorkerOptions, file_limit};
 
 use super::{shutdown, systemd};
 use crate::commands::credential_file;
-use crate::daemon::config::{Config, Overrides, ServerFlags, WorkerFlags, check_drain_timeout};
+use crate::daemon::config::{
+    Config, Overrides, ServerFlags, WorkerFlags, check_drain_timeout, check_slots,
+};
 use crate::daemon::{Server, StartError, cluster_key};
 
 /// Arguments of `quorate server`.
@@ -194,6 +196,7 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     config.remote().check().map_err(|why| Failure::new(Exit::Usage, why))?;
     let drain_timeout = config.drain_timeout;
     check_drain_timeout(drain_timeout).map_err(|why| Failure::new(Exit::Usage, why))?;
+    check_slots(config.slots).map_err(|why| Failure::new(Exit::Usage, why))?;
     let hidden = config.hide.iter().chain(&config.cluster_key).chain(&args.credential);
     let resources = capacity::offered(config.cpu, config.memory);
     let profile =

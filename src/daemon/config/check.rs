@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_api::ExternalUrl;
+use quorate_model::command::SLOTS_MAX;
 use quorate_model::workflow::TaskDefinition;
 use quorate_raft::DiskUsage;
 
@@ -125,6 +126,7 @@ impl Config {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;
         }
         check_drain_timeout(self.drain_timeout)?;
+        check_slots(self.slots.filter(|_| self.worker))?;
         super::retention::check(&self.retention())?;
         super::retention::check_scrub(self)?;
         if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&self.backup_every) {
@@ -179,6 +181,18 @@ fn check_url(flag: &str, text: &str, example: &str) -> Result<(), String> {
 pub(crate) fn check_drain_timeout(timeout: Option<Duration>) -> Result<(), String> {
     match timeout.filter(|timeout| *timeout > DRAIN_TIMEOUT_MAX) {
         Some(timeout) => Err(format!("--drain-timeout {timeout:?} is too long; the maximum is 7d")),
+        None => Ok(()),
+    }
+}
+
+/// Checks that the cluster would accept a worker with this many slots.
+///
+/// # Errors
+///
+/// Fails if the number is out of range.
+pub(crate) fn check_slots(slots: Option<u32>) -> Result<(), String> {
+    match slots.filter(|slots| !(1..=SLOTS_MAX).contains(slots)) {
+        Some(slots) => Err(format!("--slots {slots} is not between 1 and {SLOTS_MAX}")),
         None => Ok(()),
     }
 }

@@ -26,7 +26,7 @@ use quorate_server::keyring::KeySource;
 use quorate_worker::isolation::{EVERY_NAMESPACE, Policy};
 use quorate_worker::{WorkerOptions, remote};
 
-pub(crate) use check::check_drain_timeout;
+pub(crate) use check::{check_drain_timeout, check_slots};
 pub(crate) use flags::{ServerFlags, WorkerFlags};
 use retention::{Age, LogSize};
 use setting::Scope;
@@ -92,6 +92,7 @@ impl Overrides {
             // A laptop is often nine tenths full.
             config.min_free_disk.get_or_insert(DiskUsage::MIN_FREE_FLOOR);
         }
+        config.worker &= config.slots != Some(0);
         if let Some(url) = &mut config.external_url {
             url.truncate(url.trim_end_matches('/').len());
         }

@@ -96,6 +96,12 @@ fn rejects_a_lease_below_the_minimum() {
 }
 
 #[test]
+fn server_without_slots_has_no_worker() {
+    assert!(merge("", &[], &["--slots=1"]).complete().unwrap().worker);
+    assert!(!merge("", &[], &["--slots=0"]).complete().unwrap().worker);
+}
+
+#[test]
 fn durations_take_days_but_not_months() {
     assert_eq!("1d 1h".parse::<Span>().ok(), Some(Span(Duration::from_secs(25 * 3_600))));
     assert!("1 month".parse::<Span>().is_err());
@@ -114,6 +120,7 @@ fn out_of_range_settings_are_refused_by_name() {
         ("disconnect_grace = '25h'", "use 24h or less"),
         ("drain_timeout = '8d'", "--drain-timeout"),
         ("backup_every = '0s'", "--backup-every"),
+        ("slots = 10001", "--slots 10001"),
         ("backup_keep = 0", "--backup-keep"),
         ("min_free_disk = '63Mi'", "use 64Mi or more"),
         ("max_live_runs = 0", "--max-live-runs"),
