@@ -17,3 +17,8 @@ export QUORATE_TEST_PYDS=$QUORATE_CI_TOOLS/pyds/bin/python
 export QUORATE_TEST_QEMU=$QUORATE_CI_TOOLS/qemu/bin/qemu-execve-aarch64
 export QUORATE_TEST_SPARK_HOME=$QUORATE_CI_TOOLS/spark/pyspark
 export QUORATE_TEST_UV=$QUORATE_CI_TOOLS/uv/bin/uv
+
+# A version manager's `python3` is a script that takes ten times as long to start as Python itself.
+if [ "$(head -c 2 "$(command -v python3)" 2>/dev/null)" = '#!' ]; then
+    PATH=$(python3 -c 'import os, sys; print(os.path.dirname(sys.executable))'):$PATH
+fi

@@ -49,7 +49,7 @@ const FOCUS_VISIBLE: &str = "(at => { \
      })(document.activeElement)";
 
 /// Headless, and without background network traffic.
-const FLAGS: [&str; 8] = [
+const FLAGS: [&str; 9] = [
     "--headless=new",
     "--no-sandbox",
     "--disable-gpu",
@@ -58,6 +58,9 @@ const FLAGS: [&str; 8] = [
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
+    // Chromium would render parts of its own window as pages, which takes a third of a short test.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,InitialWebUI,\
+     WebUIReloadButton,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
 ];
 
 /// A browser with one page open. Closed when dropped.
