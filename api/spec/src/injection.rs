@@ -27,7 +27,7 @@ impl Quoting {
     fn of(task: Option<&TaskDefinition>, script: &str) -> Self {
         let is_shell = is_given_to_a_shell(task);
         let unquoted = || {
-            let rest = words::without_quoted(script).replace("${{}}", "x").replace("${%%}", "x");
+            let rest = words::without_quoted(script).replace("${{}}", "x");
             let Parts { names, faults, .. } = Parts::of(&rest, false);
             let is_complete = faults.iter().all(|fault| fault.block.is_some());
             let found = references_in(names, &rest).into_iter();
@@ -162,7 +162,7 @@ mod tests {
         for (rest, is_safe) in [
             ("", true),
             ("# prints params.a", true),
-            ("${% set b = params.a | shell_quote %}", true),
+            ("${% set b = params.a | shell_quote %}", false),
             ("${{ params.a }}", false),
             ("${{ params['a'] }}", false),
             ("\"${{ params.a | shell_quote }}\"", false),
