@@ -229,6 +229,18 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
     assert!(page.contains("got the date 2024-01-04") && !page.contains("Repaired."), "{page}");
 }
 
+#[tokio::test]
+async fn start_form_warns_of_a_run_that_would_hide_a_failure() {
+    let site = site(LOOP).await;
+    let failed = run(&site, json!({}), "each.1").await;
+    let page = site.submit_form("/workflows/w/run", "params.r=B&logical_time=2024-01-05").await;
+    let warning = format!("run {failed} failed this date with other parameters");
+    assert!(page.text.contains(&warning), "{}: {}", page.status, page.text);
+    let link = page.text.split("class=\"button main\" href=\"").nth(1).unwrap();
+    let started = site.get(&format!("/v1{}", link.split('"').next().unwrap())).await.is(200);
+    assert_eq!(started["params"]["r"], "B");
+}
+
 const CHILD: &str = "tasks: [{id: a, run: x}, {id: b, needs: a, run: x}]";
 
 #[tokio::test]

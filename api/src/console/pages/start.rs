@@ -45,6 +45,14 @@ struct StartPage<'a> {
     problem: Option<Box<Problem>>,
 }
 
+/// The warnings of a start, which the run's own page does not have.
+#[derive(Template)]
+#[template(path = "started.html")]
+struct StartedPage<'a> {
+    context: &'a PageContext,
+    started: Started,
+}
+
 /// A variable of the workflow or of the earlier run. An empty field overrides nothing.
 struct VarField {
     name: Name,
@@ -166,6 +174,9 @@ pub(crate) async fn submit(Path(name): Path<Name>, context: PageContext, form: F
         let key = [(IDEMPOTENCY_KEY, form.one("key"))];
         let key = if form.one("key").is_empty() { &key[..0] } else { &key[..] };
         match context.console.api.send::<Started>(Method::POST, &path, key, &body).await {
+            Ok(started) if !started.warnings.is_empty() => {
+                return render(&StartedPage { context: &context, started });
+            }
             Ok(started) => return Ok(back_to(&format!("/runs/{}", started.id))),
             Err(PageError(problem)) => Some(problem),
         }
