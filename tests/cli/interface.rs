@@ -160,13 +160,12 @@ fn backfill_output_shows_logical_dates() {
     let [first, last] = ["2026-01-01 03:00:00 UTC", "2026-01-02 03:00:00 UTC"];
     let line = "quorate backfill daily --from 2026-01-01 --to 2026-01-02";
     user.run(&format!("{line} --dry-run")).exits(0).prints("LOGICAL DATE").prints(first);
-    let id = user
-        .run(line)
-        .exits(0)
+    // In Lima, these times fall on the day before.
+    let id = in_zone(&user, "America/Lima", line)
         .prints_stderr(&format!("2 logical dates: {first} to {last}"))
         .word();
     until("both dates have failed", || {
-        let shown = user.run(&format!("quorate backfill get {id}")).exits(0);
+        let shown = in_zone(&user, "America/Lima", &format!("quorate backfill get {id}"));
         shown.err.contains(&format!("failed logical date: {last}")).then_some(())
     });
     user.run("quorate backfill ls").exits(0).prints("FIRST LOGICAL DATE").prints(last);

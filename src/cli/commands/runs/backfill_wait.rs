@@ -64,10 +64,10 @@ async fn follow(client: &Client, id: BackfillId) -> anyhow::Result<BackfillView>
     }
 }
 
-/// Returns the time zone of a backfill's workflow, unless that is UTC or cannot be read.
+/// Returns the time zone of a backfill's workflow, unless it cannot be read.
 pub(super) async fn zone(client: &Client, view: &BackfillView) -> Option<String> {
     let workflow = client.workflow(view.schedule.workflow.as_str()).await.ok()?;
-    Some(workflow.timezone).filter(|zone| zone != "UTC")
+    Some(workflow.timezone)
 }
 
 pub(super) async fn report_failed_dates(client: &Client, view: &BackfillView) {
