@@ -10,7 +10,7 @@ use quorate_cli::session::exit::{Exit, Failure};
 /// The path of each command, and what to do instead.
 const COMMANDS: [(&str, &str); 10] = [
     ("demo", ON_LINUX),
-    ("run", "use a cluster: `quorate apply FOLDER`, and then `quorate submit WORKFLOW`"),
+    ("run", "try it on a cluster: `quorate submit FILE --no-save --wait`"),
     ("airflow run", "store the DAG with `quorate airflow apply`, and `quorate submit` it"),
     ("server", ON_LINUX),
     ("doctor", ON_NODE),
