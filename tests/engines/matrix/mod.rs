@@ -1,7 +1,7 @@
 //! The fault matrix: crosses each task kind with each fault, in each phase of an attempt, with and
 //! without a cancel.
 //!
-//! `table` lists the cells. All cells of one fault share a cluster, where `strike` holds each at the
+//! `table` lists the cells. Many cells of one fault share a cluster, where `strike` holds each at the
 //! gate of its phase and then injects the fault once. `oracle` judges what the work has written.
 
 pub(crate) mod backend;
@@ -24,6 +24,10 @@ use self::table::{Cell, Fault};
 /// Selects cells, as [`table::select`] describes. By default, all cells run.
 const SELECTION: &str = "QUORATE_TEST_MATRIX";
 
+/// The most cells on one cluster. Each starts five processes a second while it waits, and with the
+/// CPUs saturated, the cells cannot all reach their phases within a lease.
+const CELLS_MAX: usize = 96;
+
 /// Writes to stderr directly, because the test runner hides the output of a passing test.
 fn report(line: &str) {
     drop(std::io::stderr().write_all(format!("{line}\n").as_bytes()));
@@ -40,9 +44,13 @@ fn finished_work_is_not_repeated_and_cancelled_work_does_not_land() {
         if cells.is_empty() {
             continue;
         }
-        let began = Instant::now();
-        let Some(strike) = Strike::prepare(fault, &cells) else { return skipped() };
-        let failures = strike.run();
+        let (began, mut failures) = (Instant::now(), Vec::new());
+        let folder = stage::evidence().join(fault.name());
+        drop(std::fs::remove_dir_all(&folder));
+        for (number, batch) in cells.chunks(CELLS_MAX).enumerate() {
+            let Some(strike) = Strike::prepare(fault, batch) else { return skipped() };
+            failures.extend(strike.run(&folder.join(number.to_string())));
+        }
         failures.iter().for_each(|failure| report(failure));
         failed += failures.len();
         let (name, passed) = (fault.name(), cells.len() - failures.len());

@@ -3,6 +3,7 @@
 //! A cell that misses a gate fails, because the fault has not struck it in its phase.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use super::backend::{self, Backend};
 use super::oracle::{self, Outcome};
 use super::relay::Flow;
-use super::stage::{self, LEASE, Stage};
+use super::stage::{LEASE, Stage};
 use super::table::{Cell, Fate, Fault, Phase, System};
 use super::trial::{self, Trial};
 
@@ -54,8 +55,8 @@ impl Strike {
         Some(Self { fault, trials, processes, is_watching: false, timeline, backends, stage })
     }
 
-    /// Returns a line for each cell that fails.
-    pub(super) fn run(mut self) -> Vec<String> {
+    /// Returns a line for each cell that fails, and leaves its records in `folder`.
+    pub(super) fn run(mut self, folder: &Path) -> Vec<String> {
         // A poll times out after a minute, so the sensors start last.
         self.start_work(|cell| cell.variant.kind() != "wait");
         self.start_work(|cell| cell.variant.kind() == "wait");
@@ -71,7 +72,7 @@ impl Strike {
         self.outlast_lease();
         self.heal();
         self.settle();
-        let failures = self.judge();
+        let failures = self.judge(folder);
         self.stage.stop_workers();
         failures
     }
@@ -310,10 +311,8 @@ impl Strike {
         Outcome { effects, at_end: trial.at_end, downstream: trial.downstream.text(), task }
     }
 
-    fn judge(&self) -> Vec<String> {
-        let folder = stage::evidence().join(self.fault.name());
-        drop(fs::remove_dir_all(&folder));
-        fs::create_dir_all(&folder).unwrap();
+    fn judge(&self, folder: &Path) -> Vec<String> {
+        fs::create_dir_all(folder).unwrap();
         let (rig, mut failures) = (&self.stage.rig, Vec::new());
         for trial in &self.trials {
             let outcome = self.outcome(trial);
