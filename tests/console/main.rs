@@ -472,6 +472,7 @@ fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
     // Each theme button is shown only while the other theme is active.
     browser.click("[name=theme][value=light]");
     browser.click("[data-theme=light] [name=theme][value=dark]");
+    assert!(browser.text("[data-theme=dark] h1").starts_with("etl"));
     browser.command("Emulation.setScriptExecutionDisabled", &json!({"value": false}));
 
     browser.open(&server.url);
