@@ -486,6 +486,22 @@ fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
 }
 
 #[test]
+fn page_that_arrives_slowly_does_not_move() {
+    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    // A style sheet that is not yet cached would delay the first paint by itself.
+    browser.open(&server.url);
+    let slow = json!({"offline": false, "latency": 0, "downloadThroughput": 8_000, "uploadThroughput": -1});
+    browser.command("Network.enable", &json!({}));
+    browser.command("Network.emulateNetworkConditions", &slow);
+    let uncompressed = json!({"headers": {"Accept-Encoding": "identity"}});
+    browser.command("Network.setExtraHTTPHeaders", &uncompressed);
+    browser.open(&format!("{}/runs", server.url));
+    let (_, moved) = browser.painted();
+    // An empty list has no time that could grow wider.
+    assert!(moved <= 0.0, "the layout shifts by {moved}");
+}
+
+#[test]
 fn admin_signs_in_creates_a_token_and_signs_out() {
     let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
