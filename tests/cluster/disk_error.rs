@@ -47,7 +47,10 @@ impl Tracer {
             let ended = tracer.strace.try_wait().ok().flatten().is_some();
             let threads = fs::read_dir(format!("/proc/{pid}/task"));
             let is_traced = threads.is_ok_and(|threads| !threads.flatten().any(is_untraced));
-            (ended || is_traced).then_some(is_traced)
+            // Under load, the call can fail and end the process before any poll sees it traced.
+            let log = fs::read_to_string(&tracer.log).unwrap_or_default();
+            let has_attached = is_traced || log.contains("(INJECTED)");
+            (ended || has_attached).then_some(has_attached)
         });
         if attached == Some(true) { Ok(tracer) } else { Err("strace cannot trace here".into()) }
     }
