@@ -203,7 +203,9 @@ impl Keeper {
         self.is_stopped = false;
         let (version, containment) = (VERSION, Containment::Pidns);
         let term = self.term.filter(|(_, is_over)| !is_over).map(|(term, _)| term);
-        let abilities = quorate_model::format::Since(Some(Default::default()));
+        // Without `has_grace`, the agent takes this keeper for an old one, and keeps replacing it.
+        let abilities = r#"{"has_namespace": false, "has_landlock": false, "has_grace": true}"#;
+        let abilities = serde_json::from_str(abilities).expect("these are the fields");
         say(&agent, &KeeperEvent::Welcome { version, containment, term, abilities }, &[]);
         for (&key, held) in &self.held {
             let (memo, exit) = (held.memo.clone(), held.exit.clone());
