@@ -339,9 +339,14 @@ impl Servers {
     }
 
     async fn join(&self, address: &str) -> Start {
+        // Ask in turn, because random choices can miss the only member for a minute.
+        let mut at = self.roll(|rng| rng.index(self.names.len()));
         loop {
-            let seed = self.roll(|rng| self.names[rng.index(self.names.len())].clone());
-            let seed = format!("{seed}:{PORT}");
+            at = (at + 1) % self.names.len();
+            let seed = format!("{}:{PORT}", self.names[at]);
+            if seed == address && self.names.len() > 1 {
+                continue;
+            }
             match ask_to_join(&seed, None, address, true, JOIN_DEADLINE.max(self.lease)).await {
                 Ok(joined) => {
                     return Start::Join { node_id: joined.node, cluster_id: joined.cluster };
