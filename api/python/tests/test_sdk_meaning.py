@@ -103,6 +103,44 @@ def test_nothing_of_this_machine_is_stored_by_accident(project: Project) -> None
         assert expected or not found, value
 
 
+@pytest.mark.parametrize("offset", [-11, 1, 13])
+def test_a_branch_on_the_calendar_is_found_at_any_time_of_day(
+    project: Project, offset: int
+) -> None:
+    conditions = [
+        *(f"now.weekday() == {day}" for day in range(7)),
+        *(f"now.hour // 6 == {quarter}" for quarter in range(4)),
+        *(f"now.day == {day}" for day in (1, 15, 31)),
+    ]
+    for number, condition in enumerate(conditions):
+        source = f"""
+            import datetime as d
+            now = d.datetime.now(d.timezone(d.timedelta(hours={offset})))
+            @task
+            def show(text: str): pass
+            @workflow
+            def flow{number}(): show(str({condition}))
+        """
+        project.write(source, f"{number:02}.quorate.py")
+    found = dict(zip(conditions, findings(project, 1), strict=True))
+    assert [it for it in conditions if "the clock or on chance" not in str(found[it])] == []
+
+
+def test_ctrl_c_while_a_file_loads_prints_no_traceback(project: Project) -> None:
+    project.write("import signal, time\nnote('loads')\nos.killpg(0, signal.SIGINT)\ntime.sleep(60)")
+    done = subprocess.run(
+        [BINARY, "validate", FILE],
+        cwd=project.folder,
+        env=project.env,
+        capture_output=True,
+        text=True,
+        start_new_session=True,
+        check=False,
+    )
+    assert project.notes() == ["'loads'"]
+    assert done.returncode != 0 and "Traceback" not in done.stderr, done.stderr
+
+
 def test_a_worker_has_the_values_of_the_client_or_fails(project: Project) -> None:
     project.env["REGIONS"] = "ap"
     source = """

@@ -107,6 +107,9 @@ def time_out(*_: object) -> None:
 
 
 def main() -> None:
+    # Ctrl-C ends the CLI too, so a traceback would only follow the shell's prompt.
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
     given, output = (Path(argument).absolute() for argument in sys.argv[1:])
     path = given.parent.resolve() / given.name
     sys.argv = [str(path)]

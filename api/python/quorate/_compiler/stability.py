@@ -48,6 +48,8 @@ class Trial:
     root: Path
     shift: float = 0
     altered: frozenset[str] = frozenset()
+    # Fixed seeds make sure that a coin toss falls both ways. With 0, chance is left alone.
+    seed: int = 0
     is_quiet: bool = True
     # The arguments of `at_deploy`, by the place and the number of the call.
     fixed: dict[Any, Any] = field(default_factory=dict)
@@ -62,6 +64,7 @@ class Trial:
         if (child := os.fork()) == 0:
             try:
                 self._watch()
+                random.seed(self.seed or None)
                 state = random.getstate()
                 self.result = work(self)
                 self.has_used_clock_or_chance |= random.getstate() != state
@@ -196,23 +199,26 @@ def _looks_secret(name: str, value: str) -> bool:
     return bool(is_key or SECRET_NAME.search(name.upper()) or URL_WITH_PASSWORD.search(value))
 
 
+def _moments(year: int) -> list[datetime.datetime]:
+    """Return times that cover every weekday, each quarter of a day, and the middle and the ends of
+    a month, in any time zone. They are fixed, so the verdict does not depend on the time of day."""
+    new_year = datetime.datetime(year, 1, 1, 0, 20, tzinfo=UTC)
+    week = [new_year + datetime.timedelta(days=it) for it in range(-3, 4)]
+    return week + [new_year.replace(month=3 * it, day=15, hour=6 * it) for it in (1, 2, 3)]
+
+
 def check(first: Trial, work: Callable[[Trial], dict[str, Any]]) -> Iterator[Finding]:
     """Refuse a definition that depends on the clock, on chance or on a secret."""
 
-    def again(shift: float = 0, altered: frozenset[str] = frozenset()) -> Trial:
-        return Trial(first.root, shift, altered, fixed=first.fixed).run(work)
+    def again(shift: float = 0, altered: frozenset[str] = frozenset(), seed: int = 0) -> Trial:
+        return Trial(first.root, shift, altered, seed, fixed=first.fixed).run(work)
 
     shifts = [SHIFT]
     if first.has_used_clock_or_chance:
-        # A branch may depend on the weekday or on the ends of a month, or be a coin toss.
-        today = datetime.datetime.now(UTC).date()
-        days = [
-            *range(1, 7),
-            *((today.replace(today.year + 1, 1, 1) - today).days + it for it in (0, 1, 30)),
-        ]
-        shifts += [number * DAY + at * 9000 * (at < 6) for at, number in enumerate(days)]
-    for shift in shifts:
-        other = again(shift)
+        now = datetime.datetime.now(UTC)
+        shifts += [(it - now).total_seconds() for it in _moments(now.year + 1)]
+    for seed, shift in enumerate(shifts, 1):
+        other = again(shift, seed=seed)
         if "Err" in other.result:
             error = other.result["Err"]
             message = f"cannot tell whether the workflow depends on the clock: {error['message']}"
