@@ -151,6 +151,20 @@ fn times_are_shown_in_the_users_zone_and_json_stays_utc() {
 }
 
 #[test]
+fn backfills_and_log_searches_name_dates_in_the_workflows_zone() {
+    let _gate = Gate::light();
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let source = "timezone: Asia/Shanghai\nschedule: 30 0 30 4 *\nrun: echo loaded\n";
+    let file = user.file("day.yaml", source);
+    user.run(&format!("quorate apply {file}")).exits(0);
+    user.run("quorate backfill day --from 2026-04-30 --to 2026-04-30 --wait").exits(0);
+    for line in ["quorate backfill ls", "quorate logs -W day --grep loaded"] {
+        in_zone(&user, "Europe/Paris", line).prints("2026-04-30 00:30:00 Asia/Shanghai");
+    }
+}
+
+#[test]
 fn backfill_output_shows_logical_dates() {
     let _gate = Gate::light();
     let mut user = User::new();

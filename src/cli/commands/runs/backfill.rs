@@ -1,5 +1,6 @@
 //! `backfill`: runs a workflow for past dates.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use quorate_client::{CreateBackfillRequest, Order};
@@ -12,7 +13,7 @@ use serde_json::Value;
 use super::backfill_wait::{report_failed_dates, wait, zone};
 use super::control::ReasonArgs;
 use super::date_args::DateArgs;
-use crate::commands::workflows::schedule::{print_page, widened};
+use crate::commands::workflows::schedule::widened;
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_id, print_list, print_one};
 use crate::render::stdio::{eprint_line, stdout};
@@ -141,14 +142,13 @@ struct StartArgs {
 pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Result<Exit> {
     let (verb, SteerArgs { backfill, why, output }) = match args.verb {
         None => return start(global, args.start).await,
-        Some(BackfillVerb::Ls(LsArgs { output })) => {
-            return print_page(&output, &connect::client(global).await?.backfills().await?);
-        }
+        Some(BackfillVerb::Ls(LsArgs { output })) => return list(global, &output).await,
         Some(BackfillVerb::Get(OneArgs { backfill, output })) => {
             let client = connect::client(global).await?;
             let found = client.get_backfill(backfill).await?;
+            let row = Zoned { view: &found, zone: zone(&client, &found).await };
             let mut out = stdout();
-            print_one(&mut out, &output, &found, connect::now_ms())?;
+            print_one(&mut out, &output, &row, connect::now_ms())?;
             out.flush()?;
             if output.is_human_readable() {
                 report_failed_dates(&client, &found).await;
@@ -163,6 +163,22 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
     let accepted = client.control_backfill(backfill, verb, &why.words()).await?;
     let mut out = stdout();
     print_id(&mut out, &output, "backfill", &backfill, &accepted)?;
+    out.flush()?;
+    Ok(Exit::Done)
+}
+
+async fn list(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
+    let client = connect::client(global).await?;
+    let (page, mut zones, mut rows) = (client.backfills().await?, BTreeMap::new(), Vec::new());
+    for view in &page.items {
+        let workflow = &view.schedule.workflow;
+        if output.is_human_readable() && !zones.contains_key(workflow) {
+            zones.insert(workflow, zone(&client, view).await);
+        }
+        rows.push(Zoned { view, zone: zones.get(workflow).cloned().flatten() });
+    }
+    let mut out = stdout();
+    print_list(&mut out, output, &rows, &page, connect::now_ms())?;
     out.flush()?;
     Ok(Exit::Done)
 }
@@ -259,20 +275,44 @@ impl Item for BackfillView {
         self.id.to_string()
     }
 
+    fn cells(&self, now_ms: u64) -> Vec<Cell> {
+        Zoned { view: self, zone: None }.cells(now_ms)
+    }
+}
+
+/// A backfill, with the time zone of its workflow.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct Zoned<'a> {
+    view: &'a BackfillView,
+    #[serde(skip)]
+    zone: Option<String>,
+}
+
+impl Item for Zoned<'_> {
+    const KIND: &'static str = BackfillView::KIND;
+    const HEADINGS: &'static [&'static str] = BackfillView::HEADINGS;
+    const WIDE: usize = BackfillView::WIDE;
+
+    fn id(&self) -> String {
+        self.view.id()
+    }
+
     fn cells(&self, _: u64) -> Vec<Cell> {
+        let Self { view, zone } = self;
         vec![
-            self.id.to_string().into(),
-            self.schedule.to_string().into(),
-            Cell::state(&self.state),
-            self.succeeded.to_string().into(),
-            self.failed.to_string().into(),
-            self.live.to_string().into(),
-            self.instants.to_string().into(),
-            local_time::show(self.first).into(),
-            local_time::show(self.last).into(),
-            self.parallel.to_string().into(),
-            self.by.clone().into(),
-            self.refusal.clone().unwrap_or_else(|| self.reason.clone()).into(),
+            view.id.to_string().into(),
+            view.schedule.to_string().into(),
+            Cell::state(&view.state),
+            view.succeeded.to_string().into(),
+            view.failed.to_string().into(),
+            view.live.to_string().into(),
+            view.instants.to_string().into(),
+            local_time::logical(view.first, zone.as_deref()).into(),
+            local_time::logical(view.last, zone.as_deref()).into(),
+            view.parallel.to_string().into(),
+            view.by.clone().into(),
+            view.refusal.clone().unwrap_or_else(|| view.reason.clone()).into(),
         ]
     }
 }

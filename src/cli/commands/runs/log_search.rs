@@ -67,11 +67,12 @@ pub(super) async fn search(
         logical_before: range.end,
         ..LogSearch::default()
     };
+    let zone = client.workflow(workflow.as_str()).await.ok().map(|it| it.timezone);
     let (wanted, mut runs, mut lines) = (args.runs.unwrap_or(RUNS_DEFAULT), 0, 0);
     loop {
         search.limit = Some(wanted - runs);
         let page = client.search_logs(workflow, &search).await?;
-        page.items.iter().try_for_each(|found| print(found, style))?;
+        page.items.iter().try_for_each(|found| print(found, zone.as_deref(), style))?;
         for LogGap { run, reason } in &page.incomplete {
             eprint_warning(format_args!("run {run} was not searched completely: {reason}"));
         }
@@ -89,9 +90,9 @@ pub(super) async fn search(
     Ok(if lines == 0 { Exit::Error } else { Exit::Done })
 }
 
-fn print(found: &LogMatch, style: Style) -> io::Result<()> {
+fn print(found: &LogMatch, zone: Option<&str>, style: Style) -> io::Result<()> {
     let LogMatch { run, logical_time, task, attempt, ts, line, .. } = found;
-    let place = format!("{} {run} {task} #{attempt}", local_time::show(*logical_time));
+    let place = format!("{} {run} {task} #{attempt}", local_time::logical(*logical_time, zone));
     let text = match style {
         Style::Plain => format!("{place} | {line}"),
         Style::WithTimestamp => format!("{place} | {ts} {line}"),
