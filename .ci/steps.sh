@@ -16,7 +16,7 @@ export CARGO_TARGET_DIR=$target
 # Type checks have a folder of their own, because a build locks its folder against `cargo test`.
 lint_target=$target/lint
 
-logs=$PWD/target/ci
+logs=$PWD/target/ci${QUORATE_CI_NAME:+-${QUORATE_CI_NAME//\//-}}
 selected=()
 declare -A background=()
 
