@@ -18,8 +18,9 @@ pub(crate) const WARNING_MAX: DurationMs = DurationMs(4_000);
 /// time is lost to a restart or an election. Short leases use a shorter period.
 const WARNING: DurationMs = DurationMs(1_000);
 
-/// The longest time between two renewals of a worker that has tasks.
-pub(crate) const BUSY_INTERVAL: DurationMs = DurationMs(1_000);
+/// The longest time between two renewals, so that an outage begins with nearly a whole lease. An
+/// idle worker needs that too, because tasks may be assigned to it that it has not received yet.
+pub(crate) const RENEWAL_INTERVAL: DurationMs = DurationMs(1_000);
 
 /// A registration and its expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::keeper::{KeeperRequest, KeeperSender, LeaseGrant};
-use super::lease::{BUSY_INTERVAL, Lease, Refusal};
+use super::lease::{Lease, RENEWAL_INTERVAL, Refusal};
 use super::sys;
 use crate::sys::BootNs;
 
@@ -128,8 +128,8 @@ impl LeaseHandle {
     /// Returns the time until a grace ends, or until the lease does if there is no grace.
     pub(crate) fn time_left(&self, grace: Option<DurationMs>) -> Duration {
         let Some(Lease { deadline, span, .. }) = self.lock().latest else { return Duration::ZERO };
-        let end =
-            grace.map_or(deadline, |grace| deadline.before(span).after(grace).after(BUSY_INTERVAL));
+        let end = grace
+            .map_or(deadline, |grace| deadline.before(span).after(grace).after(RENEWAL_INTERVAL));
         end.since(sys::boottime())
     }
 

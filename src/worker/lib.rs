@@ -282,7 +282,7 @@ impl Worker {
             ready,
             shortage: shortage.clone(),
             failures,
-            counters: Arc::clone(&counters),
+            counters,
         };
         let jobs = Jobs::new(&setup, dir.clone(), engines, Arc::clone(&requests), job_env, wait);
         let (janitor, submissions) = (jobs.janitor(), jobs.services().submissions.clone());
@@ -294,7 +294,7 @@ impl Worker {
         #[rustfmt::skip]
         let session = Session {
             servers: known, profile, identity, requests, kinds, containment, isolator, machine,
-            lease_handle, outbox, logs, counters, shortage,
+            lease_handle, outbox, logs, shortage,
             commands: commands.clone(),
             leaving: is_leaving,
             release: is_released,

@@ -42,7 +42,6 @@ use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::remote::Requests;
 use super::servers::{Link, complete_order};
-use super::status::Counters;
 use super::sys;
 use crate::sys::BootNs;
 use dial::Dial;
@@ -101,8 +100,6 @@ pub(crate) struct Session {
     pub(crate) logs: Arc<Logs>,
     /// The agent's command queue.
     pub(crate) commands: mpsc::Sender<AgentCommand>,
-    /// Knows whether any attempt is running.
-    pub(crate) counters: Arc<Counters>,
     /// The containment mode, set once the keeper is ready.
     pub(crate) containment: watch::Receiver<Option<Containment>>,
     /// Knows the isolation mode, which every renewal reports.
@@ -133,7 +130,7 @@ impl Session {
             if lease.is_none() && self.revoke_and_quiesce().await.is_err() {
                 return;
             }
-            dial.is_urgent = lease.is_some() && self.counters.running() > 0;
+            dial.is_urgent = lease.is_some();
             let (address, mut link) = tokio::select! {
                 biased;
                 () = wait_until_set(&mut release) => return,
@@ -206,8 +203,7 @@ impl Session {
     }
 
     fn next_renewal(&self, renewals: &mut Renewals) -> FromWorker {
-        let is_busy = self.counters.running() > 0;
-        let (sent_at, heard) = (renewals.next(is_busy).0, renewals.heard.take());
+        let (sent_at, heard) = (renewals.next().0, renewals.heard.take());
         let isolation = Since(self.isolator.in_force());
         let kinds = Since(self.kinds.clone());
         let version = Since(Some(env!("CARGO_PKG_VERSION").to_owned()));
@@ -311,7 +307,6 @@ impl Session {
                 if let Some(urls) = start.env.get_mut(ATTEMPT_VARIABLES[0]).filter(|_| is_local) {
                     *urls = self.servers.api_urls(urls);
                 }
-                renewals.note_attempt();
                 // From now on, readers of its log wait for it to start.
                 self.logs.begin(start.dispatch.task, start.dispatch.attempt);
                 let (run, owner) = (start.dispatch.task.run, start.workflow.namespace());

@@ -29,7 +29,8 @@ use crate::works::{Result, text};
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Running workers. They stop when this is dropped.
 #[derive(Debug)]
@@ -203,7 +204,7 @@ impl Worker {
     }
 
     async fn serve(&mut self, mut link: WorkerLink, lease: Duration) -> Option<String> {
-        let (mut due, mut is_answered) = (Instant::now(), true);
+        let (mut due, mut unanswered) = (Instant::now(), None::<Instant>);
         loop {
             let message = tokio::select! {
                 biased;
@@ -212,13 +213,14 @@ impl Worker {
                 message = link.incoming.recv() => Some(message?),
             };
             match message {
-                None if !is_answered => return None,
+                None if unanswered.is_some_and(|since| since.elapsed() > lease / 5) => return None,
                 None => {
-                    (due, is_answered) = (Instant::now() + lease / 4, false);
+                    due = Instant::now() + RENEWAL_INTERVAL.min(lease / 4);
+                    unanswered.get_or_insert_with(Instant::now);
                     link.outgoing.send(self.renewal()).await.ok()?;
                 }
                 Some(ToWorker::Renewed { sent_at }) => {
-                    is_answered = true;
+                    unanswered = None;
                     self.lease_end =
                         Some(self.shared.begun + Duration::from_nanos(sent_at) + lease);
                     self.heard = Some(json!({"sent_at": sent_at, "at": self.shared.clock()}));

@@ -143,7 +143,10 @@ fn many_seeds_keep_every_promise() {
         while let Some(seed) = take() {
             match run(seed) {
                 Ok(one) => add(&mut counters.lock().unwrap(), one),
-                Err(failure) => failed.lock().unwrap().push(failure),
+                Err(failure) => {
+                    print_line(format_args!("seed {seed} failed"));
+                    failed.lock().unwrap().push(failure);
+                }
             }
         }
     };

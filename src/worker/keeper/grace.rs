@@ -10,12 +10,12 @@ use quorate_runtime::protocol::lease::GRACE_OVERRUN;
 
 use super::sandboxes::Sandboxes;
 use super::wire::{Key, LeaseGrant};
-use crate::lease::{BUSY_INTERVAL, WARNING_MAX};
+use crate::lease::{RENEWAL_INTERVAL, WARNING_MAX};
 use crate::sys::BootNs;
 
 /// How long after its grace a task gets SIGTERM. The outage may have begun this long after the last
 /// renewal.
-const STOP_AFTER: DurationMs = BUSY_INTERVAL;
+const STOP_AFTER: DurationMs = RENEWAL_INTERVAL;
 
 /// How long after its grace the keeper kills a task. It is well before the kernel timer, which
 /// would also end the tasks with a longer grace.

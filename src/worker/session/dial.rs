@@ -25,7 +25,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest delay, so that many workers do not overload a cluster that is down.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The longest delay while tasks depend on the lease.
+/// The longest delay while the lease can still be saved.
 const URGENT_PAUSE_MAX: Duration = Duration::from_millis(400);
 
 /// The same for a load balancer's address, where only some attempts reach the leader.
@@ -63,7 +63,7 @@ pub(super) struct Dial {
     hint: Option<String>,
     /// Each leader interrupts only one handshake, because the hint may be stale.
     interrupted_for: BTreeSet<String>,
-    /// Whether tasks depend on the lease.
+    /// Whether the lease can still be saved.
     pub(super) is_urgent: bool,
     /// When a given address may lead the worker to another cluster.
     foreign_at: Instant,

@@ -6,7 +6,7 @@ use quorate_model::DurationMs;
 use quorate_runtime::protocol::messages::RenewalReceipt;
 use tokio::time::Instant;
 
-use crate::lease::BUSY_INTERVAL;
+use crate::lease::RENEWAL_INTERVAL;
 use crate::sys::{self, BootNs};
 
 /// Schedules lease renewals and tracks their responses.
@@ -14,8 +14,6 @@ pub(super) struct Renewals {
     span: DurationMs,
     pub(super) due: Instant,
     last_sent: Option<BootNs>,
-    /// An attempt has arrived since the last renewal, and may not count as running yet.
-    has_new_attempt: bool,
     /// The send time of the oldest renewal since the last response.
     unanswered: Option<BootNs>,
     /// The longest recent time that the leader took to respond.
@@ -28,41 +26,17 @@ impl Renewals {
     /// The first renewal is due immediately, because resuming does not extend a lease. The
     /// handshake took `slowest`.
     pub(super) fn new(span: DurationMs, slowest: Duration) -> Self {
-        Self {
-            span,
-            due: Instant::now(),
-            last_sent: None,
-            has_new_attempt: false,
-            unanswered: None,
-            slowest,
-            heard: None,
-        }
+        Self { span, due: Instant::now(), last_sent: None, unanswered: None, slowest, heard: None }
     }
 
-    /// Records a renewal and returns its send time. The next is due after a quarter of the lease,
+    /// Records a renewal and returns its send time. The next is due within a quarter of the lease,
     /// which leaves time to try another server if this one does not respond.
-    pub(super) fn next(&mut self, is_busy: bool) -> BootNs {
+    pub(super) fn next(&mut self) -> BootNs {
         let now = sys::boottime();
         self.last_sent = Some(now);
         self.unanswered.get_or_insert(now);
-        self.due = Instant::now() + Duration::from_millis(self.span.0) / 4;
-        if std::mem::take(&mut self.has_new_attempt) || is_busy {
-            self.hurry();
-        }
+        self.due = Instant::now() + Duration::from_millis(RENEWAL_INTERVAL.0.min(self.span.0 / 4));
         now
-    }
-
-    /// Handles the arrival of an attempt.
-    pub(super) fn note_attempt(&mut self) {
-        self.has_new_attempt = true;
-        self.hurry();
-    }
-
-    /// Brings the next renewal forward, so that an outage begins with nearly a whole lease.
-    fn hurry(&mut self) {
-        let Some(last_sent) = self.last_sent else { return };
-        let left = last_sent.after(BUSY_INTERVAL).since(sys::boottime());
-        self.due = self.due.min(Instant::now() + left);
     }
 
     pub(super) fn answered(&mut self, sent_at: BootNs) {

@@ -18,6 +18,14 @@ async fn tasks_keep_running_while_the_lease_is_renewed() {
     assert_eq!(line.outcome().await, Outcome::Succeeded { outputs: None });
 }
 
+#[tokio::test]
+async fn idle_worker_keeps_nearly_its_whole_lease() {
+    let (_harness, mut line) = Harness::registered(DurationMs(3_600_000)).await;
+    let sent_at = line.renewal().await;
+    line.say(ToWorker::Renewed { sent_at }).await;
+    assert!(BootNs(line.renewal().await).since(BootNs(sent_at)) < PATIENCE);
+}
+
 /// Opening a FIFO blocks until it has a reader, as opening a file does on a stalled disk.
 #[tokio::test]
 async fn renewals_do_not_wait_for_the_disk() {
