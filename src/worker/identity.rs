@@ -16,6 +16,9 @@ use super::state_file::StateFile;
 /// The name of the registration file.
 const FILE: &str = "registration";
 
+/// Stands in the file for the id and the epoch of a worker that has not registered yet.
+const UNKNOWN: &str = "-";
+
 /// The name, labels and capacity that a worker registers with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
@@ -74,10 +77,13 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let (known, question) = found.unzip();
-        let question = question.unwrap_or_else(new_question);
+        let (known, question) = found.unwrap_or_default();
         let warning = "cannot save the registration; a restart will register a new worker";
-        Ok(Self { file: StateFile::new(path, warning), known, question })
+        let mut identity = Self { file: StateFile::new(path, warning), known, question };
+        if identity.question.is_empty() || !identity.question.ends_with(&boot_id()) {
+            identity.rotate_key();
+        }
+        Ok(identity)
     }
 
     /// The registration, if there is one.
@@ -90,9 +96,16 @@ impl Identity {
         &self.question
     }
 
-    /// Replaces the idempotency key, so that a retry does not get the same refusal again.
+    /// Replaces the idempotency key, so that a retry does not get the same refusal again. Saves it
+    /// with the registration.
     pub(crate) fn rotate_key(&mut self) {
-        self.question = new_question();
+        let question = new_question();
+        self.question.clone_from(&question);
+        let known = match self.known {
+            Some(Registration { worker, epoch }) => format!("{worker} {epoch}"),
+            None => format!("{UNKNOWN} {UNKNOWN}"),
+        };
+        self.file.replace(move |inode| format!("{known} {inode} {question}\n"));
     }
 
     /// Stores the registration that the cluster granted.
@@ -102,8 +115,6 @@ impl Identity {
         }
         self.known = Some(given);
         self.rotate_key();
-        let (Registration { worker, epoch }, question) = (given, self.question.clone());
-        self.file.replace(move |inode| format!("{worker} {epoch} {inode} {question}\n"));
     }
 
     /// Writes the registration to disk if an earlier write has failed.
@@ -115,7 +126,6 @@ impl Identity {
     pub(crate) fn forget(&mut self) {
         self.known = None;
         self.rotate_key();
-        self.file.remove();
     }
 }
 
@@ -125,15 +135,16 @@ fn new_question() -> String {
 
 /// Parses the file if it is complete and was written to `inode`. Completeness matters because a
 /// truncated number still parses, as a different number.
-fn whole(bytes: &[u8], inode: u64) -> Option<(Registration, String)> {
+fn whole(bytes: &[u8], inode: u64) -> Option<(Option<Registration>, String)> {
     let line = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
     let mut words = line.split(' ');
     let (worker, epoch, written) = (words.next()?, words.next()?, words.next()?);
     (written.parse() == Ok(inode)).then_some(())?;
-    let known = Registration { worker: worker.parse().ok()?, epoch: epoch.parse().ok()? };
-    let question = words.next()?;
-    let is_of_this_boot = question.ends_with(&boot_id());
-    Some((known, if is_of_this_boot { question.to_owned() } else { new_question() }))
+    let known = match worker {
+        UNKNOWN => None,
+        _ => Some(Registration { worker: worker.parse().ok()?, epoch: epoch.parse().ok()? }),
+    };
+    Some((known, words.next()?.to_owned()))
 }
 
 #[cfg(test)]
@@ -159,6 +170,16 @@ mod tests {
         assert_ne!(identity.idempotency_key(), question);
         drop(identity);
         assert_eq!(Identity::open(dir.path()).unwrap().known(), None);
+    }
+
+    #[test]
+    fn key_of_the_first_registration_survives_a_restart_but_not_a_copy() {
+        let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let key = |dir: &Path| Identity::open(dir).unwrap().idempotency_key().to_owned();
+        let first = key(dir.path());
+        assert_eq!(key(dir.path()), first);
+        fs::copy(dir.path().join(FILE), copy.path().join(FILE)).unwrap();
+        assert_ne!(key(copy.path()), first);
     }
 
     #[test]

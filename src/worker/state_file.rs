@@ -9,11 +9,8 @@ use std::thread;
 
 use quorate_raft::platform;
 
-enum Change {
-    /// Builds the new text from the inode number of the new file.
-    Replace(Box<dyn Fn(u64) -> String + Send>),
-    Remove,
-}
+/// Builds the new text from the inode number of the new file.
+type Change = Box<dyn Fn(u64) -> String + Send>;
 
 /// See the [module](self). The latest change wins, and dropping the value waits for it.
 pub(crate) struct StateFile(Arc<Shared>);
@@ -34,12 +31,7 @@ impl StateFile {
 
     /// Replaces the file atomically. `text` gets the inode number of the new file.
     pub(crate) fn replace(&self, text: impl Fn(u64) -> String + Send + 'static) {
-        *self.0.pending() = Some(Change::Replace(Box::new(text)));
-        self.retry();
-    }
-
-    pub(crate) fn remove(&self) {
-        *self.0.pending() = Some(Change::Remove);
+        *self.0.pending() = Some(Box::new(text));
         self.retry();
     }
 
@@ -82,13 +74,7 @@ impl Shared {
         applied
     }
 
-    fn apply(&self, change: &Change) -> io::Result<Vec<File>> {
-        let Change::Replace(text) = change else {
-            return match fs::remove_file(&self.path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                Ok(()) | Err(_) => Ok(Vec::new()),
-            };
-        };
+    fn apply(&self, text: &Change) -> io::Result<Vec<File>> {
         let temporary = self.path.with_extension("new");
         let mut file = File::create(&temporary)?;
         file.write_all(text(file.metadata()?.ino()).as_bytes())?;

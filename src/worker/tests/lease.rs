@@ -30,6 +30,7 @@ async fn idle_worker_keeps_nearly_its_whole_lease() {
 #[tokio::test]
 async fn renewals_do_not_wait_for_the_disk() {
     let mut harness = Harness::new(SHORT);
+    until("the first key is saved", || harness.worker_dir().join("registration").exists()).await;
     let fifo = harness.worker_dir().join("registration.new");
     assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let (recover, recovered) = std::sync::mpsc::channel::<()>();
