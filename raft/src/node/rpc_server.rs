@@ -113,7 +113,7 @@ struct PeerSession {
     frames: Frames,
     /// Whether the peer has completed the handshake.
     is_greeted: bool,
-    /// The queue of pipelined appends, started by the first one.
+    /// The queue of pipelined appends, started by the first one and again after a failure.
     appends: Option<AppendStream>,
     /// The snapshot that is being received.
     incoming: Option<SnapshotWriter>,
@@ -219,6 +219,9 @@ impl PeerSession {
         number: u64,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> bool {
+        // A leader follows a conflict with the entries that this node lacks. If that request failed,
+        // it would search the whole log for them, with a round trip for each step.
+        self.appends.take_if(|ended| ended.numbers.is_closed());
         let appends =
             self.appends.get_or_insert_with(|| start_append_stream(&self.inner, &self.frames));
         appends.numbers.send(number).await.is_ok() && appends.requests.send(request).await.is_ok()
@@ -291,7 +294,20 @@ fn start_append_stream(inner: &Arc<Inner>, frames: &Frames) -> AppendStream {
             if inner.storage.has_failed() {
                 return;
             }
+            let has_failed = result.is_err();
+            if has_failed {
+                // Before the response, so that the leader's next request starts a new stream.
+                pending_numbers.close();
+            }
             send_response(&frames, number, &PeerResponse::of_stream(result, frames.format)).await;
+            if has_failed {
+                break;
+            }
+        }
+        pending_numbers.close();
+        let failed = PeerResponse::Failed("an earlier append has failed".into());
+        while let Some(number) = pending_numbers.recv().await {
+            send_response(&frames, number, &failed).await;
         }
     });
     AppendStream { numbers, requests }

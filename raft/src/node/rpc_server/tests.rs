@@ -110,6 +110,17 @@ async fn a_later_leaders_commit_index_does_not_commit_an_old_leaders_entries() {
 }
 
 #[tokio::test]
+async fn the_missing_entries_can_follow_a_conflict_on_the_same_connection() {
+    let follower = Follower::start().await;
+    let too_far = heartbeat(2, id(1, 12), id(1, 2));
+    let mut missing = heartbeat(2, id(1, 9), id(1, 12));
+    missing.entries = blanks(1, 10..=12);
+    let requests = [too_far, missing].map(|request| PeerRequest::Stream(request.into()));
+    assert!(matches!(follower.call(requests.into()).await.into_stream(), Ok(Ok(_))));
+    follower.assert_applies(id(1, 12)).await;
+}
+
+#[tokio::test]
 async fn a_later_leaders_snapshot_under_an_old_vote_does_not_stop_the_node() {
     let follower = Follower::start().await;
     assert!(!follower.install(1, id(3, 20)).await);
