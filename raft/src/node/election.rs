@@ -244,9 +244,7 @@ impl Inner {
                 return false;
             } else {
                 // The voter may agree in a moment, so a dead one must not prolong this round.
-                until.get_or_insert_with(|| {
-                    Instant::now() + self.delays.for_network(Duration::ZERO)
-                });
+                until.get_or_insert_with(|| Instant::now() + self.delays.for_other_answers());
             }
         }
         true

@@ -112,6 +112,11 @@ impl Delays {
         base.saturating_add(8 * self.slowest().0)
     }
 
+    /// How long the other peers may take on their open connections, once one peer has answered.
+    pub(crate) fn for_other_answers(&self) -> Duration {
+        self.for_network(Duration::ZERO).min(self.slowest().0 + self.heartbeat())
+    }
+
     /// The deadline for an exchange that may wait for disks, such as a commit.
     pub(crate) fn for_disks(&self, base: Duration) -> Duration {
         let (round_trip, sync) = self.slowest();
