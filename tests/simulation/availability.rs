@@ -1,9 +1,12 @@
 //! The rule that a cluster with a quorum keeps working on any hardware that a seed can draw.
 //!
 //! The cluster has the default settings, and each worker is given one address. The only fault is
-//! the loss of one server at a time: the leader or any other, with or without a reset.
+//! the loss of one server at a time: the leader or any other, with or without a reset. At the end, a
+//! cluster of distant nodes must also notice the death of a worker.
 
 use std::time::Duration;
+
+use quorate_model::State;
 
 use crate::cluster::Cluster;
 use crate::hardware::Hardware;
@@ -16,6 +19,12 @@ pub(super) const LEASE: Duration = Duration::from_secs(10);
 
 /// The longest time without a commit on fast machines. A schedule commits once a second.
 const STALL_MAX: Duration = Duration::from_secs(2);
+
+/// The round trip at which a confirmation of the quorum takes longer than a short stall.
+const DISTANT: Duration = Duration::from_millis(200);
+
+/// A leader's wait for a silent worker: the lease and both margins.
+const LOST_AFTER: Duration = Duration::from_millis(12_100);
 
 /// The largest error of the log's time.
 const TIME_ERROR_MAX: Duration = Duration::from_secs(2);
@@ -80,7 +89,8 @@ pub(super) fn check(
             losses()
         ));
     }
-    Ok(())
+    // The fault phase covers near nodes, but allows too much time to see a delay.
+    if hardware.round_trip >= DISTANT { watch.lose_worker(cluster) } else { Ok(()) }
 }
 
 /// Whether every server votes, every worker has a lease, and the schedule exists.
@@ -118,6 +128,20 @@ impl Watch {
                     self.stall_max
                 ));
             }
+        }
+        Ok(())
+    }
+
+    /// Kills a worker, whose lease must then end in time. A new leader would wait anew.
+    fn lose_worker(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let (name, terms) = (cluster.worker_names[0].clone(), self.invariants.terms());
+        let (leader, limit) = (cluster.servers.leader(), LOST_AFTER + self.stall_max);
+        cluster.crash(&name, true);
+        self.run(cluster, limit)?;
+        let is_lost = |state: &State| state.workers().values().any(|worker| !worker.is_live());
+        let is_known = cluster.servers.nodes().values().any(|node| node.with_state(is_lost));
+        if !is_known && leader.is_some() && self.invariants.terms() == terms {
+            return Err(format!("{name} still has its lease {limit:?} after its death"));
         }
         Ok(())
     }

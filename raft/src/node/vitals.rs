@@ -63,6 +63,12 @@ impl Node {
         self.inner.delays.for_disks(base)
     }
 
+    /// Like [`deadline_for`](Self::deadline_for), for an exchange that waits for no disk.
+    #[must_use]
+    pub fn network_deadline_for(&self, base: Duration) -> Duration {
+        self.inner.delays.for_network(base)
+    }
+
     /// Keeps elections quick enough for workers with this lease. Late heartbeats make followers
     /// wait longer for their leader, but never for more than 15% of the lease.
     pub fn fit_elections_to(&self, worker_lease: Duration) {

@@ -110,11 +110,13 @@ impl Sessions {
                 let has_quorum =
                     !is_overdue || self.node.confirm_leadership(term, DEADLINE).await.is_ok();
                 let now = Instant::now();
-                if !has_quorum || !had_quorum || now > planned_at + STALL_MIN {
+                // Between distant nodes, every confirmation is late, and no lease would ever end.
+                let is_late_by = |base| now > planned_at + self.node.network_deadline_for(base);
+                if !has_quorum || !had_quorum || is_late_by(STALL_MIN) {
                     self.open().leases.excuse(checked_at, now);
                 }
                 // The workers have backed off, so the rest of a lease may be too short to return.
-                if !had_quorum || now > planned_at + OUTAGE_MIN {
+                if !had_quorum || is_late_by(OUTAGE_MIN) {
                     self.open().leases.wait_anew(None, now);
                 }
                 (checked_at, had_quorum) = (now, has_quorum);
