@@ -96,6 +96,8 @@ impl Cluster {
             .simulation_duration(Duration::MAX)
             .min_message_latency(hardware.round_trip / 2)
             .max_message_latency(latency)
+            // turmoil never frees the port of a connection attempt that has failed.
+            .ephemeral_ports(PORT + 1..=u16::MAX)
             .tcp_capacity(SEGMENTS_MAX)
             .enable_tokio_io()
             .build();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_model::{RunId, State, Task};
 use quorate_raft::platform;
+use serde_json::Value;
 use tracing::subscriber::DefaultGuard;
 
 use crate::cluster::Cluster;
@@ -169,13 +170,8 @@ impl Run {
                     .iter()
                     .any(|node| node.with_state(|state| background::is_up_to(state, due)))
         })?;
-        // Until then, a worker that was given one address depends on that server.
-        self.wait(cluster, STALL_MAX, "the registration of the first worker", |cluster| {
-            let first = cluster.worker_names[0].as_str();
-            let has_it =
-                |state: &State| state.workers().values().any(|it| it.name.as_str() == first);
-            cluster.servers.members().iter().any(|node| node.with_state(has_it))
-        })?;
+        // Until then, that worker depends on the servers that it happens to know.
+        self.wait(cluster, STALL_MAX, "the first worker to know every member", knows_members)?;
         nemesis.inject_permanent_faults(cluster);
         let mut left = cluster.oracle.acknowledged();
         while !left.is_empty() {
@@ -220,6 +216,16 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Whether the first worker has saved the address of each of the leader's members.
+fn knows_members(cluster: &Cluster) -> bool {
+    let saved = std::fs::read(Path::new(&cluster.worker_names[0]).join("members.json"));
+    let saved: Value = serde_json::from_slice(&saved.unwrap_or_default()).unwrap_or_default();
+    let leader = cluster.servers.leader().and_then(|name| cluster.servers.nodes().remove(&name));
+    saved["members"].as_array().zip(leader).is_some_and(|(known, leader)| {
+        leader.status().members.into_iter().all(|member| known.contains(&member.address.into()))
+    })
 }
 
 /// Lists the running attempts, to explain a stall.
