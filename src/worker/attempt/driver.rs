@@ -441,17 +441,18 @@ impl Driver {
     /// Commits a step that lets this attempt act on the engine, and waits until the lease allows
     /// that. Returns `false` if the step must be repeated.
     async fn engage(&mut self, change: JobChange) -> Step<bool> {
-        if let Err(error) = self.context.mark(Mark::Engaged) {
-            let text = format!("cannot write to the worker's directory: {error}");
-            return self.pause(&text, false).await.map(|()| false);
-        }
         let context = Arc::clone(&self.context);
         let committed = async {
             let verdict = context.commit(change).await;
+            // Only after the commit. Otherwise the next agent could wait for an operator to abandon
+            // a job that cannot exist according to the log, which the leader refuses.
+            if matches!(verdict, JobVerdict::Accepted) || self.may_exist {
+                context.mark(Mark::Engaged)?;
+            }
             while context.services.lease_handle.admits(&context.dispatch()).is_err() {
                 sleep(LEASE_RECHECK).await;
             }
-            verdict
+            std::io::Result::Ok(verdict)
         };
         let late = async {
             let is_due = |it: &Controls| self.must_leave(it) || it.drain == Some(Drain::Due);
@@ -468,9 +469,13 @@ impl Driver {
             () = late => return Err(Verdict::HandedOver),
         };
         match verdict {
-            JobVerdict::Accepted => {}
-            JobVerdict::Stopping => self.is_stopping = true,
-            JobVerdict::Stale => return Err(Verdict::Stale),
+            Ok(JobVerdict::Accepted) => {}
+            Ok(JobVerdict::Stopping) => self.is_stopping = true,
+            Ok(JobVerdict::Stale) => return Err(Verdict::Stale),
+            Err(error) => {
+                let text = format!("cannot write to the worker's directory: {error}");
+                return self.pause(&text, false).await.map(|()| false);
+            }
         }
         Ok(true)
     }
