@@ -363,6 +363,19 @@ async fn next_agent_kills_old_programs_and_distrusts_an_outdated_start() {
 }
 
 #[tokio::test]
+async fn next_agent_has_no_doubt_about_a_submission_that_was_never_committed() {
+    let mut stage = Stage::new(LONG).await;
+    stage.line.start(order(JobPhase::Reserved, None)).await;
+    assert!(matches!(stage.message().await, FromWorker::UpdateJob { .. }));
+    stage.harness.worker.take().unwrap().detach().await;
+    start_worker(&mut stage.harness, &stage.engine);
+    stage.line = stage.harness.resume(10).await;
+    let (_context, end) = stage.follow(order(JobPhase::Reserved, None)).await;
+    end.send(Ok(End::Exited(0))).unwrap();
+    assert_eq!(stage.report().await, (Outcome::Succeeded { outputs: None }, true));
+}
+
+#[tokio::test]
 async fn lost_registration_ends_the_programs_and_reports_nothing() {
     let mut stage = Stage::new(LONG).await;
     let (context, _end) = stage.follow(order(JobPhase::Reserved, None)).await;
