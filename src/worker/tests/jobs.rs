@@ -20,6 +20,7 @@ use crate::Worker;
 use crate::remote::{
     End, Engine, Fault, Found, Handle, Job, JobContext, Program, ProgramExit, Stream, Traits,
 };
+use crate::workspace::AttemptDir;
 
 /// A call to the engine, and the channel for its answer.
 #[derive(Debug)]
@@ -362,17 +363,20 @@ async fn next_agent_kills_old_programs_and_distrusts_an_outdated_start() {
     assert_eq!(processes_with(&token), [0; 0]);
 }
 
+/// The mark makes the next agent doubt the job, and an operator can abandon only a committed one.
 #[tokio::test]
-async fn next_agent_has_no_doubt_about_a_submission_that_was_never_committed() {
+async fn job_is_marked_between_the_commit_and_the_submission() {
     let mut stage = Stage::new(LONG).await;
+    let attempts = stage.harness.worker_dir().join("attempts");
+    let place = AttemptDir::of(&attempts, attempt().task, attempt().attempt);
+    let mark = place.log().with_file_name("engaged-11");
     stage.line.start(order(JobPhase::Reserved, None)).await;
-    assert!(matches!(stage.message().await, FromWorker::UpdateJob { .. }));
-    stage.harness.worker.take().unwrap().detach().await;
-    start_worker(&mut stage.harness, &stage.engine);
-    stage.line = stage.harness.resume(10).await;
-    let (_context, end) = stage.follow(order(JobPhase::Reserved, None)).await;
-    end.send(Ok(End::Exited(0))).unwrap();
-    assert_eq!(stage.report().await, (Outcome::Succeeded { outputs: None }, true));
+    let message = stage.message().await;
+    let FromWorker::UpdateJob { sequence, .. } = message else { panic!("{message:?}") };
+    assert!(!mark.exists());
+    let (verdict, has_other_worker) = (JobVerdict::Accepted, Since(false));
+    stage.line.say(ToWorker::JobUpdated { sequence, verdict, has_other_worker }).await;
+    called!(stage, Call::Submit(_) => assert!(mark.exists()));
 }
 
 #[tokio::test]

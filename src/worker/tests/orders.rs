@@ -351,10 +351,11 @@ async fn failed_start_returns_the_attempt_and_pauses_the_worker() {
     line.start(harness.recording(dispatch(0, 1, 11), "")).await;
     let mut message = [line.next().await.unwrap(), line.next().await.unwrap()];
     message.sort_by_key(|message| matches!(message, FromWorker::Lacking(_)));
-    let [FromWorker::Report { report, .. }, FromWorker::Lacking(true)] = message else {
+    let [FromWorker::Report { sequence, report }, FromWorker::Lacking(true)] = message else {
         panic!("unexpected messages: {message:?}")
     };
     assert_eq!(report.outcome, Outcome::Returned);
+    line.say(ToWorker::Recorded { sequence }).await;
     // Assigned before the leader learned of the shortage.
     line.start(harness.recording(dispatch(1, 1, 12), "")).await;
     std::fs::remove_file(&attempts).unwrap();
