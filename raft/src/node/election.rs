@@ -206,8 +206,15 @@ impl Inner {
         }
         // openraft asks for votes only after its own fsync. Asking now lets the voters' fsyncs
         // overlap it. Their answers count only when openraft asks again.
+        //
+        // A node that may just have won its last election must not ask. openraft then starts no new
+        // one, and a leader that hears of a higher vote for itself neither leads nor steps down.
+        let may_have_won = own.vote.leader_id.node_id == self.id;
         for (voter, address) in voters {
             self.network.prepare_replication(voter, &address);
+            if may_have_won {
+                continue;
+            }
             let network = self.network.clone();
             platform::spawn(async move {
                 drop(network.request_vote(voter, &address, &PeerRequest::Vote(candidacy)).await);
