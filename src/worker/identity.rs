@@ -16,7 +16,7 @@ use super::state_file::StateFile;
 /// The name of the registration file.
 const FILE: &str = "registration";
 
-/// Stands in the file for the id and the epoch of a worker that has not registered yet.
+/// The placeholder for the id and the epoch before the first registration.
 const UNKNOWN: &str = "-";
 
 /// The name, labels and capacity that a worker registers with.

@@ -132,7 +132,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Kills a worker, whose lease must then end in time. A new leader would wait anew.
+    /// Kills a worker and checks that its lease ends in time, unless the leader changes.
     fn lose_worker(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         let (name, terms) = (cluster.worker_names[0].clone(), self.invariants.terms());
         let (leader, limit) = (cluster.servers.leader(), LOST_AFTER + self.stall_max);
