@@ -120,6 +120,7 @@ impl Agent {
     /// Creates the agent. It does nothing until [`run`](Self::run) is called.
     pub(crate) fn new(setup: Setup, jobs: Jobs) -> Self {
         Self {
+            ended: Ended::of_pending(&setup.outbox),
             setup,
             has_reconciled: false,
             attempts: RunningAttempts::default(),
@@ -130,7 +131,6 @@ impl Agent {
             waiting: Vec::new(),
             staging: Staging::default(),
             unsettled: Vec::new(),
-            ended: Ended::default(),
             quiesce: Vec::new(),
             drain: None,
         }

@@ -7,13 +7,18 @@ use quorate_model::workflow::OnMasterLoss;
 use super::Agent;
 use crate::keeper::KeeperRequest;
 
+/// Returns the attempt that a report is about.
+pub(super) fn reported_dispatch(report: &ReportTask) -> Dispatch {
+    let &ReportTask { task, attempt, token, worker, epoch, .. } = report;
+    Dispatch { task, attempt, token, worker, epoch }
+}
+
 impl Agent {
     /// Moves the saved results to the outbox. Call it when the keepers have listed their tasks,
     /// because no collector runs then, and before the session starts.
     pub(super) fn report_saved(&mut self) {
         for report in self.setup.host.results.all() {
-            let ReportTask { task, attempt, token, worker, epoch, .. } = report;
-            let dispatch = Dispatch { task, attempt, token, worker, epoch };
+            let dispatch = reported_dispatch(&report);
             if !self.knows(&dispatch) {
                 tracing::info!(%dispatch, "found the saved result of an attempt");
                 self.report(dispatch, &report);

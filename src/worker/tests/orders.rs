@@ -286,6 +286,25 @@ async fn restarted_worker_reports_before_it_registers() {
     assert!(matches!(line.next().await, Some(FromWorker::Register { last: Some(_), .. })));
 }
 
+/// A leader resends the start of every attempt that it believes to be running. The agent may get to
+/// that request only after the session has seen the acknowledgement of the attempt's report.
+#[tokio::test]
+async fn attempt_that_the_previous_agent_finished_does_not_start_again() {
+    let (mut harness, mut line) = Harness::registered(LONG).await;
+    let finished = harness.recording(dispatch(0, 1, 11), "");
+    line.start(finished.clone()).await;
+    let (_, reported) = line.report().await;
+    harness.worker.take().unwrap().detach().await;
+    harness.start_worker();
+    let mut line = harness.resume(10).await;
+    assert_eq!(line.recorded().await, reported);
+    line.start(finished).await;
+    let next = dispatch(1, 1, 12);
+    line.start(harness.recording(next, "")).await;
+    while line.recorded().await.task != next.task {}
+    assert_eq!(harness.written(), ["t0:1", "t1:1"]);
+}
+
 #[tokio::test]
 async fn graceful_stop_drains_tasks_and_releases_the_lease() {
     let (mut harness, mut line) = Harness::registered(LONG).await;
