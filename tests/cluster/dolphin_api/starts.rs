@@ -163,6 +163,23 @@ fn undeclared_parameters_replace_their_placeholders_and_several_nodes_start() {
 }
 
 #[test]
+fn shell_syntax_in_a_value_is_refused_in_long_scripts_and_sub_workflows() {
+    let (_cluster, api, ledger) = site();
+    let child = api.define(&chain("child", &[ledger.write("child ${day}")]));
+    let mut form = chain("parent", &[String::new()]);
+    form["taskDefinitionJson"][0]["taskType"] = "SUB_PROCESS".into();
+    form["taskDefinitionJson"][0]["taskParams"] = json!({"processDefinitionCode": child});
+    let long = chain("long", &["true\n".repeat(60) + &ledger.write("long ${day}")]);
+    for code in [api.define(&form), api.define(&long)] {
+        let form = json!({"processDefinitionCode": code, "startParams": {"day": "$(date)"}});
+        api.refuses("POST", START, &form, 10001, "send the final value");
+        // In double quotes, DolphinScheduler keeps an apostrophe too.
+        api.await_state(&api.start(&code, &json!({"startParams": {"day": "it's"}})), "SUCCESS");
+    }
+    assert_eq!(ledger.lines(), ["child it's", "long it's"]);
+}
+
+#[test]
 fn dry_run_succeeds_without_running_a_task_or_firing_a_trigger() {
     let (cluster, api, ledger) = site();
     let code = api.define(&chain("daily", &[ledger.write("a"), ledger.write("b")]));

@@ -54,8 +54,8 @@ pub(super) async fn read(
     let [mut params, mut vars, mut placeholders, mut labels, mut dated] =
         [(); 5].map(|()| Map::new());
     let is_declared = |name: &str| view.params.contains_key(live::parameter_name(name).as_str());
-    let has_undeclared = given.iter().any(|(name, _)| !is_declared(name));
-    let beyond = if has_undeclared {
+    let may_be_code = |value: &str| value.contains(['\'', '"', '\\', '`']) || value.contains("$(");
+    let beyond = if given.iter().any(|(name, value)| !is_declared(name) || may_be_code(value)) {
         Beyond::read(call, project, workflow).await?
     } else {
         Beyond::default()
@@ -100,7 +100,7 @@ pub(super) async fn read(
         if has_password {
             return Err(refuse("a run stores its parameters unencrypted; use a secret"));
         }
-        if view.tasks.iter().any(|task| live::would_interpret(&task.params, &name, &value)) {
+        if beyond.would_interpret(view, &name, &value) {
             return Err(refuse(STAYS_TEXT));
         }
         let default = declared.and_then(|param| param.default.as_ref());
@@ -140,7 +140,7 @@ fn mentions(view: &WorkflowView, name: &str) -> bool {
         || view.tasks.iter().flat_map(|task| task.env.values()).any(|it| it.contains(&placeholder))
 }
 
-/// The parts of a run in which a start cannot replace a placeholder.
+/// The parts of a run outside its workflow file, where a start cannot replace a placeholder.
 #[derive(Default)]
 struct Beyond {
     /// The sub-workflows of all levels.
@@ -168,6 +168,13 @@ impl Beyond {
     fn needs_declaration(&self, name: &str, new: &str) -> bool {
         self.callees.iter().any(|view| view.params.contains_key(new) || mentions(view, name))
             || self.scripts.iter().any(|script| script.contains(&format!("${{{name}}}")))
+    }
+
+    /// Whether DolphinScheduler would run the value as shell code, here or in the workflow itself.
+    fn would_interpret(&self, view: &WorkflowView, name: &str, value: &str) -> bool {
+        let mut tasks = self.callees.iter().chain([view]).flat_map(|view| &view.tasks);
+        tasks.any(|task| live::would_interpret(&task.params, name, value))
+            || live::would_interpret(&json!(self.scripts), name, value)
     }
 }
 
