@@ -178,6 +178,17 @@ print_test_times() {
         }' "$logs/tests"
 }
 
+# Prints the start of each failed test's panic message, and pytest's line for each failure.
+print_failures() {
+    awk '
+        /^---- .* stdout ----$/ { is_failure = 1 }
+        /^test result: / { is_failure = 0 }
+        /^(stack backtrace:|note: run with|$)/ { left = 0 }
+        is_failure && /^thread .* panicked at / { left = 5 }
+        left > 0 { print; left-- }' "$logs/tests"
+    grep -ashE '^(FAILED|ERROR) [^ ]+\.py' "$logs/pytest"
+}
+
 # People read the end of the log first, and some CI systems keep only the end. A tier can add to the
 # summary with a function `report`.
 finish() {
@@ -203,6 +214,7 @@ finish() {
     record total "$code" 0
     printf '\nsteps:\n'
     cat "$logs/steps"
+    print_failures | cut -c1-900 | head -n 20 | sed '1i\\nfailures:'
     ! declare -F report >/dev/null || report
     exit "$code"
 }
