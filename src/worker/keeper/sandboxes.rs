@@ -87,7 +87,7 @@ pub(super) struct Held {
     pub(super) memo: Memo,
     /// The read ends of the task's stdout and stderr.
     pub(super) pipes: [OwnedFd; 2],
-    /// Set once the task has exited.
+    /// Set once all processes of the task are gone.
     pub(super) exit: Option<Exit>,
 }
 
@@ -175,8 +175,7 @@ impl Sandboxes {
     /// Saves the results of the tasks that have exited. No agent may be connected.
     pub(super) fn collect(&mut self) {
         for Held { memo, pipes, exit } in self.held.values() {
-            // The processes of a killed task may not be gone yet.
-            if let Some(exit) = exit.as_ref().filter(|exit| !self.dying.contains(exit)) {
+            if let Some(exit) = exit {
                 self.collectors.begin(memo, exit, pipes);
             }
         }
@@ -424,31 +423,26 @@ impl Sandboxes {
         if idle >= IDLE_MAX || task.is_killed {
             sandbox.socket = None;
         }
-        self.ended(&task, status, usage, killed_names).map(SandboxEvent::Exited)
+        let exit = self.ended(&task, status, usage, killed_names);
+        self.settle(exit).map(SandboxEvent::Exited)
     }
 
     fn idle_count(&self) -> usize {
         self.sandboxes.values().filter(|sandbox| sandbox.task.is_none()).count()
     }
 
-    /// Returns the exit of a task, unless it has to wait for the end of a fork.
-    fn ended(
-        &mut self,
-        task: &Task,
-        status: Status,
-        usage: Usage,
-        killed: Vec<String>,
-    ) -> Option<Exit> {
+    /// Returns the exit of a task. Nobody may learn of it before it is [settled](Self::settle).
+    fn ended(&mut self, task: &Task, status: Status, usage: Usage, killed: Vec<String>) -> Exit {
         let cause = task.stop.map_or(Cause::Itself, |(cause, _)| cause);
         let reached = self.limiter.close(task.key);
         let usage = Usage { limit_reached: Since(reached), ..usage };
         // With cgroup v1, the other processes may have exited before they could be killed.
         let is_out_of_memory = reached == Some(LimitReached::Memory);
         let status = if is_out_of_memory { Status::Signal(libc::SIGKILL) } else { status };
-        let exit = Exit { key: task.key, status, cause, usage, killed_names: Since(killed) };
-        self.settle(exit)
+        Exit { key: task.key, status, cause, usage, killed_names: Since(killed) }
     }
 
+    /// Records and returns an exit, unless it has to wait for the end of a fork.
     fn settle(&mut self, exit: Exit) -> Option<Exit> {
         if !self.warm.release(exit.key) {
             self.dying.push(exit);
@@ -485,7 +479,7 @@ impl Sandboxes {
                     "a task sandbox was killed together with its task"
                 );
             }
-            self.dying.extend(exit);
+            self.dying.push(exit);
         }
         Ok(())
     }
