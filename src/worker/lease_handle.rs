@@ -147,8 +147,11 @@ impl LeaseHandle {
 
     /// Whether an attempt may start now.
     pub(crate) fn admits(&self, dispatch: &Dispatch) -> Result<(), Refusal> {
+        // The clock comes first. A later reading could pass a deadline that was renewed meanwhile,
+        // and the refused request would never be sent again.
+        let now = sys::boottime();
         let lease = self.lock().lease.ok_or(Refusal::OtherEpoch)?;
-        lease.admits(dispatch, sys::boottime())
+        lease.admits(dispatch, now)
     }
 
     /// Makes this keeper enforce the lease. If there is no lease, revokes the one that the keeper
