@@ -118,9 +118,14 @@ struct Drain {
 
 impl Agent {
     /// Creates the agent. It does nothing until [`run`](Self::run) is called.
-    pub(crate) fn new(setup: Setup, jobs: Jobs) -> Self {
+    pub(crate) fn new(mut setup: Setup, jobs: Jobs) -> Self {
+        // Even after a report is committed, a keeper may still list its attempt, and an earlier
+        // start request may still be in the queue.
+        let mut ended = Ended::default();
+        for dispatch in std::mem::take(&mut setup.journal.inherited) {
+            ended.insert(&dispatch);
+        }
         Self {
-            ended: Ended::of_pending(&setup.outbox),
             setup,
             has_reconciled: false,
             attempts: RunningAttempts::default(),
@@ -131,6 +136,7 @@ impl Agent {
             waiting: Vec::new(),
             staging: Staging::default(),
             unsettled: Vec::new(),
+            ended,
             quiesce: Vec::new(),
             drain: None,
         }
@@ -275,10 +281,11 @@ impl Agent {
         }
     }
 
-    /// Reports an attempt of an earlier registration as lost, unless this worker knows it. Such an
-    /// attempt has `on_master_loss: continue`, so the cluster keeps waiting for its result.
+    /// Reports an attempt of an earlier registration as lost, unless its result is still to come.
+    /// Such an attempt has `on_master_loss: continue`, so the cluster keeps waiting for it. A cluster
+    /// that has the result ignores this report, but a restore may have removed the result.
     fn disown(&mut self, dispatch: Dispatch) {
-        if !self.knows(&dispatch) {
+        if !self.is_in_progress(&dispatch) && !self.setup.outbox.send_again(&dispatch) {
             tracing::warn!(%dispatch, "attempt lost: it should have continued and is not here");
             self.report_outcome(dispatch, Outcome::Lost, Usage::default());
         }
@@ -414,12 +421,10 @@ impl Agent {
         if waiting.count() > 0 || self.staging.remove(&dispatch).is_some() {
             self.setup.host.logs.end(dispatch.task, dispatch.attempt);
         }
-        if self.knows(&dispatch) || !self.ended.admits(&dispatch) {
-            return;
-        }
         match self.setup.lease_handle.admits(&dispatch) {
-            Ok(()) => {}
             Err(Refusal::Earlier) => return self.disown(dispatch),
+            _ if self.knows(&dispatch) || !self.ended.admits(&dispatch) => return,
+            Ok(()) => {}
             Err(refusal) => {
                 tracing::info!(%dispatch, %refusal, "ignoring stop request");
                 return;
@@ -464,13 +469,7 @@ impl Agent {
     /// Queues a report and returns its sequence number.
     fn report(&mut self, dispatch: Dispatch, report: &ReportTask) -> u64 {
         self.ended.insert(&dispatch);
-        let Setup { outbox, journal, .. } = &mut self.setup;
-        // Send before writing to disk: the Raft log is a safer place for the report.
-        let sequence = outbox.add(report.clone());
-        if let Err(error) = journal.append(sequence, report, outbox) {
-            tracing::warn!(%error, "cannot save a report to disk; keeping it in memory");
-        }
-        sequence
+        self.setup.journal.report(&self.setup.outbox, report)
     }
 
     /// Resumes work after a resource shortage has ended.
@@ -559,6 +558,7 @@ impl Agent {
         }
         if !self.has_reconciled {
             self.report_saved();
+            self.forget_settled().await;
         }
         let keepers = &self.setup.keepers;
         self.setup.host.isolator.set_abilities(keepers.common_abilities());

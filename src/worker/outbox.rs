@@ -26,6 +26,12 @@ pub use saved::SavedResults;
 /// needs to commit.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
+/// Returns the attempt that a report is about.
+pub(crate) fn reported_dispatch(report: &ReportTask) -> Dispatch {
+    let &ReportTask { task, attempt, token, worker, epoch, .. } = report;
+    Dispatch { task, attempt, token, worker, epoch }
+}
+
 /// The reports, shared by the agent that adds to them and the session that sends them.
 ///
 /// Their number is bounded. A task has at most one running attempt, so there is at most one report
@@ -75,6 +81,11 @@ impl Outbox {
         let pending = pending.collect();
         let inner = Mutex::new(Inner { pending, queue: VecDeque::new(), next });
         Ok((Self { inner, news: Notify::new(), emptied: Notify::new() }, journal))
+    }
+
+    /// Returns the sequence number of the next report. Only the agent's thread adds reports.
+    fn next_sequence(&self) -> u64 {
+        self.lock().next
     }
 
     /// Queues a report and returns its sequence number.

@@ -4,9 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_model::{Dispatch, FencingToken, TaskId};
 
-use super::results::reported_dispatch;
-use crate::outbox::Outbox;
-
 /// Maximum number of tasks remembered. This takes a few megabytes, and is more than a deposed
 /// leader could start here before it notices.
 const ENDED_MAX: usize = 65_536;
@@ -24,16 +21,6 @@ pub(super) struct Ended {
 }
 
 impl Ended {
-    /// Starts with the attempts that an earlier agent reported. The outbox drops a report once it
-    /// is committed, and a start request that was sent before that may still be in the queue.
-    pub(super) fn of_pending(outbox: &Outbox) -> Self {
-        let mut ended = Self::default();
-        for (_, report) in outbox.pending() {
-            ended.insert(&reported_dispatch(&report));
-        }
-        ended
-    }
-
     pub(super) fn insert(&mut self, dispatch: &Dispatch) {
         let token = self.tokens.entry(dispatch.task).or_default();
         if *token == FencingToken::default() {

@@ -1,17 +1,10 @@
 //! Hands results over between the keepers, the saved files and the outbox.
 
-use quorate_model::Dispatch;
-use quorate_model::command::ReportTask;
 use quorate_model::workflow::OnMasterLoss;
 
 use super::Agent;
 use crate::keeper::KeeperRequest;
-
-/// Returns the attempt that a report is about.
-pub(super) fn reported_dispatch(report: &ReportTask) -> Dispatch {
-    let &ReportTask { task, attempt, token, worker, epoch, .. } = report;
-    Dispatch { task, attempt, token, worker, epoch }
-}
+use crate::outbox::reported_dispatch;
 
 impl Agent {
     /// Moves the saved results to the outbox. Call it when the keepers have listed their tasks,

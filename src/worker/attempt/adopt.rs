@@ -19,6 +19,7 @@ use crate::isolation::Protected;
 use crate::keeper::{self, Exit, Termination};
 use crate::logs::{Capture, Checkpoints, Logs};
 use crate::outbox::SavedResults;
+use crate::outbox::journal::keep_if_reported;
 use crate::workspace::Workspaces;
 use crate::workspace::directory::ATTEMPTS;
 
@@ -62,7 +63,8 @@ pub fn collect(
     // An agent that has only lost its connection still reads the same pipes.
     File::open(dir.join(AGENT_LOCK))?.lock_shared()?;
     let (dispatch, results) = (memo.dispatch, SavedResults::new(dir));
-    if results.get(dispatch.task, dispatch.token).is_some() {
+    // Finishing an attempt again would change files whose checksums are in its report.
+    if results.get(dispatch.task, dispatch.token).is_some() || keep_if_reported(dir, &dispatch)? {
         return Ok(());
     }
     // Outputs that leave the pipes are lost if the log cannot be written.

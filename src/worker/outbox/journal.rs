@@ -12,10 +12,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_model::command::ReportTask;
+use quorate_model::{Dispatch, Outcome};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Outbox;
+use super::{Outbox, reported_dispatch};
 use crate::local_format;
 
 pub(super) const FILE: &str = "outbox";
@@ -48,13 +49,15 @@ pub(crate) struct Journal {
     is_behind: bool,
     /// When the next fsync is due.
     sync_due: Option<Instant>,
+    /// The attempts that earlier agents reported, including those whose reports are committed.
+    pub(crate) inherited: Vec<Dispatch>,
 }
 
 impl Journal {
     /// Opens the file in `dir` and returns its pending reports.
     pub(super) fn open(dir: &Path) -> io::Result<(Self, BTreeMap<u64, ReportTask>)> {
         let path = dir.join(FILE);
-        let pending = match fs::read(&path) {
+        let found = match fs::read(&path) {
             Ok(bytes) if is_newer(&bytes) => {
                 return Err(io::Error::other(format!(
                     "{} was written by a newer release and was not changed; start the worker \
@@ -62,13 +65,36 @@ impl Journal {
                     path.display()
                 )));
             }
-            Ok(bytes) => read(&bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
+        let (pending, inherited) = (read(&found), attempts(&found));
         let (file, bytes) = rewrite(dir, &path, &pending)?;
         let held = pending.keys().copied().collect();
-        Ok((Self { file, bytes, held, is_behind: false, sync_due: None }, pending))
+        Ok((Self { file, bytes, held, is_behind: false, sync_due: None, inherited }, pending))
+    }
+
+    /// Saves a report and adds it to the outbox. Returns its sequence number.
+    pub(crate) fn report(&mut self, outbox: &Outbox, report: &ReportTask) -> u64 {
+        // A result does not wait for the disk, because its keeper still has the attempt. But if the
+        // attempt may not have started, only this file stops the next agent from starting it while
+        // the report frees its task.
+        let may_be_unstarted = matches!(
+            report.outcome,
+            Outcome::Returned | Outcome::Stopped | Outcome::Lost | Outcome::Broken { .. }
+        );
+        let sequence = outbox.next_sequence();
+        if !may_be_unstarted {
+            outbox.add(report.clone());
+        }
+        if let Err(error) = self.append(sequence, report, outbox) {
+            tracing::warn!(%error, "cannot save a report to disk; keeping it in memory");
+        }
+        if may_be_unstarted {
+            outbox.add(report.clone());
+        }
+        sequence
     }
 
     /// Appends a report, and marks the reports that have been committed since the last write.
@@ -76,12 +102,7 @@ impl Journal {
     /// # Errors
     ///
     /// If the file cannot be written. The report is then only in memory.
-    pub(crate) fn append(
-        &mut self,
-        sequence: u64,
-        report: &ReportTask,
-        outbox: &Outbox,
-    ) -> io::Result<()> {
+    fn append(&mut self, sequence: u64, report: &ReportTask, outbox: &Outbox) -> io::Result<()> {
         let written = self.write(sequence, report, outbox);
         self.is_behind |= written.is_err();
         written
@@ -216,6 +237,29 @@ pub(super) fn read(bytes: &[u8]) -> BTreeMap<u64, ReportTask> {
     pending
 }
 
+/// Returns the attempt of every report in the intact prefix of the file.
+fn attempts(bytes: &[u8]) -> Vec<Dispatch> {
+    let (mut all, mut rest) = (Vec::new(), bytes.strip_prefix(MAGIC).unwrap_or_default());
+    while let Some((record, after)) = decode(rest) {
+        if let Record::Added { report, .. } = record {
+            all.push(reported_dispatch(&report));
+        }
+        rest = after;
+    }
+    all
+}
+
+/// Returns whether an agent has reported the attempt, and if so makes that report durable.
+pub(crate) fn keep_if_reported(dir: &Path, dispatch: &Dispatch) -> io::Result<bool> {
+    let path = dir.join(FILE);
+    let is_reported = attempts(&fs::read(&path)?).contains(dispatch);
+    if is_reported {
+        File::open(path)?.sync_data()?;
+        File::open(dir)?.sync_all()?;
+    }
+    Ok(is_reported)
+}
+
 /// Whether the magic has a later version digit. Rewriting such a file would lose its reports.
 fn is_newer(bytes: &[u8]) -> bool {
     let [name @ .., ours] = MAGIC;
@@ -238,7 +282,11 @@ fn decode(bytes: &[u8]) -> Option<(Record, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{Attempt, Epoch, FencingToken, Outcome, TaskId, Usage, WorkerId};
+    use std::pin::pin;
+    use std::sync::{Arc, OnceLock};
+    use std::task::{Context, Wake, Waker};
+
+    use quorate_model::{Attempt, Epoch, FencingToken, TaskId, Usage, WorkerId};
 
     use super::*;
 
@@ -305,6 +353,29 @@ mod tests {
         let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
         assert_eq!(tokens(&outbox), [2, 3]);
         assert!(add(&outbox, &mut journal, 4) > third, "numbers are never used twice");
+    }
+
+    /// Notes how many reports the file has when the session is woken.
+    struct Session(PathBuf, OnceLock<usize>);
+
+    impl Wake for Session {
+        fn wake(self: Arc<Self>) {
+            self.1.get_or_init(|| read(&fs::read(&self.0).unwrap()).len());
+        }
+    }
+
+    #[test]
+    fn only_the_report_of_a_process_is_sent_before_it_is_saved() {
+        for (outcome, saved) in [(Outcome::Returned, 1), (Outcome::Exited { code: 3 }, 0)] {
+            let dir = tempfile::tempdir().unwrap();
+            let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
+            let session = Arc::new(Session(dir.path().join(FILE), OnceLock::new()));
+            let (waker, news) = (Waker::from(Arc::clone(&session)), pin!(outbox.news()));
+            assert!(news.poll(&mut Context::from_waker(&waker)).is_pending());
+            journal.report(&outbox, &ReportTask { outcome, ..report(1) });
+            assert_eq!(session.1.get(), Some(&saved));
+            assert_eq!(read(&fs::read(&session.0).unwrap()).len(), 1);
+        }
     }
 
     #[test]

@@ -195,8 +195,11 @@ async fn next_agent_reports_a_task_that_finished_after_the_lease() {
     let mut line = harness.registered_again(20).await;
     let report = line.recorded().await;
     assert!(matches!(report.outcome, Outcome::Succeeded { outputs: Some(_) }), "{report:?}");
-    // Once the report is committed, a repeated start request has no effect.
+    // A cluster that was restored from a backup still waits for the attempt, which must not run again.
     line.start(lasting(task(dispatch(0, 1, 11), "exit 9"))).await;
+    assert_eq!(line.outcome().await, Outcome::Lost);
+    line.stop(dispatch(0, 1, 11)).await;
+    assert_eq!(line.outcome().await, Outcome::Lost);
     line.start(task(Dispatch { epoch: Epoch(20), ..dispatch(1, 1, 22) }, "true")).await;
     assert_eq!(line.report().await.1.task.index, 1);
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::OnMasterLoss;
-use quorate_model::{Containment, DurationMs, Json, Outcome, SecretPlace, SecretSlot};
+use quorate_model::{Containment, DurationMs, Json, Outcome, SecretPlace, SecretSlot, Usage};
 use quorate_runtime::protocol::messages::{FromWorker, StartTask, ToWorker};
 use quorate_runtime::protocol::project::Project;
 use quorate_runtime::protocol::secret::{Secret, Secrets};
@@ -14,9 +14,9 @@ use serde_json::json;
 
 use super::fixture::{Harness, LONG, dispatch, processes_with, until};
 use crate::keeper::{LASTING, LOCK};
-use crate::outbox::SavedResults;
-use crate::sys;
+use crate::outbox::{Outbox, SavedResults};
 use crate::workspace::AttemptDir;
+use crate::{attempt, sys};
 
 /// Ignores the worker until its lease is over, and returns what it reports before it registers.
 pub(super) async fn reported_before_registering(harness: &mut Harness) -> Vec<Outcome> {
@@ -148,6 +148,34 @@ async fn agent_that_returns_within_the_lease_repeats_no_log_line() {
     harness.start_worker();
     assert_eq!(harness.resume(10).await.outcome().await, Outcome::Exited { code: 127 });
     assert_eq!(fs::read_to_string(place(&harness, 0).log()).unwrap(), log);
+}
+
+/// An agent can die after it has reported an attempt, and before the keeper has forgotten it.
+#[tokio::test]
+async fn reported_attempt_is_neither_collected_nor_adopted() {
+    let mut harness = Harness::new(LONG);
+    let tasks = vec![gated(&harness, 0, "exit 141"), gated(&harness, 1, "sleep 0.5")];
+    let [committed, unreported] = [tasks[0].dispatch, tasks[1].dispatch];
+    orphan(&mut harness, tasks).await;
+    let (outbox, mut journal) = Outbox::open(&harness.worker_dir()).unwrap();
+    let report = |of| attempt::report(of, Outcome::Exited { code: 141 }, Usage::default());
+    outbox.recorded(journal.report(&outbox, &report(committed)));
+    let pending = dispatch(2, 1, 22);
+    journal.report(&outbox, &report(pending));
+    let log = place(&harness, 0).log();
+    let sealed = fs::read_to_string(&log).unwrap_or_default();
+
+    harness.open_gate();
+    let results = SavedResults::new(&harness.worker_dir());
+    until("a result is saved", || results.get(unreported.task, unreported.token).is_some()).await;
+    assert_eq!(results.all().len(), 1);
+    harness.start_worker();
+    let (mut line, next) = (harness.resume(10).await, dispatch(3, 1, 23));
+    line.start(harness.recording(next, "sleep 0.5")).await;
+    for expected in [pending, unreported, next] {
+        assert_eq!(line.recorded().await.task, expected.task);
+    }
+    assert_eq!(fs::read_to_string(&log).unwrap_or_default(), sealed);
 }
 
 /// A shutdown of the machine signals the keeper and its tasks alike.
