@@ -37,6 +37,7 @@ mod stored_backup;
 #[cfg(node)]
 mod systemd;
 mod verify;
+mod word_order;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -167,7 +168,10 @@ fn parse_with_matches(
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<(Cli, clap::ArgMatches), clap::Error> {
     let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-    let matches = usage::command().try_get_matches_from(&words);
+    let matches = usage::command().try_get_matches_from(&words).or_else(|error| {
+        let reordered = word_order::subcommands_first(&usage::command(), &words).ok_or(error)?;
+        usage::command().try_get_matches_from(reordered)
+    });
     let matches = matches.map_err(|error| secret::redact(without_hidden(error), &words))?;
     #[cfg(not(node))]
     absent::refuse(&matches)?;

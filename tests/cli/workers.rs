@@ -38,6 +38,28 @@ fn a_worker_joins_and_leaves() {
     until("the worker is gone", || state("gone"));
 }
 
+#[test]
+fn global_options_may_come_before_a_subcommand() {
+    let _gate = Gate::light();
+    let mut user = User::new();
+    let server = Server::start(&mut user);
+    let worker = begin_worker(&user, &server);
+    let listed = || user.run("quorate ls workers --no-headers").exits(0).out;
+    until("the worker has joined", || listed().contains("hand ").then_some(()));
+    assert!(!listed().contains("drain"));
+
+    // This user knows the server only through a context, which has the name of a subcommand.
+    let other = User::new();
+    other.run(&format!("quorate config set ls {}", server.url)).exits(0);
+    other.run("quorate worker --context unknown drain hand").exits(6).prints_stderr("unknown");
+    other.run("quorate -y worker --context ls -vv drain hand").exits(0);
+    assert!(listed().contains("drain"), "{}", listed());
+    other.run("quorate backfill --context=ls ls -o json").exits(0).prints("[]");
+    other.run("quorate worker --context ls --slots 2 drain hand").exits(2);
+    worker.signal("TERM");
+    worker.ends().exits(0);
+}
+
 /// Fetches a task of the last run as JSON.
 fn task(user: &User, id: &str) -> serde_json::Value {
     let got = user.run(&format!("quorate get task/@last/{id} -o json")).exits(0).out;
