@@ -143,6 +143,20 @@ fn uncovered_old_records_are_not_taken_for_current_ones() {
 }
 
 #[test]
+fn replayed_amendment_keeps_the_stamp_of_a_later_change() {
+    let (history, _dir) = original();
+    let stamp = |index| LogStamp { index: LogIndex(index), ..LogStamp::default() };
+    let note = Amendment { note: "checked".into(), ..Amendment::default() };
+    let amend = |index| history.amend(&[(id(1), note.clone(), stamp(index))]).unwrap();
+    amend(10_000);
+    amend(10_001);
+    let before = history.get(id(1)).unwrap().unwrap();
+    assert_eq!(before.run.changed, stamp(10_001));
+    amend(10_000);
+    assert_eq!(history.get(id(1)), Ok(Some(before)));
+}
+
+#[test]
 fn loss_of_unknown_extent_holds_decisions_until_it_is_accepted() {
     let (history, _dir) = damaged(&original().1, SEGMENT, Vec::clear);
     repair(&history, &[], EXHAUSTED);

@@ -188,7 +188,10 @@ impl Trees {
     ) -> Result<(), HistoryError> {
         let Some(value) = self.runs.get(&run_key(id))? else { return Ok(()) };
         let mut run: Run = unpack(&value)?;
+        let changed = run.changed;
         run.amend(amendment, mark);
+        // A replay skips a later report that the run already has, and must keep its stamp.
+        run.changed = std::cmp::max_by_key(changed, mark, |stamp| stamp.index);
         self.update(id, &run)
     }
 
