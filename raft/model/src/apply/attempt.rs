@@ -118,7 +118,8 @@ fn finish(
         let is_repeated = doubt.may_repeat && repeats(state, task, next_step, &outcome);
         next_step = if is_repeated { next_step } else { in_doubt(next_step, on_lost) };
     }
-    let job = Since(running.job.as_ref().and_then(|job| job.record(job_end)));
+    let version = state.cluster_version();
+    let job = Since(running.job.as_ref().and_then(|job| job.record(job_end, version)));
     let RunningAttempt { attempt, worker, token, assigned_at, ruling: forced, .. } = running;
     let (ended, found) = (state.stamp(), state.task_mut(task));
     if let Outcome::Succeeded { outputs } = &mut outcome {

@@ -65,7 +65,7 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         // The tasks of the run and their errors are private to its namespace.
         (why, cause) = (Some(Reason::awaited_run_did_not_succeed(&id, &run.workflow)), None);
     }
-    let (received, once_only) = (received_by(run), once_only(state, run));
+    let (received, once_only) = (received_by(run), once_only(state, run, end));
     let stamp = state.stamp();
     let found = state.task_mut(task);
     let mut forced = None;
@@ -118,7 +118,7 @@ fn received_by(run: &Run) -> Option<Box<Received>> {
 }
 
 /// Describes the work of a finished run that a retry of its parent task must not repeat.
-fn once_only(state: &State, run: &Run) -> Option<OnceOnly> {
+fn once_only(state: &State, run: &Run, end: RunEnd) -> Option<OnceOnly> {
     if state.cluster_version() < FormatVersion::V4 {
         return None;
     }
@@ -130,7 +130,10 @@ fn once_only(state: &State, run: &Run) -> Option<OnceOnly> {
         let may_hold = task.origin.is_some() && spec.can_reuse_results();
         (has_begun && spec.on_lost != OnLost::Retry) || may_hold || task.once_only().is_some()
     });
-    (is_lost || has_any).then_some(OnceOnly { version: run.version, is_lost })
+    // The timeout came too late to stop any work.
+    let is_complete = end == RunEnd::TimedOut
+        && !tasks().any(|(task, _)| task.end().is_none_or(TaskEnd::is_failure));
+    (is_lost || has_any || is_complete).then_some(OnceOnly { version: run.version, is_lost })
 }
 
 fn fail_without_retry(state: &mut State, output: &mut Output, task: TaskId, end: RunEnd) {

@@ -165,6 +165,8 @@ impl Late {
             Change::Note
         } else if matches!(outcome, Outcome::Succeeded { .. }) {
             Change::Task(TaskEnd::Succeeded)
+        } else if task.is_in_doubt() {
+            Change::Note
         } else if task.end() == Some(TaskEnd::Lost)
             || task.status == TaskStatus::Ready && decision.is_none() && !has_timed_out
         {

@@ -324,6 +324,8 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     let run = state.run_mut(task.run);
     let Some(found) = run.tasks.get_mut(task.position()) else { return };
     let was_asking = matches!(found.status, TaskStatus::Asking { .. });
+    // `cancelled` would claim that the work did not take effect.
+    let end = if end == TaskEnd::Cancelled && found.is_in_doubt() { TaskEnd::Lost } else { end };
     found.status = TaskStatus::Ended(end);
     found.ended = Some(stamp);
     // A cancelled task keeps its reused work for the next rerun.

@@ -384,7 +384,7 @@ impl EarlierRun<'_> {
         self.end(at).is_none_or(|end| {
             let ArchivedRun { definition, run, .. } = self.earlier;
             let is_handled = || trigger_rule::is_handled(definition, &self.graph, run, at, end);
-            end == TaskEnd::Cancelled || (end.is_failure() && !is_handled())
+            run.tasks[at as usize].was_cut_short() || (end.is_failure() && !is_handled())
         })
     }
 

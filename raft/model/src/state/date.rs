@@ -72,7 +72,7 @@ fn tasks(id: RunId, run: &Run, definition: &Definition) -> Vec<TaskRecord> {
     let is_failure = |at: u32, end: TaskEnd| {
         end.is_failure()
             && run.end() != Some(RunEnd::Succeeded)
-            && (end == TaskEnd::Cancelled
+            && (run.tasks[at as usize].was_cut_short()
                 || !trigger_rule::is_handled(definition, &graph, run, at, end))
     };
     // A workflow that waits for its own earlier dates can begin only by leaving that wait out. Like

@@ -513,8 +513,11 @@ fn approval_timeout(task: &Task) -> Option<UnixMs> {
 
 /// Whether the result of the last attempt is unknown.
 fn has_unknown_result(task: &Task) -> bool {
-    let last = task.attempts.last().map(|past| &past.outcome);
-    matches!(last, Some(Outcome::Lost | Outcome::Stopped))
+    // A job can be in doubt with any outcome, and before format 4 its record does not say so.
+    let last = task.attempts.last();
+    last.is_some_and(|it| {
+        matches!(it.outcome, Outcome::Lost | Outcome::Stopped) || it.job.is_some()
+    })
 }
 
 /// A task has one attempt at a time, with increasing fencing tokens, and succeeds at most once.

@@ -71,6 +71,20 @@ impl Task {
             || self.end().is_none_or(TaskEnd::is_failure) && once_only.is_some_and(|it| it.is_lost)
     }
 
+    /// Whether the last attempt, or a task in its child run, may have taken effect without
+    /// succeeding. Always false before cluster version 4.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        let job = self.attempts.last().and_then(|last| last.job.as_deref());
+        let once_only = self.children.last().and_then(|child| *child.once_only);
+        job.is_some_and(|job| *job.is_in_doubt) || once_only.is_some_and(|it| it.is_lost)
+    }
+
+    /// Whether the task was stopped with work left. A task with a child run is lost only then.
+    pub(crate) fn was_cut_short(&self) -> bool {
+        self.end() == Some(TaskEnd::Cancelled)
+            || self.end() == Some(TaskEnd::Lost) && !self.children.is_empty()
+    }
+
     /// Returns the work of earlier child runs that the next attempt must not repeat.
     #[must_use]
     pub fn once_only(&self) -> Option<OnceOnly> {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::Since;
+use crate::format::{FormatVersion, Since};
 use crate::types::checkpoint::{Checkpoint, Doubt};
 use crate::types::id::{Attempt, DurationMs, Name, RunId, TaskId, UnixMs, WorkerId};
 use crate::types::reason::ReasonCode;
@@ -148,6 +148,9 @@ pub struct JobRecord {
     /// The code of `note`; see [`Self::reason()`].
     #[serde(default, skip_serializing_if = "ReasonCode::is_omitted")]
     pub note_code: ReasonCode,
+    /// Whether it is unknown if the job took effect.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_in_doubt: Since<4, bool>,
 }
 
 /// The state of a job at the end of an attempt.
@@ -244,7 +247,7 @@ impl Job {
 
     /// Describes the job for the record of an attempt, unless nothing was submitted or a local
     /// task simply ended.
-    pub(crate) fn record(&self, end: JobEnd) -> Option<Box<JobRecord>> {
+    pub(crate) fn record(&self, end: JobEnd, version: FormatVersion) -> Option<Box<JobRecord>> {
         let (name, id, link) = (self.name.clone(), self.id.clone(), self.link.clone());
         let is_local = self.checkpoint.is_some();
         let note = match (end, self.doubt.as_ref()) {
@@ -254,7 +257,10 @@ impl Job {
         };
         let is_routine = is_local && end == JobEnd::Confirmed && self.take_overs == 0;
         (self.may_exist() && !(is_routine && note.is_empty())).then(|| {
-            Box::new(JobRecord { name, id, link, end, note, note_code: ReasonCode::default() })
+            let is_unsettled = self.doubt.is_some() || is_local && end == JobEnd::Abandoned;
+            let is_in_doubt = Since(is_unsettled && version >= FormatVersion::V4);
+            let note_code = ReasonCode::default();
+            Box::new(JobRecord { name, id, link, end, note, note_code, is_in_doubt })
         })
     }
 }

@@ -94,7 +94,9 @@ impl ReportTask {
             }
             return Ok(Reply::Done);
         }
+        // A worker sends a report again until it is acknowledged, so a failure settles no doubt.
         let is_awaited = found.status == TaskStatus::Held
+            && (!found.is_in_doubt() || matches!(outcome, Outcome::Succeeded { .. }))
             && found.attempts.last().is_some_and(|last| {
                 (last.attempt, last.token, last.worker) == (attempt, token, worker)
                     && (last.job.is_none() || *is_job_over)

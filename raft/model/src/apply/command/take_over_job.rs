@@ -49,7 +49,7 @@ impl TakeOverJob {
             late: false,
             late_result: Since(None),
             usage: orphan.usage,
-            job: Since(job.record(JobEnd::TakenOver)),
+            job: Since(job.record(JobEnd::TakenOver, state.cluster_version())),
             reason_code: ReasonCode::default(),
             error: Since(None),
             files: Since(None),
