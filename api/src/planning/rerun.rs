@@ -78,7 +78,8 @@ pub(crate) fn checked_rerun(
         warnings.push(warning(message, "to use it, retry with --version latest".to_owned()));
     }
     let resumed = start.head_start.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
-    let repeated = calls::repeated_work(app, resumed.filter_map(|it| Some(it.origin?.run)))?;
+    let mut repeated = calls::repeated_work(app, resumed.filter_map(|it| Some(it.origin?.run)))?;
+    repeated.extend(repeated_lost_task(earlier, &start));
     let help = "if the work is complete, use `quorate mark-success --rerun` instead";
     warnings.extend(repeated.into_iter().map(|message| warning(message, help.to_owned())));
     warnings.extend(calls::without_caller(app, original)?);
@@ -156,6 +157,17 @@ fn changed_tasks(moved: &ArchivedRun, start: &StartRun) -> Result<Vec<Validation
         }
     }
     Ok(warnings)
+}
+
+/// Names a task that runs again although its outcome is unknown.
+fn repeated_lost_task(earlier: &ArchivedRun, start: &StartRun) -> Option<String> {
+    let kept = start.head_start.ended.iter().filter(|it| it.end != TaskEnd::Cancelled);
+    let kept: BTreeSet<u32> = kept.map(|it| it.task).collect();
+    let mut tasks = (0..).zip(earlier.run.tasks.iter().zip(&earlier.definition.tasks));
+    let (_, (_, spec)) =
+        tasks.find(|(at, (task, spec))| task.is_lost(spec) && !kept.contains(at))?;
+    let id = &spec.id;
+    Some(format!("the outcome of task {id} is unknown, so this rerun may repeat its work"))
 }
 
 /// Resolves the selected tasks.

@@ -234,6 +234,26 @@ fn mysql_outcomes_are_true() {
 }
 
 #[test]
+fn procedure_that_catches_its_cancellation_does_not_succeed() {
+    let Some(server) = MySql::start_mariadb() else { return skipped() };
+    let rig = Rig::start(Database::mysql(server));
+    let _worker = rig.worker("one");
+    rig.database.query(
+        "delimiter //
+         create procedure careful() begin declare exit handler for sqlexception rollback;
+           start transaction; insert into paid values ('careful');
+           do sleep(600); rollback; end//",
+    );
+    let run = rig.submit("careful", "call careful()", &json!({"retry": 1}));
+    rig.database.await_blocked(1);
+    rig.quorate(&format!("kill {run} pay"));
+    assert_eq!(rig.ends(&run, "lost")["attempts"].as_array().unwrap().len(), 1);
+    assert_eq!(rig.database.rows("careful"), 0);
+    rig.quorate(&format!("describe {run}")).prints("while it was being cancelled");
+    rig.quorate(&format!("retry {run} --dry-run")).prints_stderr("outcome of task pay is unknown");
+}
+
+#[test]
 fn postgresql_sessions_of_a_killed_worker_are_settled() {
     let Some(database) = Database::postgres(None) else { return skipped() };
     assert_true_with_a_lost_worker(&Rig::start(database), "KILL");

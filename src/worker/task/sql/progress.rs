@@ -46,6 +46,7 @@ pub(super) struct Progress {
     recorded: RefCell<Option<Stage>>,
     is_stopping: Cell<bool>,
     has_autocommitted: Cell<bool>,
+    has_interrupted_call: Cell<bool>,
 }
 
 /// Returns the attempt's workspace, if the task's agent answers requests there.
@@ -91,6 +92,17 @@ impl Progress {
 
     pub(super) fn check_stop(&self) -> Result<(), Failure> {
         if self.is_stopping() { Err(stopped()) } else { Ok(()) }
+    }
+
+    /// Fails if a procedure that can commit has returned during a stop. It may have caught the
+    /// cancellation and left out its work, so its answer proves nothing.
+    pub(super) fn check_call(&self) -> Result<(), Failure> {
+        self.has_interrupted_call.set(self.is_stopping() && self.stage() == Stage::Autocommit);
+        if self.has_interrupted_call() { Err(stopped()) } else { Ok(()) }
+    }
+
+    pub(super) fn has_interrupted_call(&self) -> bool {
+        self.has_interrupted_call.get()
     }
 
     /// Moves to a stage, once the cluster has recorded it.

@@ -60,6 +60,10 @@ impl Attempt<'_> {
             ended = Box::pin(self.work(&mut session, &progress)) => ended,
         };
         let done = match done {
+            Err(_) if progress.has_interrupted_call() => {
+                drop(session);
+                Err(progress.give_up(interrupted_call()).await)
+            }
             Err(cause) if !is_certain => {
                 drop(session);
                 Box::pin(self.recover::<S>(cause, &mut signal, &progress)).await
@@ -275,6 +279,12 @@ async fn cancel_repeatedly(cancel: &Canceller, progress: &Progress) {
         }
         sleep(PAUSE).await;
     }
+}
+
+fn interrupted_call() -> Doubt {
+    let reason = "the outcome is unknown: a procedure returned without an error while it was being \
+                  cancelled; check the database before you retry";
+    Doubt { reason: reason.to_owned(), may_repeat: false }
 }
 
 /// Returns the finding for a session that left no record of a commit. `can_end` says that a later

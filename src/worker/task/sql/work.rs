@@ -144,6 +144,9 @@ async fn run_statements<S: Session>(
                 }
                 run_statement(session, task, (statement, effect), is_open).await?
             };
+        if effect == Effect::Indirect {
+            progress.check_call()?;
+        }
         if !is_inspected(task, at) {
             session.log_warnings().await;
         }
