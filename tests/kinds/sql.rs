@@ -347,6 +347,22 @@ fn guards_are_refused_for_a_table_without_transactions() {
 }
 
 #[test]
+fn write_that_a_rollback_cannot_undo_gets_a_warning() {
+    let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
+    let (user, url) = (User::new(), mariadb.url("shop"));
+    mariadb.client("mysql", "create database shop");
+    for engine in ["InnoDB", "MyISAM", "Aria"] {
+        mariadb.client("shop", &format!("create or replace table t (n int) engine = {engine}"));
+        let sql = json!({"connection": url, "query": "insert into t values (1); select missing"});
+        let file =
+            user.file("fails.json", &json!({"tasks": [{"id": "a", "sql": sql}]}).to_string());
+        let ran = user.run(&format!("quorate run {file}")).exits(3);
+        let is_warned = (ran.out + &ran.err).contains("warning: the table t has no transactions");
+        assert_eq!(is_warned, mariadb.client("shop", "select count(*) from t") == "1", "{engine}");
+    }
+}
+
+#[test]
 fn mariadb_tasks_work() {
     let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
     let url = mariadb.url("mysql");

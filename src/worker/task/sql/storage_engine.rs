@@ -1,11 +1,11 @@
-//! Refuses `once` and `expect` for a write to a MySQL table that cannot roll back.
+//! Warns about a write to a MySQL table that cannot roll back. Refuses it under `once` or `expect`.
 
 use std::collections::BTreeSet;
 
 use quorate_spec::sql::Statement;
 use serde_json::json;
 
-use super::super::child::Failure;
+use super::super::child::{Failure, log_line};
 use super::Task;
 use super::session::Session;
 
@@ -18,7 +18,11 @@ const LOOKUP: &str = "SELECT 1 FROM information_schema.tables t JOIN information
 
 /// Checks the tables that the statements name as their targets.
 pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Result<(), Failure> {
-    let Some(guard) = task.guard().filter(|_| task.dialect.is_mysql()) else { return Ok(()) };
+    let expects_rollback = task.guard().is_some()
+        || task.abilities.has_transactions && task.params.transaction != Some(false);
+    if !task.dialect.is_mysql() || !expects_rollback {
+        return Ok(());
+    }
     let (mut selected, mut tables) = (None, BTreeSet::new());
     for (statement, _) in task.effects() {
         let Some(name) = first_name(statement) else { continue };
@@ -45,6 +49,14 @@ pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Resul
         values.insert("schema".to_owned(), json!(schema));
         // A compatible server may lack this catalog.
         if session.run(&lookup, &values, false).await.is_ok_and(|found| found.count() > 0) {
+            let Some(guard) = task.guard() else {
+                log_line(format_args!(
+                    "warning: the table {table} has no transactions, so its changes stay if this \
+                     task fails or is cancelled, and a retry repeats them; use an InnoDB table, or \
+                     set `transaction: false`"
+                ));
+                continue;
+            };
             return Err(Failure::permanent(format!(
                 "`{guard}` cannot hold, because the table {table} has no transactions; use an \
                  InnoDB table, or remove `{guard}`"
