@@ -92,7 +92,7 @@ pub enum ClientVerb {
     Decide(decision::DecideArgs),
     /// Skip a task; downstream tasks follow their trigger rules
     Skip(decision::TaskArgs),
-    /// Kill a task and fail it without retries
+    /// Kill a task and end it without retries
     Kill(decision::TaskArgs),
     /// Mark a task as succeeded so that the run continues
     MarkSuccess(decision::MarkArgs),

@@ -254,6 +254,29 @@ fn procedure_that_catches_its_cancellation_does_not_succeed() {
 }
 
 #[test]
+fn postgresql_code_that_catches_its_cancellation_does_not_succeed() {
+    let Some(database) = Database::postgres(None) else { return skipped() };
+    let rig = Rig::start(database);
+    let _worker = rig.worker("one");
+    rig.database.query(
+        "create function careful() returns void language plpgsql as $$ begin
+           insert into paid values (stall('careful'));
+           exception when query_canceled then null; end $$",
+    );
+    for (query, keys, state) in [
+        ("do $$ begin perform careful(); commit; end $$", json!({}), "lost"),
+        ("select careful()", json!({"sql": {"transaction": false}}), "lost"),
+        ("select careful()", json!({}), "cancelled"),
+    ] {
+        let run = rig.submit("careful", query, &keys);
+        rig.database.await_blocked(1);
+        rig.quorate(&format!("kill {run} pay"));
+        rig.ends(&run, state);
+    }
+    assert_eq!(rig.database.rows("careful"), 0);
+}
+
+#[test]
 fn postgresql_sessions_of_a_killed_worker_are_settled() {
     let Some(database) = Database::postgres(None) else { return skipped() };
     assert_true_with_a_lost_worker(&Rig::start(database), "KILL");

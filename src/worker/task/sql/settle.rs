@@ -282,7 +282,7 @@ async fn cancel_repeatedly(cancel: &Canceller, progress: &Progress) {
 }
 
 fn interrupted_call() -> Doubt {
-    let reason = "the outcome is unknown: a procedure returned without an error while it was being \
+    let reason = "the outcome is unknown: a statement returned without an error while it was being \
                   cancelled; check the database before you retry";
     Doubt { reason: reason.to_owned(), may_repeat: false }
 }

@@ -245,6 +245,13 @@ pub(super) fn commits_by_itself(task: &Task<'_>, at: usize, is_open: bool) -> bo
     }
 }
 
+/// Returns whether a statement runs a procedure, block or function that may have an error handler.
+pub(super) fn may_catch_cancel(statement: &Statement, effect: Effect, dialect: Dialect) -> bool {
+    effect == Effect::Indirect
+        || statement.word(0) == "do"
+        || effect == Effect::Read && dialect == Dialect::Postgres
+}
+
 /// Rejects a task, before any statement runs, if it would not do what it says.
 pub(super) fn check(task: &Task<'_>) -> Result<(), Failure> {
     let reject = |statement: &Statement, reason: &str| {

@@ -144,7 +144,7 @@ async fn run_statements<S: Session>(
                 }
                 run_statement(session, task, (statement, effect), is_open).await?
             };
-        if effect == Effect::Indirect {
+        if transaction::may_catch_cancel(statement, effect, task.dialect) {
             progress.check_call()?;
         }
         if !is_inspected(task, at) {
