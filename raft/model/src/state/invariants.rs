@@ -513,7 +513,8 @@ fn approval_timeout(task: &Task) -> Option<UnixMs> {
 
 /// Whether the result of the last attempt is unknown.
 fn has_unknown_result(task: &Task) -> bool {
-    // A job can be in doubt with any outcome, and before format 4 its record does not say so.
+    // An attempt with an unknown commit can also have an exit code. Records before format 4 lack
+    // `is_in_doubt`, so this accepts every attempt that has a job.
     let last = task.attempts.last();
     last.is_some_and(|it| {
         matches!(it.outcome, Outcome::Lost | Outcome::Stopped) || it.job.is_some()
