@@ -516,6 +516,16 @@ fn admin_signs_in_creates_a_token_and_signs_out() {
     user.run(&format!("quorate --token {ann} ls")).exits(0);
     browser.open(&format!("{}/audit", server.url));
     browser.until("document.body.innerText.includes('token/ann')");
+    // A live update is refused while the next page is still on its way.
+    let slow = json!({"offline": false, "latency": 1_000, "downloadThroughput": -1, "uploadThroughput": -1});
+    browser.command("Network.enable", &json!({}));
+    browser.command("Network.emulateNetworkConditions", &slow);
+    browser.value(
+        "addEventListener('submit', () => setTimeout(() => {
+            fetch = async () => new Response('', {status: 401})
+            document.dispatchEvent(new Event('stale'))
+        }, 1200))",
+    );
     browser.click("form[action='/sign-out'] button");
     browser.until("!!document.querySelector(\"input[name='token']\")");
     browser.value("history.back()");

@@ -134,7 +134,8 @@ function redraw() {
 
 /** Clears the page after sign-out, unless it has user input. */
 function leave() {
-  if (!isTheirs) location.reload()
+  if (document.querySelector('form[aria-busy]')) setTimeout(leave, 100)
+  else if (!isTheirs) location.reload()
 }
 
 const isLost = () => document.getElementById('unled')?.hidden === false
@@ -219,7 +220,6 @@ async function listen() {
         begun = true
       }, stop.signal)
     } catch (error) {
-      // Other errors are shown below.
       const { status } = /** @type {any} */ (error)
       if (status === 401) return leave()
       // The node is reachable but busy.
