@@ -16,6 +16,7 @@ mod editor_text;
 mod graph;
 mod layout;
 mod lists;
+mod loading;
 mod namespaces;
 mod nginx;
 mod proxy;
@@ -483,22 +484,6 @@ fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
     let line = format!("quorate server --dev --listen {address} --data {}", data.display());
     let _again = user.spawn(&line);
     browser.until("document.querySelector('#away').hidden");
-}
-
-#[test]
-fn page_that_arrives_slowly_does_not_move() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
-    // A style sheet that is not yet cached would delay the first paint by itself.
-    browser.open(&server.url);
-    let slow = json!({"offline": false, "latency": 0, "downloadThroughput": 8_000, "uploadThroughput": -1});
-    browser.command("Network.enable", &json!({}));
-    browser.command("Network.emulateNetworkConditions", &slow);
-    let uncompressed = json!({"headers": {"Accept-Encoding": "identity"}});
-    browser.command("Network.setExtraHTTPHeaders", &uncompressed);
-    browser.open(&format!("{}/runs", server.url));
-    let (_, moved) = browser.painted();
-    // An empty list has no time that could grow wider.
-    assert!(moved <= 0.0, "the layout shifts by {moved}");
 }
 
 #[test]
