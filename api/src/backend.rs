@@ -9,8 +9,8 @@ use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     Answer, ArchivedRun, Attempt, AuditRecord, BundleId, Command, DurationMs, Event, KeyId,
-    LogIndex, Name, Request, RunEnd, RunId, RunRecord, RunSummary, Sealed, State, TaskId, UnixMs,
-    WorkerId,
+    LogIndex, Name, Request, RunEnd, RunId, RunOutline, RunRecord, RunSummary, Sealed, State,
+    TaskId, UnixMs, WorkerId,
 };
 use quorate_wire::bundle;
 use quorate_wire::page::PAGE_LIMIT_MAX;
@@ -80,6 +80,17 @@ pub trait Backend: Send + Sync + 'static {
         query: &FinishedQuery,
     ) -> Result<Vec<ArchivedRun>, StoreError> {
         self.finished_runs(query)
+    }
+
+    /// Like [`finished_runs_skipping_for_each`](Self::finished_runs_skipping_for_each), but returns
+    /// only outlines. By default, this reads the whole runs.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    fn finished_outlines(&self, query: &FinishedQuery) -> Result<Vec<RunOutline>, StoreError> {
+        let runs = self.finished_runs_skipping_for_each(query)?;
+        Ok(runs.iter().filter_map(|found| RunOutline::of(found.id, &found.run)).collect())
     }
 
     /// Like [`finished_runs`](Self::finished_runs), but returns only summaries, and accepts a limit

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_model::{Name, Run, RunId, RunKey, RunSelection};
+use quorate_model::{Name, Run, RunId, RunKey, RunOutline, RunSelection, RunSummary};
 use quorate_wire::error::Code;
+use quorate_wire::time::Time;
 use quorate_wire::view::{RecentRun, WorkflowSummary};
 
 use crate::backend::FinishedQuery;
@@ -71,14 +72,21 @@ fn of_workflow(app: &AppState, name: &Name, count: usize) -> Result<Vec<RecentRu
     while finished.len() < count && skipped < SKIPPED_MAX {
         // Reads grow with the skipped runs, so that many `for_each` tasks take few reads.
         query.limit = (count - finished.len()).max(skipped.min(SKIPPED_MAX - skipped));
-        let batch = app.backend.finished_runs_skipping_for_each(&query)?;
-        skipped += batch.iter().filter(|found| found.run.items().is_some()).count();
-        finished.extend(batch.iter().filter_map(|found| entry(found.id, &found.run)));
+        let batch = app.backend.finished_outlines(&query)?;
+        skipped += batch.iter().filter(|found| found.is_for_each).count();
+        finished.extend(batch.iter().filter(|found| !found.is_for_each).map(finished_entry));
         if batch.len() < query.limit {
             break;
         }
-        query.before = batch.last().map(|found| (found.run.created.at, found.id));
+        query.before = batch.last().map(|found| (found.summary.created_at, found.summary.run));
     }
     runs.extend(finished);
     Ok(runs.into_values().rev().take(count).flatten().collect())
+}
+
+fn finished_entry(outline: &RunOutline) -> (RunKey, Option<RecentRun>) {
+    let RunSummary { run: id, created_at, end, took, .. } = outline.summary;
+    let (state, duration_ms) = (end.into(), Some(took.0));
+    let run = RecentRun { id, state, created_at: Time(created_at), duration_ms };
+    ((created_at, id), (!outline.is_unsaved).then_some(run))
 }

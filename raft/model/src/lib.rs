@@ -124,7 +124,7 @@ pub use types::repair::{KeptTasks, RepairDate, RepairMode, RepairStep, RunValues
 pub use types::reply::{Answer, Reply};
 pub use types::reuse::{Origin, ReusedTask, ReusedTasks};
 pub use types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop, Trigger, UNSAVED_VERSION};
-pub use types::run_summary::RunSummary;
+pub use types::run_summary::{RunOutline, RunSummary};
 pub use types::schedule::{
     MAIN, Next, PausedInterval, PriorVersion, Schedule, ScheduleId, SkipReason, Tick, TickCounts,
     TickEnd, Upcoming,

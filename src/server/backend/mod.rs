@@ -22,8 +22,8 @@ use quorate_api::view::{ClusterView, CopiesView, HistoryDamageView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     AlertKind, ArchivedRun, Attempt, AuditRecord, BundleId, Command, DurationMs, Event, Fence,
-    KeyId, LogIndex, Name, Notification, Request, RunId, RunSummary, Sealed, SettingKind, State,
-    Subject, TaskId, UnixMs, WorkerId,
+    KeyId, LogIndex, Name, Notification, Request, RunId, RunOutline, RunSummary, Sealed,
+    SettingKind, State, Subject, TaskId, UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node, Release};
 use quorate_runtime::output::saved::SavedArtifacts;
@@ -171,6 +171,10 @@ impl Backend for NodeBackend {
     ) -> Result<Vec<ArchivedRun>, StoreError> {
         let runs = self.node.history().list_skipping_for_each(&history_query(query));
         runs.map_err(|error| StoreError(error.0))
+    }
+
+    fn finished_outlines(&self, query: &FinishedQuery) -> Result<Vec<RunOutline>, StoreError> {
+        self.node.history().outlines(&history_query(query)).map_err(|error| StoreError(error.0))
     }
 
     fn finished_summaries(&self, query: &FinishedQuery) -> Result<Vec<RunSummary>, StoreError> {

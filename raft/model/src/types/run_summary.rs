@@ -27,3 +27,23 @@ impl RunSummary {
         Some(Self { run: id, created_at, logical_time, end: run.end()?, took })
     }
 }
+
+/// A [`RunSummary`] with the facts that decide whether the run counts for its workflow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RunOutline {
+    /// The run's result and times.
+    pub summary: RunSummary,
+    /// Whether the run's definition was not stored as a version.
+    pub is_unsaved: bool,
+    /// Whether this is the child run of a `for_each` task.
+    pub is_for_each: bool,
+}
+
+impl RunOutline {
+    /// Outlines a run. Returns `None` if it has not finished.
+    #[must_use]
+    pub fn of(id: RunId, run: &Run) -> Option<Self> {
+        let (is_unsaved, is_for_each) = (run.is_unsaved(), run.items().is_some());
+        Some(Self { summary: RunSummary::of(id, run)?, is_unsaved, is_for_each })
+    }
+}

@@ -5,7 +5,9 @@ use std::ops::Bound;
 
 use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::workflow::DefinitionId;
-use quorate_model::{ArchivedRun, DurationMs, Name, Run, RunEnd, RunId, RunSummary, UnixMs};
+use quorate_model::{
+    ArchivedRun, DurationMs, Name, Run, RunEnd, RunId, RunOutline, RunSummary, UnixMs,
+};
 use uuid::Uuid;
 
 use super::trees::unpack;
@@ -68,7 +70,11 @@ impl Listed {
 
     /// Whether this is the child run of a `for_each` task. Always false if 0.1.0 wrote the entry.
     pub(super) fn is_for_each(&self) -> bool {
-        decode_summary(&self.value).is_some_and(|(_, _, flags)| flags & FOR_EACH != 0)
+        self.has_flag(FOR_EACH)
+    }
+
+    fn has_flag(&self, flag: u8) -> bool {
+        decode_summary(&self.value).is_some_and(|(_, _, flags)| flags & flag != 0)
     }
 
     /// Reads the run itself only if an older version stored an empty index value.
@@ -80,6 +86,17 @@ impl Listed {
         }
         let Some(value) = trees.runs.get(&run_key(run))? else { return Ok(None) };
         Ok(RunSummary::of(run, &unpack(&value)?))
+    }
+
+    /// Reads the run itself if it is a child run, because 0.1.0 did not flag those of `for_each`
+    /// tasks. That release had no unsaved runs.
+    pub(super) fn outline(&self, trees: &Trees) -> Result<Option<RunOutline>, HistoryError> {
+        if self.position.end & OF_CHILD != 0 {
+            return Ok(trees.run(self.run())?.and_then(|run| RunOutline::of(self.run(), &run)));
+        }
+        let is_unsaved = self.has_flag(UNSAVED);
+        let outline = |summary| RunOutline { summary, is_unsaved, is_for_each: self.is_for_each() };
+        Ok(self.summary(trees)?.map(outline))
     }
 
     pub(super) fn entry(&self, workflow: Name) -> HistoryEntry {

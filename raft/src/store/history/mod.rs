@@ -45,7 +45,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::{
     Amendment, ArchivedRun, AuditRecord, FormatVersion, LateReport, LogIndex, LogStamp, Name, Run,
-    RunEnd, RunId, RunSummary, UnixMs,
+    RunEnd, RunId, RunOutline, RunSummary, UnixMs,
 };
 
 use crate::error::HistoryError;
@@ -246,22 +246,47 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn summaries(&self, query: &HistoryQuery) -> Result<Vec<RunSummary>, HistoryError> {
+        self.read_index(query, RunSummary::of, index::Listed::summary, |summary| summary)
+    }
+
+    /// Like [`list_skipping_for_each`](Self::list_skipping_for_each), but decodes only child runs.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn outlines(&self, query: &HistoryQuery) -> Result<Vec<RunOutline>, HistoryError> {
+        self.read_index(
+            query,
+            |id, run| RunOutline::of(id, run).filter(|outline| !outline.is_for_each),
+            |listed, trees| if listed.is_for_each() { Ok(None) } else { listed.outline(trees) },
+            |outline| &outline.summary,
+        )
+    }
+
+    /// Merges the staged runs with the index, newest first. A run that maps to `None` is skipped.
+    fn read_index<T>(
+        &self,
+        query: &HistoryQuery,
+        of_staged: fn(RunId, &Run) -> Option<T>,
+        of_listed: fn(&index::Listed, &Trees) -> Result<Option<T>, HistoryError>,
+        summary: fn(&T) -> &RunSummary,
+    ) -> Result<Vec<T>, HistoryError> {
         let verify = self.begin_read(Need::Remains)?;
         let limit = query.limit.min(SUMMARIES_MAX);
-        let mut found: Vec<RunSummary> = self
+        let mut found: Vec<T> = self
             .staged()
             .iter()
             .filter(|retired| index::matches(query, retired))
-            .filter_map(|retired| RunSummary::of(retired.id, &retired.run))
+            .filter_map(|retired| of_staged(retired.id, &retired.run))
             .collect();
         let trees = self.trees()?;
         let stored = index::newest(&trees, query)?;
-        let stored = stored.filter_map(|it| it.and_then(|it| it.summary(&trees)).transpose());
-        for summary in stored.take(limit) {
-            found.push(summary?);
+        let stored = stored.filter_map(|it| it.and_then(|it| of_listed(&it, &trees)).transpose());
+        for item in stored.take(limit) {
+            found.push(item?);
         }
-        found.sort_by_key(|summary| Reverse((summary.created_at, summary.run)));
-        found.dedup_by_key(|summary| summary.run);
+        found.sort_by_key(|item| Reverse((summary(item).created_at, summary(item).run)));
+        found.dedup_by_key(|item| summary(item).run);
         found.truncate(limit);
         verify().map(|()| found)
     }

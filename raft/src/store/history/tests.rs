@@ -148,12 +148,44 @@ fn skipped_for_each_runs_do_not_count_towards_the_limit() {
     history.stage(&[child(2, None), child(3, Some(items.clone())), child(4, Some(items))]);
     let query = HistoryQuery { children: true, limit: 2, ..Default::default() };
     let ids = |runs: Vec<ArchivedRun>| runs.iter().map(|it| it.id).collect::<Vec<_>>();
+    let outlined = || -> Vec<_> {
+        history
+            .outlines(&query)
+            .unwrap()
+            .iter()
+            .map(|it| (it.summary.run, it.is_for_each))
+            .collect()
+    };
     // Check the runs while they are staged, and again after they are stored.
     for _ in 0..2 {
         assert_eq!(ids(history.list_skipping_for_each(&query).unwrap()), [2, 1].map(id));
         assert_eq!(ids(history.list(&query).unwrap()), [4, 3].map(id));
+        assert_eq!(outlined(), [(id(2), false), (id(1), false)]);
         history.store_staged().unwrap();
     }
+    // Release 0.1.0 wrote no flags.
+    let trees = history.trees().unwrap();
+    for (key, value) in trees.by_end.range(ALL).map(Result::unwrap).collect::<Vec<_>>() {
+        trees.by_end.insert(&key, value[..16].to_vec()).unwrap();
+    }
+    assert_eq!(outlined(), [(id(4), true), (id(3), true)]);
+}
+
+#[test]
+fn outlines_come_from_the_index() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = History::open(dir.path()).unwrap();
+    store_runs(&history, 1);
+    let saved = history.get(id(1)).unwrap().unwrap();
+    let mut unsaved = ArchivedRun { id: id(2), ..saved.clone() };
+    Arc::make_mut(&mut unsaved.run).version = quorate_model::UNSAVED_VERSION;
+    let expected = [&unsaved, &saved].map(|it| RunOutline::of(it.id, &it.run).unwrap());
+    assert_eq!(expected.map(|it| it.is_unsaved), [true, false]);
+    history.stage(&[unsaved]);
+    history.store_staged().unwrap();
+    history.trees().unwrap().runs.clear().unwrap();
+    let query = HistoryQuery { workflows: vec!["w".into()], limit: 9, ..Default::default() };
+    assert_eq!(history.outlines(&query).unwrap(), expected);
 }
 
 #[test]
