@@ -244,7 +244,10 @@ def test_a_mapped_group_that_never_ran_gives_what_airflow_gives(project: Project
             @task(trigger_rule="all_done")
             def gather(name, values):
                 record(name, None if values is None else [type(it).__name__ for it in values])
-            three, broken, partly = make([1, 2, 3]), make("bad"), make.expand(value=[1, "bad", 3])
+            three, partly = make([1, 2, 3]), make.expand(value=[1, "bad", 3])
+            broken = make.override(trigger_rule="all_done")("bad")
+            # An earlier failure would let `gather` start before the lengths are known.
+            three >> partly >> broken
             inputs = {
                 "literal": [1], "list": three, "items": partly, "unknown": broken,
                 "zip": three.zip(partly), "concat": three.concat(partly),
