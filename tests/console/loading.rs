@@ -1,4 +1,4 @@
-//! What a page shows while it arrives over a slow network.
+//! Tests page rendering over a slow network.
 
 use quorate_test_support::skip::skipped;
 use serde_json::json;
