@@ -81,6 +81,11 @@ impl Index {
         self.first + self.slots.len() as u64
     }
 
+    /// Whether the last position in `state` is that of the last slot. Without slots, it is unknown.
+    pub(super) fn ends_at_last(&self) -> bool {
+        self.slots.is_empty() || self.position(self.next() - 1) == self.state.last
+    }
+
     /// Appends an entry. The first entry of a log may have any index.
     pub(super) fn append(
         &mut self,

@@ -305,7 +305,7 @@ impl Wal {
     pub fn open(disk: Arc<dyn Disk>, options: WalOptions) -> Result<Self, OpenError> {
         let storage = Storage::new(&disk.path(""));
         let opened = Opened::read(disk, storage, Owner::default(), options)?;
-        let incarnation = opened.incarnation() + 1;
+        let incarnation = opened.incarnation().saturating_add(1);
         opened.start(incarnation, None)
     }
 

@@ -152,7 +152,9 @@ impl Position {
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        Some(Self { term: number(bytes)?, node: number(bytes)?, index: number(bytes)? })
+        let position = Self { term: number(bytes)?, node: number(bytes)?, index: number(bytes)? };
+        // No log reaches the largest index, and its successor would overflow.
+        (position.index < u64::MAX).then_some(position)
     }
 }
 

@@ -265,6 +265,10 @@ fn replay_frame(
                 index.state.note(&record)
             }
         }
+        // Otherwise the next entry would be stored under another entry's index.
+        if !index.ends_at_last() {
+            return Err("a record ends the log at an entry that the log does not have".to_owned());
+        }
     }
     Ok(index_max)
 }

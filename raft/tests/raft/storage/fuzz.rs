@@ -124,3 +124,34 @@ fn recovery_never_panics_and_is_repeatable() {
     let demanded = &["a log with entries", "an empty log", "broken"];
     Fuzz { corpus, seeds: seeds(), demanded }.run(read_segment);
 }
+
+/// Reads a log whose frames hold these records, given as kind and body. Its checksums are valid.
+fn read_records(records: &[(u8, Vec<u8>)]) -> String {
+    let mut input = seeds().swap_remove(1);
+    for (kind, body) in records {
+        let length = u32::try_from(body.len()).unwrap();
+        let frame = [*b"QFrm", (length + 5).to_le_bytes(), [0; 4], [0; 4]].concat();
+        input.extend([&frame[..], &[*kind], &length.to_le_bytes(), body].concat());
+        input.resize(1 + (input.len() - 1).next_multiple_of(8), 0);
+    }
+    read_segment(&input)
+}
+
+#[test]
+fn record_that_contradicts_the_entries_is_refused() {
+    let position = |term: u64, index: u64| [term, 1, index].map(u64::to_le_bytes).concat();
+    let entry = |index| (2, [position(1, index), vec![1]].concat());
+    let truncate = |term, index| (3, position(term, index));
+    let last = |index| (7, position(1, index));
+
+    assert_eq!(read_records(&[entry(0), entry(1), truncate(1, 0)]), "a log with entries");
+    for wrong in [truncate(1, 2), truncate(2, 0), truncate(1, u64::MAX), last(0), last(2)] {
+        assert_eq!(read_records(&[entry(0), entry(1), wrong.clone()]), "broken", "{wrong:?}");
+    }
+    assert_eq!(read_records(&[entry(u64::MAX)]), "broken");
+}
+
+#[test]
+fn log_with_the_largest_incarnation_opens() {
+    assert_eq!(read_records(&[(6, u64::MAX.to_le_bytes().to_vec())]), "an empty log");
+}
