@@ -2,6 +2,7 @@
 //!
 //! `scripts/chaos` runs it for longer and prints the seed that reproduces its choices.
 
+mod cancel;
 mod coverage;
 mod evidence;
 mod fault_record;

@@ -10,6 +10,7 @@ use quorate_api::time::Time;
 use quorate_model::UnixMs;
 use serde_json::{Value, json};
 
+use super::cancel::cancel;
 use super::project;
 use crate::harness::client::Client;
 use crate::harness::seed::Seed;
@@ -33,6 +34,9 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Timeout of a watcher's request. It is short so that one stuck node does not stall the watcher.
 const READ_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How long a client tries to cancel a run.
+const CANCEL_LIMIT: Duration = Duration::from_secs(2);
 
 /// A task that leaves a daemon behind, and its successor.
 const LEAVES_A_DAEMON: &str = "
@@ -129,13 +133,7 @@ pub(super) fn work(
         if cancel_rng.below(12) == 0
             && let Some(run) = client.acknowledged().last()
         {
-            let (request, sent_at) =
-                (Request::post(format!("/v1/runs/{run}/cancel")), began.elapsed());
-            let response = client.try_request(&request, Duration::from_secs(2));
-            let index =
-                response.ok().filter(Response::is_ok).and_then(|response| log_index(&response));
-            let (run, span) = (run.clone(), [sent_at, began.elapsed()]);
-            cancels.push(Access { run, span, found: AccessResult::Cancelled(index) });
+            cancels.push(cancel(client, run, began, CANCEL_LIMIT));
         }
         if rng.below(6) == 0 {
             return project::submit(client, rng.below(1 << 30));
@@ -147,7 +145,7 @@ pub(super) fn work(
 }
 
 /// The log index that a response reflects.
-fn log_index(response: &Response) -> Option<u64> {
+pub(super) fn log_index(response: &Response) -> Option<u64> {
     response.header("quorate-index")?.parse().ok()
 }
 
