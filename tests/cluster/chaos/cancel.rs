@@ -5,8 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::workload::log_index;
-use crate::harness::client::Client;
+use crate::harness::client::{Client, log_index};
 use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON};
 use crate::judge::{Access, AccessResult};
 

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::cancel::cancel;
 use super::project;
-use crate::harness::client::Client;
+use crate::harness::client::{Client, log_index};
 use crate::harness::seed::Seed;
 use crate::harness::wait::within;
-use crate::harness::{Cluster, Request, Response};
+use crate::harness::{Cluster, Request};
 use crate::judge::{ALONE, Access, AccessResult, ONCE, Observation, ScheduleHistory};
 use crate::load::{SUBMIT_LIMIT, run_until_stopped};
 use crate::tasks::{chain, failing, task};
@@ -142,11 +142,6 @@ pub(super) fn work(
     };
     run_until_stopped(client, next, stop);
     cancels
-}
-
-/// The log index that a response reflects.
-pub(super) fn log_index(response: &Response) -> Option<u64> {
-    response.header("quorate-index")?.parse().ok()
 }
 
 /// A schedule that fires every two seconds throughout the test.

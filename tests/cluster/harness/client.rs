@@ -27,6 +27,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Counts submits, to give each a unique name.
 static SUBMITS: AtomicU64 = AtomicU64::new(0);
 
+/// The log index that a response reflects.
+pub(crate) fn log_index(response: &Response) -> Option<u64> {
+    response.header("quorate-index")?.parse().ok()
+}
+
 /// Clones share the record of submits.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
