@@ -34,6 +34,9 @@ use crate::{Program, Worker, WorkerHandle, WorkerOptions};
 /// The timeout for any event that a test expects.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
+/// The timeout for a report, which includes the time that the task runs.
+const REPORT_PATIENCE: Duration = Duration::from_secs(120);
+
 /// A lease that is long enough not to expire during a test.
 pub(super) const LONG: DurationMs = DurationMs(60_000);
 
@@ -167,7 +170,9 @@ impl Connection {
 
     /// Returns the worker's next message, which must be a report.
     pub(super) async fn report(&mut self) -> (u64, ReportTask) {
-        let message = self.next().await.expect("the worker hung up");
+        // Renewals would keep `next` waiting forever.
+        let message = tokio::time::timeout(REPORT_PATIENCE, self.next()).await;
+        let message = message.expect("the worker sent no report").expect("the worker hung up");
         let FromWorker::Report { sequence, report } = message else {
             panic!("no report: {message:?}")
         };
