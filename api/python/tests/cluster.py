@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import subprocess
 import time
@@ -32,6 +33,11 @@ class Node:
     address: str
     data: Path
     log: Path
+
+    def freeze(self) -> None:
+        """Return once every thread has stopped. They run on until one of them takes the signal."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
 
 
 @contextmanager

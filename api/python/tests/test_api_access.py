@@ -258,7 +258,7 @@ def test_access_survives_a_lagging_follower_and_a_leader_kill(tmp_path: Path) ->
         team = Team(third, tmp_path)
         stack.callback(team.end)
         until(lambda: team.get("workers")["items"])
-        lagging.process.send_signal(signal.SIGSTOP)
+        lagging.freeze()
         team.put("variables/mark", value="new")
         run = team.hold(disconnect_grace="5m")
         address = f"https://{lagging.address}"

@@ -116,7 +116,7 @@ def test_unknown_outcome_names_the_key_that_finds_the_run(node: Node, tmp_path: 
 
 def test_frozen_server_is_passed_over(node: Node, tmp_path: Path) -> None:
     with started(tmp_path / "frozen", "server", "--no-worker") as frozen:
-        frozen.process.send_signal(signal.SIGSTOP)
+        frozen.freeze()
         client = Client([frozen.address, node.address], token=f"@{node.data}/admin.token")
         assert client.request("GET", "/v1/cluster")["members"][0]["address"] == node.address
 
