@@ -35,7 +35,7 @@ class Node:
     log: Path
 
     def freeze(self) -> None:
-        """Return once every thread has stopped. They run on until one of them takes the signal."""
+        """Send SIGSTOP and wait for the stop, because the node can answer until then."""
         self.process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
 
