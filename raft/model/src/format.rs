@@ -43,8 +43,10 @@ impl FormatVersion {
     pub const V3: Self = Self(3);
     /// The format of release 0.4.0.
     pub const V4: Self = Self(4);
+    /// The format of release 0.5.0.
+    pub const V5: Self = Self(5);
     /// The newest format that this build reads and writes.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self::V5;
 
     /// Whether this build can read the format.
     #[must_use]
