@@ -10,11 +10,11 @@ use quorate_client::{Attribution, Client, DateQuery, Error};
 use quorate_model::FormatVersion;
 use quorate_pinned::{Facts, Release, releases};
 use quorate_test_support::environment::repository;
-use quorate_test_support::skip::skipped;
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 use quorate_wire::request::RepairRequest;
 
 use crate::harness::{DEADLINE, Sandbox, stdout_of};
-use crate::import_order::python;
 
 #[allow(warnings, reason = "generated code that is compiled but never run")]
 mod library {
@@ -70,17 +70,17 @@ async fn repairs_a_date_in_a_namespace() -> Result<(), Error> {
 
 #[test]
 fn python_program_still_runs() {
-    let Some(()) = python() else { return skipped() };
-    let sandbox = cluster();
-    let mut program = sandbox.program("python3");
-    program.arg("-B").arg(repository().join("tests/compat/python_3/program.py"));
-    program.env("PYTHONPATH", repository().join("api/python")).env("PYTHONDONTWRITEBYTECODE", "1");
-    assert_eq!(stdout_of(&mut program), "passed\n");
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
+    assert_eq!(cluster().run_python("python_3/program.py"), "passed\n");
 }
 
 #[test]
 fn python_package_keeps_its_names_and_signatures() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut list = Command::new("python3");
     list.args(["-B", "tests/compat/generate/python_api.py", "api/python"]);
     let facts = Facts::parse(&stdout_of(list.current_dir(repository())));

@@ -1,6 +1,8 @@
 //! The released examples still compile to the definitions that the released binary stored, so
 //! applying an unchanged project after an upgrade creates no version.
 
+use std::path::Path;
+
 use quorate_model::FormatVersion;
 
 use crate::harness::{Sandbox, for_each_release};
@@ -20,14 +22,17 @@ fn released_examples_keep_their_definition_ids() {
         sandbox.start_server();
         sandbox.run("channel set night log");
         sandbox.run("pool set reports 2");
-        let apply = |path| sandbox.run(&format!("apply -f {path} -q")).trim().parse().unwrap();
-        let names: Vec<quorate_model::Name> = ids.keys().map(apply).collect();
+        let paths: Vec<_> = ids.keys().map(String::as_str).collect();
+        // Examples in different folders may have the same name, which one command refuses.
+        for files in paths.chunk_by(|a, b| Path::new(a).parent() == Path::new(b).parent()) {
+            sandbox.run(&format!("apply {}", files.join(" ")));
+        }
 
         // The API does not show definition ids, but a backup has them.
         sandbox.run("snapshot save examples.snapshot");
         let state = sandbox.state_in("examples.snapshot");
-        for ((path, released), name) in ids.iter().zip(names) {
-            let mut versions = state.workflows()[&name].versions.values();
+        for (path, released) in ids {
+            let mut versions = state.workflows().values().flat_map(|it| it.versions.values());
             let is_kept = versions.any(|it| format!("{:032x}", it.definition.0) == *released);
             let is_corrected =
                 release.format < FormatVersion::V4 && CORRECTED.contains(&path.as_str());

@@ -5,19 +5,17 @@ use std::fs;
 
 use quorate_model::FormatVersion;
 
-use crate::harness::{Sandbox, for_each_release, until};
+use crate::harness::{Sandbox, for_each_release_since, until};
 use crate::stored::keep_registration;
 
 /// Runs a test on the finalized cluster of each release that has format 2.
 fn with_upgraded_cluster(test: impl Fn(Sandbox) + Sync) {
-    for_each_release(|release| {
-        if release.format >= FormatVersion::V2 {
-            let mut sandbox = Sandbox::with(release, &["data", "worker", "engine"]);
-            keep_registration(&sandbox);
-            sandbox.start_server();
-            sandbox.finalize();
-            test(sandbox);
-        }
+    for_each_release_since(FormatVersion::V2, |release| {
+        let mut sandbox = Sandbox::with(release, &["data", "worker", "engine"]);
+        keep_registration(&sandbox);
+        sandbox.start_server();
+        sandbox.finalize();
+        test(sandbox);
     });
 }
 
@@ -44,17 +42,15 @@ fn worker_with_a_stored_credential_gets_the_bundle_and_the_inputs() {
 
 #[test]
 fn backup_restores_bundles_and_users() {
-    for_each_release(|release| {
-        if release.format >= FormatVersion::V2 {
-            let mut sandbox = Sandbox::with(release, &[]);
-            sandbox.run("snapshot restore backup.snapshot --data data");
-            sandbox.start_server();
-            sandbox.start_worker("");
-            let run = sandbox.run("submit project -q").trim().to_owned();
-            let is_asking = || sandbox.get(&format!("/v1/runs/{run}"))["tasks"]["asking"] == 1;
-            until("the approval", || is_asking().then_some(()));
-            finish_project(&sandbox, &run);
-        }
+    for_each_release_since(FormatVersion::V2, |release| {
+        let mut sandbox = Sandbox::with(release, &[]);
+        sandbox.run("snapshot restore backup.snapshot --data data");
+        sandbox.start_server();
+        sandbox.start_worker("");
+        let run = sandbox.run("submit project -q").trim().to_owned();
+        let is_asking = || sandbox.get(&format!("/v1/runs/{run}"))["tasks"]["asking"] == 1;
+        until("the approval", || is_asking().then_some(()));
+        finish_project(&sandbox, &run);
     });
 }
 

@@ -1,29 +1,20 @@
 //! The stored features that format 3 added keep working after an upgrade. `generate/format_3.py`
 //! stored them.
 
-use std::fs;
 use std::path::PathBuf;
 
 use quorate_model::FormatVersion;
 use quorate_pinned::Release;
-use quorate_test_support::skip::{missing, skipped};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, missing, skipped};
 use serde_json::{Value, json};
 
-use crate::harness::{Sandbox, for_each_release, until};
-use crate::import_order::python;
+use crate::harness::{Sandbox, for_each_release_since, until};
 use crate::stored::keep_registration;
-
-fn since_format_3(test: impl Fn(Release) + Sync) {
-    for_each_release(|release| {
-        if release.format >= FormatVersion::V3 {
-            test(release);
-        }
-    });
-}
 
 /// Runs a test on the finalized cluster and the worker of each release that has format 3.
 fn with_upgraded_cluster(test: impl Fn(Sandbox) + Sync) {
-    since_format_3(|release| {
+    for_each_release_since(FormatVersion::V3, |release| {
         let mut sandbox = Sandbox::with(release, &["data", "worker", "engine"]);
         keep_registration(&sandbox);
         sandbox.start_server();
@@ -39,10 +30,6 @@ fn log_of(sandbox: &Sandbox, submit: &str, task: &str) -> String {
     let run = sandbox.run(&format!("submit {submit} -q"));
     sandbox.succeeds(run.trim());
     sandbox.run(&format!("logs {} {task}", run.trim()))
-}
-
-fn task(sandbox: &Sandbox, run: &str, id: &str) -> Value {
-    sandbox.get(&format!("/v1/runs/{run}/tasks/{id}"))
 }
 
 /// Lists the states of the scheduled dates, oldest first.
@@ -94,11 +81,11 @@ fn scheduling_rules_give_the_released_results() {
         sandbox.succeeds(new.trim());
         for run in [&old, new.trim()] {
             let ids = ["unused", "empty", "fetch", "report", "db.drop"];
-            let states = ids.map(|id| task(&sandbox, run, id)["state"].clone());
+            let states = ids.map(|id| sandbox.task(run, id)["state"].clone());
             assert_eq!(states, ["skipped", "skipped", "failed", "succeeded", "succeeded"]);
             assert_eq!(sandbox.run(&format!("logs {run} report")), "loaded 1\n");
         }
-        let [old, new] = [&old, new.trim()].map(|run| task(&sandbox, run, "unused"));
+        let [old, new] = [&old, new.trim()].map(|run| sandbox.task(run, "unused"));
         assert_eq!(old["note_code"]["code"], "skipped_by_task");
         assert_eq!(old["note_code"], new["note_code"]);
     });
@@ -121,7 +108,7 @@ fn rerun_reuses_a_late_result() {
         assert_eq!(sandbox.get(&format!("/v1/runs/{old}"))["state"], "failed");
         let new = sandbox.run(&format!("retry {old} -q"));
         sandbox.succeeds(new.trim());
-        let paid = task(&sandbox, new.trim(), "pay");
+        let paid = sandbox.task(new.trim(), "pay");
         assert_eq!(
             (&paid["outputs"], &paid["attempts_begun"]),
             (&json!({"receipt": "7"}), &json!(0))
@@ -141,10 +128,12 @@ fn packed_versions_still_run() {
 
 #[test]
 fn python_workflow_finishes_its_live_run_and_runs_again() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     with_upgraded_cluster(|sandbox| {
         let new = sandbox.run("submit sums -p count=3 --logical-time 2026-01-06 -q");
-        let is_asking = || task(&sandbox, new.trim(), "ask")["state"] == "asking";
+        let is_asking = || sandbox.task(new.trim(), "ask")["state"] == "asking";
         until("the approval", || is_asking().then_some(()));
         for (run, expected) in [
             (sandbox.run_id("sums").as_str(), "2026-01-05 11.25 shop 2 15\n"),
@@ -161,7 +150,9 @@ fn python_workflow_finishes_its_live_run_and_runs_again() {
 /// Release 0.3.0 imported the shipped module in all three workflows, so a change must be visible.
 #[test]
 fn stored_scripts_get_the_import_order_of_their_edition_and_a_change_is_logged() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let release = quorate_pinned::releases().find(|it| it.format == FormatVersion::V3).unwrap();
     let mut sandbox = Sandbox::with(release, &["data"]);
     sandbox.start_server();
@@ -184,7 +175,7 @@ fn stored_scripts_get_the_import_order_of_their_edition_and_a_change_is_logged()
 fn restore_from_store(release: Release) -> Sandbox {
     let mut sandbox = Sandbox::with(release, &["store"]);
     let token = release.json("store.json")["token"].take();
-    fs::write(sandbox.path("admin.token"), token.as_str().expect("a token")).expect("a file");
+    sandbox.set_token(token.as_str().expect("a token"));
     let store = format!("file://{}", sandbox.path("store").display());
     sandbox.run(&format!("snapshot restore {store} --data data"));
     sandbox.start_server_with(&format!("--object-store {store}"));
@@ -193,7 +184,7 @@ fn restore_from_store(release: Release) -> Sandbox {
 
 #[test]
 fn object_store_restores_a_cluster_and_serves_its_files() {
-    since_format_3(|release| {
+    for_each_release_since(FormatVersion::V3, |release| {
         let (sandbox, stored) = (restore_from_store(release), release.json("store.json"));
         let run = stored["run"].as_str().unwrap();
         assert_eq!(sandbox.run(&format!("logs {run} write")), "kept\n");
@@ -208,7 +199,7 @@ fn airflow_workflow_still_runs() {
     let Some(python) = python.or_else(|| missing("Airflow in QUORATE_TEST_AIRFLOW")) else {
         return skipped();
     };
-    since_format_3(|release| {
+    for_each_release_since(FormatVersion::V3, |release| {
         let mut sandbox = restore_from_store(release);
         sandbox.finalize();
         sandbox.start_worker("");

@@ -13,20 +13,28 @@ use std::time::{Duration, Instant};
 
 use quorate_model::{FormatVersion, State};
 use quorate_pinned::{Release, releases};
-use quorate_test_support::environment::{binary, isolate};
+use quorate_test_support::environment::{binary, isolate, repository};
+use quorate_test_support::machine::Need;
 use serde_json::Value;
 
 /// Timeout for anything a test waits for. The usual wait is under a second.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Runs a test once for each release. The thread's name shows the release in a panic message.
+/// Runs a test for all releases at once, so that their waits overlap. The thread's name shows the
+/// release in a panic message.
 pub(crate) fn for_each_release(test: impl Fn(Release) + Sync) {
-    for release in releases() {
-        thread::scope(|scope| {
+    for_each_release_since(FormatVersion::V1, test);
+}
+
+/// Like [`for_each_release`], for the releases that have `format`.
+pub(crate) fn for_each_release_since(format: FormatVersion, test: impl Fn(Release) + Sync) {
+    let test = &test;
+    thread::scope(|scope| {
+        for release in releases().filter(|release| release.format >= format) {
             let thread = thread::Builder::new().name(format!("release {}", release.version));
-            thread.spawn_scoped(scope, || test(release)).expect("a thread starts");
-        });
-    }
+            thread.spawn_scoped(scope, move || test(release)).expect("a thread starts");
+        }
+    });
 }
 
 #[track_caller]
@@ -37,7 +45,7 @@ pub(crate) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
             return value;
         }
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        thread::sleep(Duration::from_millis(50));
+        thread::sleep(Duration::from_millis(20));
     }
 }
 
@@ -93,12 +101,23 @@ impl Sandbox {
 
     /// Reads the state in a backup.
     pub(crate) fn state_in(&self, backup: &str) -> State {
-        let unpacked = quorate_raft::unpack(&self.path(backup), &self.path("history"));
+        let history = self.path(&format!("{backup}.history"));
+        let unpacked = quorate_raft::unpack(&self.path(backup), &history);
         unpacked.expect("the backup is intact").state
     }
 
     pub(crate) fn address(&self) -> &str {
         self.address.as_deref().expect("the server is started first")
+    }
+
+    /// Replaces the admin token, for a release's other clusters.
+    pub(crate) fn set_token(&self, token: &str) {
+        fs::write(self.path("admin.token"), token).expect("the copy is writable");
+    }
+
+    pub(crate) fn server_log(&self) -> String {
+        let (_, log) = self.processes.first().expect("the server is started first");
+        fs::read_to_string(log).expect("the log is text")
     }
 
     /// Raises the cluster version to the latest.
@@ -115,9 +134,10 @@ impl Sandbox {
     pub(crate) fn start_server_with(&mut self, more_flags: &str) {
         let flags = "--data data --secret-keys secret.keys --listen 127.0.0.1:0 --no-worker";
         let retention = "--retention-age 3650d --retention-runs 500";
-        let log = self.start(&format!("server {flags} {retention} {more_flags}"));
+        // No lease may expire on a busy machine.
+        self.start(&format!("server {flags} {retention} --lease 10m {more_flags}"));
         let address = until("the server to listen", || {
-            let printed = fs::read_to_string(&log).ok()?;
+            let printed = self.server_log();
             let (_, rest) = printed.split_once("listening on http://")?;
             Some(rest.split_once('\n')?.0.to_owned())
         });
@@ -135,7 +155,10 @@ impl Sandbox {
 
     /// Starts a worker whose `flags` name its folder and its key.
     pub(crate) fn start_worker_with(&mut self, flags: &str) {
-        self.start(&format!("worker --server {} --slots 8 --kinds hooks {flags}", self.address()));
+        // A worker that fails to isolate tasks refuses those of a namespace.
+        let mode = if Need::MountNamespace(None).probe().is_ok() { "namespace" } else { "none" };
+        let common = format!("--slots 8 --kinds hooks --isolation {mode}");
+        self.start(&format!("worker --server {} {common} {flags}", self.address()));
     }
 
     /// Runs a command that must succeed, and returns its stdout.
@@ -149,14 +172,33 @@ impl Sandbox {
         serde_json::from_str(&self.run(line)).expect("the output is JSON")
     }
 
+    /// Runs a program in `tests/compat` with today's Python package, and returns its stdout.
     #[track_caller]
-    pub(crate) fn get(&self, path: &str) -> Value {
-        self.json(&format!("api {path}"))
+    pub(crate) fn run_python(&self, program: &str) -> String {
+        let mut python = self.program("python3");
+        python.env("PYTHONPATH", repository().join("api/python"));
+        python.env("PYTHONDONTWRITEBYTECODE", "1");
+        stdout_of(python.arg(repository().join("tests/compat").join(program)))
     }
 
-    /// Like [`Self::get`], but without retries, and much faster than starting the CLI.
-    pub(crate) fn get_once(&self, path: &str) -> Value {
-        let (host, token) = (self.address(), self.release.text("admin.token"));
+    #[track_caller]
+    pub(crate) fn task(&self, run: &str, id: &str) -> Value {
+        self.get(&format!("/v1/runs/{run}/tasks/{id}"))
+    }
+
+    /// Reads from the API directly, which is much faster than starting the CLI.
+    #[track_caller]
+    pub(crate) fn get(&self, path: &str) -> Value {
+        let has_status = |response: &str, status| response.split(' ').nth(1) == Some(status);
+        // A server responds with 503 until it leads.
+        let response = until(path, || Some(self.request(path)).filter(|it| !has_status(it, "503")));
+        assert!(has_status(&response, "200"), "{path}: {response}");
+        serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect(path)
+    }
+
+    fn request(&self, path: &str) -> String {
+        let host = self.address();
+        let token = fs::read_to_string(self.path("admin.token")).expect("a token");
         let url = url::Url::parse(&format!("http://{host}{path}")).expect("a valid path");
         let target = &url[url::Position::BeforePath..];
         let headers = format!("Host: {host}\r\nAuthorization: Bearer {}", token.trim());
@@ -164,28 +206,29 @@ impl Sandbox {
         stream.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
         let request = format!("GET {target} HTTP/1.0\r\n{headers}\r\n\r\n");
         stream.write_all(request.as_bytes()).expect("the request is sent");
-        let response = io::read_to_string(stream).expect("a response");
-        assert_eq!(response.split(' ').nth(1), Some("200"), "{path}: {response}");
-        serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect(path)
+        io::read_to_string(stream).expect("a response")
     }
 
     /// Waits for a run, which must succeed.
     #[track_caller]
     pub(crate) fn succeeds(&self, run: &str) {
-        self.run(&format!("wait {run}"));
-        assert_eq!(self.get(&format!("/v1/runs/{run}"))["state"], "succeeded");
+        let path = format!("/v1/runs/{run}");
+        let ended = until(&format!("run {run} to end"), || {
+            Some(self.get(&path)).filter(|run| run["ended_at"].is_string())
+        });
+        assert_eq!(ended["state"], "succeeded", "{}", self.get(&format!("{path}/tasks")));
     }
 
-    fn start(&mut self, line: &str) -> PathBuf {
+    fn start(&mut self, line: &str) {
         let path = self.path(&format!("process-{}.log", self.processes.len()));
         let log = fs::File::create(&path).expect("a log file");
         let mut command = self.command(line);
         command.stdout(log.try_clone().expect("a second handle")).stderr(log);
-        self.processes.push((command.spawn().expect("the binary starts"), path.clone()));
-        path
+        self.processes.push((command.spawn().expect("the binary starts"), path));
     }
 
-    fn command(&self, line: &str) -> Command {
+    /// Returns a command of today's binary.
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = self.program(binary());
         command.args(line.split_whitespace());
         if self.address.is_some() {
@@ -195,7 +238,7 @@ impl Sandbox {
     }
 
     /// Returns a command that reaches the server as its admin, and has today's binary in `PATH`.
-    pub(crate) fn program(&self, name: impl AsRef<OsStr>) -> Command {
+    fn program(&self, name: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new(name);
         let folder = binary().with_file_name("");
         let inherited = env::var_os("PATH").unwrap_or_default();

@@ -3,15 +3,10 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
-use quorate_test_support::skip::{missing, skipped};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, missing, skipped};
 use quorate_test_support::user::{Ran, Running, User};
-
-pub(crate) fn python() -> Option<()> {
-    let works = Command::new("python3").arg("-V").output().is_ok_and(|it| it.status.success());
-    works.then_some(()).or_else(|| missing("python3"))
-}
 
 /// A project, and a virtual environment outside it.
 struct Site(User);
@@ -68,7 +63,9 @@ const IN_VENV: &str = "path: VENV/bin\nshell: python";
 
 #[test]
 fn edition_selects_the_import_order() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let site = Site::new();
     site.install("clash.py", "BY = 'installed'");
     site.write("project/clash.py", "BY = 'shipped'");
@@ -85,7 +82,9 @@ fn edition_selects_the_import_order() {
 
 #[test]
 fn log_warns_once_about_each_module_that_the_edition_decides() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let site = Site::new();
     for name in ["clash.py", "data/__init__.py"] {
         site.install(name, "");
@@ -111,7 +110,9 @@ fn log_warns_once_about_each_module_that_the_edition_decides() {
 
 #[test]
 fn log_warns_about_a_hidden_module_in_a_namespace_package() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let site = Site::new();
     site.install("ns/deep/clash.py", "BY = 'installed'");
     for name in ["clash", "own"] {
@@ -127,7 +128,9 @@ fn log_warns_about_a_hidden_module_in_a_namespace_package() {
 
 #[test]
 fn shipped_script_hides_nothing_that_python_can_otherwise_import() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let site = Site::new();
     site.install("cloud/storage.py", "BY = 'namespace'");
     site.write("elsewhere/edited.py", "BY = 'editable'");
@@ -150,7 +153,9 @@ fn shipped_script_hides_nothing_that_python_can_otherwise_import() {
 
 #[test]
 fn script_can_put_its_own_folder_first() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let site = Site::new();
     site.install("clash.py", "BY = 'installed'");
     site.write("project/clash.py", "BY = 'shipped'");
@@ -169,8 +174,11 @@ with zipfile.ZipFile("../wheels/clash-1-py3-none-any.whl", "w") as wheel:
 
 #[test]
 fn locked_project_follows_the_edition() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let uv = std::env::var_os("QUORATE_TEST_UV").map(PathBuf::from).filter(|uv| uv.is_file());
-    let Some(uv) = python().and(uv).or_else(|| missing("uv in QUORATE_TEST_UV")) else {
+    let Some(uv) = uv.or_else(|| missing("uv in QUORATE_TEST_UV")) else {
         return skipped();
     };
     let site = Site::new();
@@ -196,7 +204,9 @@ fn locked_project_follows_the_edition() {
 
 #[test]
 fn validate_notes_the_order_where_it_can_matter() {
-    let Some(()) = python() else { return skipped() };
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let site = Site::new();
     for (keys, has_note) in [
         ("files: own.py\nshell: python", true),

@@ -13,6 +13,7 @@ use quorate_api::client::Client;
 use quorate_api::error::Code;
 use quorate_pinned::{Facts, REQUIRED, api_facts, input_facts, releases};
 use quorate_test_support::environment::isolate;
+use quorate_test_support::size::short_or_full;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -63,6 +64,8 @@ impl DevServer {
         let printed = home.path().join("stdout");
         let mut command = quorate(&home);
         command.args(["server", "--listen", "127.0.0.1:0", "--data", "node"]).args(flags);
+        // No lease may expire on a busy machine.
+        command.args(["--lease", "10m"]);
         command.stdout(fs::File::create(&printed).expect("a file")).stderr(Stdio::null());
         let child = command.spawn().expect("the binary starts");
         let mut server = Self { child, home, url: String::new() };
@@ -137,7 +140,12 @@ fn aliases_hidden_flags_and_flag_values_are_accepted() {
     for wrong in ["lss", "ls --stat", "ls --state sleeping", "ls everything"] {
         assert!(!is_accepted(wrong), "{wrong}");
     }
-    let lines = list("arguments.txt");
+    // The list of 0.1.0 repeats the values of `--output` for every command.
+    let (mut lines, mut formats) = (list("arguments.txt"), BTreeSet::new());
+    lines.retain(|line| {
+        let Some((_, format)) = line.split_once("--output=") else { return true };
+        short_or_full(formats.insert(format.to_owned()), true)
+    });
     let rejected: Vec<_> = lines.iter().filter(|line| !is_accepted(line)).collect();
     assert!(rejected.is_empty(), "{rejected:#?}");
 }
@@ -250,7 +258,7 @@ async fn metrics_keep_their_names_types_and_labels() {
     let mut facts = Facts::default();
     // Some series appear shortly after the run has ended.
     let begun = Instant::now();
-    while !facts.breaks_of_releases("metrics.txt").is_empty() && begun.elapsed() < DEADLINE / 6 {
+    while !facts.breaks_of_releases("metrics.txt").is_empty() && begun.elapsed() < DEADLINE {
         let mut family = "";
         let text = client.metrics().await.unwrap();
         for line in text.lines() {

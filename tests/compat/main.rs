@@ -7,10 +7,12 @@
 mod client;
 mod client_2;
 mod client_3;
+mod client_4;
 mod dates;
 mod definitions;
 mod format_2;
 mod format_3;
+mod format_4;
 mod harness;
 mod import_order;
 mod interfaces;

@@ -10,7 +10,7 @@ use crate::harness::{DEADLINE, Sandbox, for_each_release};
 
 /// For each format: the finished runs, and those of them in the history. The released binary
 /// reports these numbers in `quorate verify`.
-const FINISHED_RUNS: &[(u64, u64)] = &[(10, 8), (24, 18), (39, 32)];
+const FINISHED_RUNS: &[(u64, u64)] = &[(10, 8), (24, 18), (39, 32), (59, 49)];
 
 /// Returns the encoded states that the released binary wrote, by index: the snapshot's, then the
 /// backup's.

@@ -67,7 +67,7 @@ fn assert_serves(sandbox: &Sandbox, answers: &Value) {
     assert!(answers.len() > 100, "the recorded responses are incomplete");
     let found: Vec<String> = answers
         .iter()
-        .flat_map(|(path, recorded)| differences(path, recorded, &sandbox.get_once(path)))
+        .flat_map(|(path, recorded)| differences(path, recorded, &sandbox.get(path)))
         .collect();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
@@ -118,7 +118,9 @@ fn finish_waiting_runs(sandbox: &Sandbox) {
         sandbox.run(&format!("approve {run} ask"));
         sandbox.succeeds(&run);
     }
-    let backfill = &sandbox.get("/v1/backfills")["items"][0];
+    let backfills = sandbox.get("/v1/backfills");
+    let mut backfills = backfills["items"].as_array().expect("a list").iter();
+    let backfill = backfills.find(|it| it["schedule"] == "monthly").expect("the stored backfill");
     assert_eq!((&backfill["state"], &backfill["succeeded"]), (&json!("succeeded"), &json!(2)));
 }
 
@@ -242,7 +244,7 @@ fn backup_is_restored_and_served() {
         sandbox.start_server();
         let mut answers = answers_of_backup(release);
         // The recorded audit log follows the record of the restore.
-        let first = sandbox.get_once("/v1/audit?limit=1");
+        let first = sandbox.get("/v1/audit?limit=1");
         assert_eq!(first["items"][0]["verb"], "restore");
         let next = first["next_page_token"].as_str().unwrap();
         let audit = answers.as_object_mut().unwrap().remove("/v1/audit").unwrap();

@@ -2,7 +2,7 @@
 //! worker process. `raft/src/compat_tests.rs` checks the log, snapshots and peer messages.
 
 use quorate_api::backend::{Chunk, ReadError};
-use quorate_model::FormatVersion;
+use quorate_model::{FormatVersion, Outline, RunRecord};
 use quorate_pinned::{Pinned, compare};
 use quorate_runtime::output::copies::{Holding, Miss, Presence};
 use quorate_runtime::output::manifest::ListedFile;
@@ -45,6 +45,15 @@ fn stored_types_and_worker_messages_keep_their_bytes() {
     pinned.check_since::<Result<Vec<u8>, ReadError>>(v3, "ResumeResponse");
     pinned.check_since::<CopiesView>(v3, "CountResponse");
     pinned.check_since::<Vec<ListedFile>>(v3, "Manifest");
+    pinned.finish();
+}
+
+/// The history holds these as plain bytes, so the samples of its records do not reach them.
+#[test]
+fn records_of_dates_keep_their_bytes() {
+    let mut pinned = Pinned::open("dates.txt");
+    pinned.check_since::<RunRecord>(FormatVersion::V4, "RunRecord");
+    pinned.check_since::<Outline>(FormatVersion::V4, "Outline");
     pinned.finish();
 }
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import format_2
 import format_3
+import format_4
 from released import (
     WORK,
     Release,
@@ -31,7 +32,7 @@ from released import (
 )
 
 # One module for each format after the first. A release stores the additions of all its formats.
-ADDITIONS = [format_2, format_3]
+ADDITIONS = [format_2, format_3, format_4]
 
 # Timers use the longest duration that a workflow accepts, so that they do not fire in a test.
 WORKFLOWS = {
@@ -169,6 +170,9 @@ def write_log_tail(runs: dict[str, str]) -> None:
 def answers(more_paths: list[str]) -> dict[str, Any]:
     """Return the API's responses by path."""
     found = {f"/v1/{name}": get(f"/v1/{name}") for name in LISTS.split()}
+    # The size and the load of a worker's machine are not stored, and belong in no fixture.
+    for it in found["/v1/workers"]["items"]:
+        it.pop("machine", None)
     paths = [f"/v1/schedules/{it['id']}/history" for it in found["/v1/schedules"]["items"]]
     paths += ["/v1/workflows/finished", "/v1/workflows/finished/versions"]
     paths += ["/v1/workflows/finished/versions/1", *more_paths]
