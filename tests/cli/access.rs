@@ -1,11 +1,9 @@
 //! Authentication and authorization on a server without `--dev`.
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 #[test]
 fn tokens_grant_access_and_actions_are_audited() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     user.run("quorate ls").exits(8).prints_stderr("admin.token token create");
@@ -34,7 +32,6 @@ fn tokens_grant_access_and_actions_are_audited() {
 
 #[test]
 fn login_saves_the_token() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     let login = format!("quorate login prod {}", std::mem::take(&mut user.address));
@@ -52,7 +49,6 @@ fn login_saves_the_token() {
 
 #[test]
 fn joining_requires_the_cluster_key() {
-    let _gate = Gate::one();
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     let at = |name: &str| user.home.path().join(name).display().to_string();

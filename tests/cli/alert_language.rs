@@ -2,13 +2,11 @@
 
 use serde_json::Value;
 
-use super::gate::Gate;
 use super::site::{Site, ok};
 use super::user::{Server, User, until};
 
 #[test]
 fn one_failure_reaches_each_channel_in_its_language() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|_| ok(r#"{"errcode": 0}"#));

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use quorate_test_support::skip::{missing, skipped};
 use serde_json::Value;
 
-use super::gate::Gate;
 use super::monitoring::metrics;
 use super::site::{RecordedRequest, Site, ok};
 use super::user::{Running, Server, User, until};
@@ -20,7 +19,6 @@ const SOON: Duration = Duration::from_secs(15);
 
 #[test]
 fn channels_deliver_alerts_and_report_failures() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let scripts = user.home.path().join("scripts");
     std::fs::create_dir(&scripts).unwrap();
@@ -110,7 +108,6 @@ fn script_channels_are_validated_and_run(user: &User, payload_file: &std::path::
 
 #[test]
 fn each_service_gets_its_format_and_its_errors_are_reported() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|request| match request.path.as_str() {
@@ -223,7 +220,6 @@ fn start_alertmanager(user: &User, name: &str, receiver: &Site) -> Option<(Runni
 
 #[test]
 fn alertmanager_notifies_of_each_failure_and_recovery_and_relearns_firing_alerts() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let receiver = Site::start(|_| ok(""));
     let Some((_first, url)) = start_alertmanager(&user, "first", &receiver) else {
@@ -267,7 +263,6 @@ fn alertmanager_notifies_of_each_failure_and_recovery_and_relearns_firing_alerts
 
 #[test]
 fn pagerduty_gets_only_the_missing_events_again_and_resolves_a_failure() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let tries = Arc::new(Mutex::new(Vec::new()));
@@ -307,7 +302,6 @@ fn pagerduty_gets_only_the_missing_events_again_and_resolves_a_failure() {
 
 #[test]
 fn rejected_message_is_dropped_visibly_and_the_next_one_arrives() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let site = Site::start(|request| {

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 /// Two tasks that both produce `same.txt`. `raw` has an escape sequence and invalid UTF-8.
@@ -24,7 +23,6 @@ fn produce(user: &mut User) -> Server {
 
 #[test]
 fn artifacts_are_selected_by_task_path_and_folder() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = produce(&mut user);
     let listed = |flags: &str| user.run(&format!("quorate artifacts ls {flags}")).exits(0).out;
@@ -59,7 +57,6 @@ fn artifacts_are_selected_by_task_path_and_folder() {
 
 #[test]
 fn artifacts_of_loop_items_are_saved_by_item_even_if_reused() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let (flag, to) = (user.home.path().join("flag"), user.home.path().join("to"));
@@ -79,7 +76,6 @@ fn artifacts_of_loop_items_are_saved_by_item_even_if_reused() {
 
 #[test]
 fn a_download_overwrites_only_when_forced_and_never_follows_a_link() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = produce(&mut user);
     let [to, elsewhere] = ["to", "elsewhere"].map(|name| user.home.path().join(name));

@@ -6,7 +6,6 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use crate::examples::SIGNATURE;
-use crate::gate::Gate;
 use crate::site::{Site, ok};
 use crate::user::{Ran, Server, User, until};
 
@@ -74,7 +73,6 @@ fn waits_for(workflow: &str, timeout: &str) -> String {
 
 #[test]
 fn dev_run_satisfies_no_production_wait_or_trigger() {
-    let _gate = Gate::light();
     let (user, _server) = start();
     let follows = "params: {of: none}\nrun: NOTE follows ${{ params.of }}\n\
                    triggers: {all: [up], params: {of: '${{ event.runs.up.workflow }}'}}";
@@ -99,7 +97,6 @@ tasks: [{id: a, pool: one, secrets: [PIN], run: 'NOTE ${{ params.zone }} $HOST $
 
 #[test]
 fn looped_call_and_its_rerun_use_own_or_shared_settings() {
-    let _gate = Gate::light();
     let (user, _server) = start();
     run_all(&user, &["variable set zone prod", "environment set db HOST=db.${{vars.zone}}"]);
     run_all(&user, &["pool set one 0", "pool set 销售::one 1", "variable set 销售::zone cn"]);
@@ -128,7 +125,6 @@ fn looped_call_and_its_rerun_use_own_or_shared_settings() {
 
 #[test]
 fn schedule_follows_the_calendar_of_its_namespace() {
-    let _gate = Gate::light();
     let (user, _server) = start();
     let text = "schedule: {cron: 0 2 * * *, end: 2025-12-31, calendar: days}\n\
                 depends_on_past: true\nrun: NOTE ${{ ds }}";
@@ -142,7 +138,6 @@ fn schedule_follows_the_calendar_of_its_namespace() {
 
 #[test]
 fn wait_and_trigger_across_namespaces_end_with_their_grant() {
-    let _gate = Gate::light();
     let (user, _server) = start();
     apply(&user, "default::up", "run: 'true'").exits(0);
     let down = waits_for("default::up", "1h");
@@ -164,7 +159,6 @@ fn wait_and_trigger_across_namespaces_end_with_their_grant() {
 
 #[test]
 fn webhook_uses_the_secret_and_the_events_of_its_namespace() {
-    let _gate = Gate::light();
     let (user, server) = start();
     let send = |workflow: &str| {
         let signature = format!("x-hub-signature-256: sha256={SIGNATURE}\r\n");
@@ -199,7 +193,6 @@ outputs: {twice: '${{ params.n * 2 }}'}";
 
 #[test]
 fn call_across_namespaces_exchanges_only_params_and_outputs() {
-    let _gate = Gate::light();
     let (user, server) = start();
     user.run_with_stdin("quorate secret set 销售::PIN", "own-pin").exits(0);
     apply(&user, "销售::service", SERVICE).exits(0);
@@ -247,7 +240,6 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
 
 #[test]
 fn alerts_use_the_channels_and_secrets_of_their_owner() {
-    let _gate = Gate::light();
     let (user, _server) = start();
     let site = Site::start(|_| ok("{}"));
     for namespace in ["default", "dev"] {
@@ -271,7 +263,6 @@ fn alerts_use_the_channels_and_secrets_of_their_owner() {
 
 #[test]
 fn recreated_namespace_has_no_history() {
-    let _gate = Gate::light();
     let (user, _server) = start();
     let [kept, purged] = ["default::dev", "dev::up"].map(|name| {
         apply(&user, name, "run: 'true'").exits(0);

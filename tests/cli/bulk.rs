@@ -2,7 +2,6 @@
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 /// Lists a field of the runs that match a filter, sorted.
@@ -24,7 +23,6 @@ fn wait_for(user: &User, ids: &str, code: i32) {
 
 #[test]
 fn failed_runs_of_one_week_are_rerun_with_one_command() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let mended = user.home.path().join("mended");
@@ -56,7 +54,6 @@ fn failed_runs_of_one_week_are_rerun_with_one_command() {
 
 #[test]
 fn deletion_needs_confirmation_and_a_failed_run_fails_the_command() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("asks.yaml", "name: asks\ntasks: [{id: ok, approval: Go}]\n");

@@ -4,7 +4,6 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::user::{Server, User, until};
 
@@ -31,7 +30,6 @@ fn await_output(user: &User, line: &str, text: &str) {
 
 #[test]
 fn requests_beyond_the_run_cap_are_refused_but_repeats_get_their_first_answer() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--max-live-runs", "1"]);
     apply(&user, "short", "run: 'true'");
@@ -55,7 +53,6 @@ fn requests_beyond_the_run_cap_are_refused_but_repeats_get_their_first_answer() 
 
 #[test]
 fn at_the_run_cap_schedules_record_a_refusal_and_file_triggers_wait() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start_with(&mut user, &["--max-live-runs", "1"]);
     apply(&user, "long", "run: exec sleep 600");
@@ -82,7 +79,6 @@ fn at_the_run_cap_schedules_record_a_refusal_and_file_triggers_wait() {
 
 #[test]
 fn backfills_and_run_triggers_wait_for_room() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start_with(&mut user, &["--max-live-runs", "1"]);
     // Each task fails if another one is running.
@@ -103,7 +99,6 @@ fn backfills_and_run_triggers_wait_for_room() {
 
 #[test]
 fn parent_at_the_run_cap_runs_its_children_one_at_a_time() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start_with(&mut user, &["--max-live-runs", "1"]);
     let alone =
@@ -120,7 +115,6 @@ fn parent_at_the_run_cap_runs_its_children_one_at_a_time() {
 
 #[test]
 fn cluster_over_the_workflow_cap_refuses_only_new_workflows() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     apply(&user, "one", "run: 'true'");

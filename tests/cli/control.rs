@@ -1,6 +1,5 @@
 //! Manual control of runs: pause, resume, retry and cancel.
 
-use crate::gate::Gate;
 use crate::user::{Server, User, signal, until};
 
 /// Fetches a run as JSON.
@@ -11,7 +10,6 @@ fn run(user: &User, id: &str) -> serde_json::Value {
 
 #[test]
 fn a_run_pauses_between_tasks_and_resumes() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let (begun, end) = (user.home.path().join("begun"), user.home.path().join("end"));
@@ -43,7 +41,6 @@ fn a_run_pauses_between_tasks_and_resumes() {
 
 #[test]
 fn a_workflow_is_paused_with_all_its_runs() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("quick.yaml", "name: quick\nrun: 'true'\n");
@@ -60,7 +57,6 @@ fn a_workflow_is_paused_with_all_its_runs() {
 
 #[test]
 fn retry_reruns_from_the_failed_task() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let mended = user.home.path().join("mended");
@@ -104,7 +100,6 @@ outputs: {{rows: "${{{{ tasks.tell.outputs.rows }}}}"}}
 
 #[test]
 fn all_parameter_errors_are_reported_together() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "params: {day: {type: date}, n: 1}\nrun: 'true'\n";
@@ -121,7 +116,6 @@ fn all_parameter_errors_are_reported_together() {
 
 #[test]
 fn a_task_that_never_started_suggests_why_instead_of_logs() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "tasks: [{id: far, run: 'true', group: nowhere, dispatch_timeout: 100ms}]\n";
@@ -141,7 +135,6 @@ fn a_task_that_never_started_suggests_why_instead_of_logs() {
 
 #[test]
 fn retry_reruns_only_the_failed_items_of_for_each() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let folder = user.home.path().display();
@@ -167,7 +160,6 @@ tasks:
 
 #[test]
 fn manual_actions_end_tasks_in_any_state() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let begun = user.home.path().join("begun");
@@ -194,7 +186,6 @@ const TOLD: [&str; 2] = ["press Ctrl-C again now to cancel it", "cancellation re
 
 #[test]
 fn repeated_ctrl_c_detaches_then_cancels_then_stops_waiting() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let begun = user.home.path().join("begun");
@@ -221,7 +212,6 @@ fn repeated_ctrl_c_detaches_then_cancels_then_stops_waiting() {
 
 #[test]
 fn a_server_that_is_stopped_twice_does_not_wait_for_its_tasks() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let mut server = Server::start_with(&mut user, &["--lease", "1s"]);
     let (begun, signalled) = (user.home.path().join("begun"), user.home.path().join("asked"));
@@ -238,7 +228,6 @@ fn a_server_that_is_stopped_twice_does_not_wait_for_its_tasks() {
 
 #[test]
 fn marked_task_of_a_finished_run_lets_the_rest_run() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "tasks:\n  - {id: load, run: 'exit 1'}\n  - {id: other, run: 'true'}\n  \
@@ -268,7 +257,6 @@ fn marked_task_of_a_finished_run_lets_the_rest_run() {
 
 #[test]
 fn a_late_wait_continues_and_ls_points_to_its_runs_as_a_sub_workflow() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "name: inner\ntasks: [{id: pause, wait: 1h, deadline: 1s}]\n";

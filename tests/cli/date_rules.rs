@@ -5,7 +5,6 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 /// Stores a workflow whose tasks know the test's folder as `$DIR`, and their date as `$DAY`.
@@ -61,7 +60,6 @@ fn edition_note_appears_only_where_the_meaning_differs_and_passes_strict() {
 
 #[test]
 fn manual_run_at_a_scheduled_time_gets_its_interval() {
-    let _gate = Gate::light();
     let user = User::new();
     let text = "timezone: Europe/Paris\nschedule: 0 2 * * MON-FRI\nrun: echo from ${{ data_interval_start }}";
     let line = format!("quorate run {} --logical-time", user.file("w.yaml", text));
@@ -71,7 +69,6 @@ fn manual_run_at_a_scheduled_time_gets_its_interval() {
 
 #[test]
 fn intervals_join_across_schedule_changes_and_a_manual_run_repeats_them() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     for schedule in ["every: 1s", "every: 3s, start: 2020-01-01T00:00:00.5", "name: new, every: 1s"]
@@ -94,7 +91,6 @@ fn intervals_join_across_schedule_changes_and_a_manual_run_repeats_them() {
 
 #[test]
 fn rerun_passes_the_run_that_depends_on_its_date_under_every_policy() {
-    let _gate = Gate::light();
     for policy in ["queue", "skip", "replace"] {
         let mut user = User::new();
         let _server = Server::start(&mut user);
@@ -113,7 +109,6 @@ fn rerun_passes_the_run_that_depends_on_its_date_under_every_policy() {
 
 #[test]
 fn loop_that_depends_on_the_past_keeps_its_order_across_a_skip_a_gap_and_a_restart() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let task = "{id: a, depends_on_past: true, when: ds != '2025-03-02', for_each: [1, 2], \
@@ -130,7 +125,6 @@ fn loop_that_depends_on_the_past_keeps_its_order_across_a_skip_a_gap_and_a_resta
 
 #[test]
 fn all_trigger_starts_once_per_complete_day_and_again_for_a_repair() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let sales = "outputs: {rows: '${{ tasks.a.outputs.rows }}'}\n\
@@ -165,7 +159,6 @@ fn all_trigger_starts_once_per_complete_day_and_again_for_a_repair() {
 
 #[test]
 fn previewed_catch_up_and_bulk_reruns_all_run_under_skip_and_replace() {
-    let _gate = Gate::light();
     for policy in ["skip", "replace"] {
         let mut user = User::new();
         let _server = Server::start(&mut user);
@@ -191,7 +184,6 @@ fn previewed_catch_up_and_bulk_reruns_all_run_under_skip_and_replace() {
 
 #[test]
 fn raised_limit_starts_queued_runs_and_a_dry_run_reports_a_skip() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let tasks = "tasks: [{id: a, run: echo started >> $DIR/ledger}, {id: b, wait: 1h}]";
@@ -207,7 +199,6 @@ fn raised_limit_starts_queued_runs_and_a_dry_run_reports_a_skip() {
 
 #[test]
 fn first_date_may_leave_out_the_wait_for_its_predecessor() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let tasks = "tasks:\n- {id: before, wait: {workflow: w, logical_time: yesterday}}\n\
@@ -223,7 +214,6 @@ fn first_date_may_leave_out_the_wait_for_its_predecessor() {
 
 #[test]
 fn edition_1_skips_catch_up_runs_and_awaited_dates_as_its_preview_says() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "concurrency: {on_conflict: skip}\ncatchup: all\nschedule: {every: 1s, paused: true}\n\

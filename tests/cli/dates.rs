@@ -2,12 +2,10 @@
 
 use std::process::Stdio;
 
-use super::gate::Gate;
 use super::user::{Running, Server, User};
 
 #[test]
 fn runs_are_filtered_and_sorted_by_logical_date() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("one.yaml", "name: one\nrun: \"true\"\n");

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::book::{blocks, commands, fenced, filled};
-use crate::gate::Gate;
 use crate::user::{Ran, Running, User, until};
 
 const README: &str = include_str!("../../README.md");
@@ -24,7 +23,7 @@ const NETWORK: &str = "10.0.0.";
 const LOCALHOST: u8 = 8;
 
 /// The only documented commands that are not run: they run this test and install the binary.
-const CARGO: [&str; 2] = ["cargo test", "cargo install --locked --path ."];
+const CARGO: [&str; 3] = ["cargo test", "scripts/test", "cargo install --locked --path ."];
 
 struct Reader {
     user: User,
@@ -81,7 +80,7 @@ impl Reader {
     fn starts(&mut self, line: &str) {
         let stdout = self.stdout_file(self.started.len());
         let mut command = self.shell(&format!("exec {line}"));
-        command.stdout(fs::File::create(&stdout).unwrap()).stderr(Stdio::null());
+        command.stdout(fs::File::create(&stdout).unwrap()).stderr(self.user.log.stream());
         self.started.push(Running { child: command.spawn().unwrap(), streams: None });
         if line.starts_with("quorate server ") {
             let listens = || fs::read_to_string(&stdout).unwrap().starts_with("listening on ");
@@ -213,7 +212,6 @@ impl Reader {
 
 #[test]
 fn the_documented_commands_work_from_the_first_run_to_a_restore() {
-    let _gate = Gate::one();
     let mut reader = Reader::new();
     reader.follows_the_readme();
     reader.uses_one_server();

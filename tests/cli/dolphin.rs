@@ -3,7 +3,6 @@
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 /// Starts a server that holds the imported workflows.
@@ -60,7 +59,6 @@ fn assert_prints(user: &User, arguments: &str, lines: &[&str]) {
 
 #[test]
 fn conditions_handle_only_the_failures_that_they_test() {
-    let _gate = Gate::light();
     let (user, _server) = imported();
     let blocked = "failed prepare:failed load:upstream_failed check:upstream_failed \
         publish:upstream_failed repair:upstream_failed report:upstream_failed";
@@ -77,7 +75,6 @@ fn conditions_handle_only_the_failures_that_they_test() {
 
 #[test]
 fn switch_skips_other_branches_and_joins_run() {
-    let _gate = Gate::light();
     let (user, _server) = imported();
     assert_outcomes(
         &user,
@@ -95,7 +92,6 @@ fn switch_skips_other_branches_and_joins_run() {
 
 #[test]
 fn parameters_keep_their_precedence_and_reach_sub_workflows() {
-    let _gate = Gate::light();
     let (user, _server) = imported();
     let lines = [
         "level=upstream hidden=f(x) silent=declared next=42",
@@ -112,7 +108,6 @@ fn parameters_keep_their_precedence_and_reach_sub_workflows() {
 
 #[test]
 fn dependent_task_follows_the_runs_of_its_period() {
-    let _gate = Gate::light();
     let (user, _server) = imported();
     let on = |day: u8| format!("--logical-time 2024-03-0{day}T01:00:00+08:00");
     let waiting = submit(&user, &format!("waiter {}", on(2)));
@@ -138,7 +133,6 @@ fn dependent_task_follows_the_runs_of_its_period() {
 
 #[test]
 fn unconverted_task_fails_with_its_reason() {
-    let _gate = Gate::light();
     let (user, _server) = imported();
     let run = submit(&user, "unsupported");
     assert_eq!(outcome(&user, &run), "failed notebook:failed stale:failed");

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 #[test]
 fn edition_1_pattern_names_the_files_that_it_leaves_out() {
-    let (_gate, user) = (Gate::light(), User::new());
+    let user = User::new();
     let text = "artifacts: out/**\nrun: mkdir out; cd out; touch 'a?' .b; ln -s .b c\n";
     let (file, to) = (user.file("w.yaml", text), user.home.path().join("to"));
     user.run(&format!("quorate run {file} --artifacts {}", to.display()))
@@ -25,7 +24,7 @@ fn edition_1_pattern_names_the_files_that_it_leaves_out() {
 
 #[test]
 fn local_run_saves_the_artifacts_of_every_item() {
-    let (_gate, user) = (Gate::light(), User::new());
+    let user = User::new();
     let text = "tasks:\n- id: e\n  for_each: [a, b]\n  env: {I: '${{ item }}'}\n  \
                 artifacts: out\n  run: mkdir out; echo $I > out/f; test $I = a\n";
     let (file, to) = (user.file("w.yaml", text), user.home.path().join("to"));
@@ -75,7 +74,7 @@ fn committed_file_that_gitignore_matches_is_named() {
 
 #[test]
 fn file_trigger_waits_for_the_writer_of_a_file_or_a_folder() {
-    let (_gate, mut user) = (Gate::light(), User::new());
+    let mut user = User::new();
     let _server = Server::start(&mut user);
     let (inbox, ledger) = (user.home.path().join("in"), user.file("ledger", ""));
     let text = format!(

@@ -12,7 +12,6 @@ use std::thread;
 use quorate_raft::codec::MAGIC;
 use quorate_test_support::skip::{missing, skipped};
 
-use crate::gate::Gate;
 use crate::user::{Ran, Running, User, until};
 
 const SECRET: &str = "secret-5d41402abc4b";
@@ -180,7 +179,6 @@ impl Cluster {
 
 #[test]
 fn capture_of_a_plain_cluster_shows_secrets_tokens_and_scripts() {
-    let _gate = Gate::heavy();
     let mut cluster = Cluster::start("--insecure");
     let token = cluster.use_secret("http");
     assert_eq!(cluster.capture.shows(SECRET), [true, true]);
@@ -190,7 +188,6 @@ fn capture_of_a_plain_cluster_shows_secrets_tokens_and_scripts() {
 
 #[test]
 fn capture_of_a_tls_cluster_shows_no_secret_token_or_script() {
-    let _gate = Gate::heavy();
     let mut cluster = Cluster::start("--tls");
     let token = cluster.use_secret("https");
     let key = fs::read_to_string(cluster.path("key")).unwrap();
@@ -223,7 +220,6 @@ impl Drop for StopOnDrop<'_> {
 
 #[test]
 fn cluster_key_rotates_under_load_without_a_restart() {
-    let _gate = Gate::heavy();
     let cluster = Cluster::start("--tls");
     let (key, old, user) = (cluster.path("key"), cluster.path("old.key"), &cluster.user);
     fs::copy(&key, &old).unwrap();
@@ -288,7 +284,6 @@ fn key_commands_never_overwrite_or_print_a_key() {
 
 #[test]
 fn server_off_loopback_requires_tls_without_any_flag() {
-    let _gate = Gate::one();
     let user = User::new();
     // The address exists only in the network namespace of the server.
     let setup = "ip link set lo up && ip address add 192.0.2.1/32 dev lo";

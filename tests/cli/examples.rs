@@ -6,7 +6,6 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::gate::Gate;
 use super::user::{Server, User, until};
 
 /// Submits an example and checks the exit code and the final `task state` pairs, in order.
@@ -26,7 +25,6 @@ fn ends(user: &User, line: &str, code: i32, expected: &str) {
 
 #[test]
 fn examples_end_in_the_expected_states() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let folder = |name| user.home.path().join(name).display().to_string();
@@ -84,7 +82,6 @@ fn examples_end_in_the_expected_states() {
 
 #[test]
 fn branches_follow_task_outputs() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(
@@ -114,7 +111,6 @@ fn branches_follow_task_outputs() {
 
 #[test]
 fn handled_failures_do_not_fail_the_run() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(
@@ -136,7 +132,6 @@ fn handled_failures_do_not_fail_the_run() {
 
 #[test]
 fn an_approval_is_approved_or_rejected() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let question = |user: &User| user.run("quorate get task/@last/sign_off -o json").exits(0).out;
@@ -165,7 +160,6 @@ fn an_approval_is_approved_or_rejected() {
 
 #[test]
 fn a_secret_reaches_only_the_task_that_declares_it() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let file = "secrets.quorate.yaml";
@@ -191,7 +185,6 @@ fn a_secret_reaches_only_the_task_that_declares_it() {
 /// Without a limit, they would trigger each other forever.
 #[test]
 fn a_trigger_loop_is_stopped() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     for (name, other) in [("ping", "pong"), ("pong", "ping")] {
@@ -209,7 +202,6 @@ fn a_trigger_loop_is_stopped() {
 
 #[test]
 fn hooks_run_according_to_the_result() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(
@@ -230,7 +222,6 @@ fn hooks_run_according_to_the_result() {
 
 #[test]
 fn runs_with_the_same_concurrency_key_are_serialized() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let submit = |words: &str| {
@@ -254,7 +245,6 @@ fn runs_with_the_same_concurrency_key_are_serialized() {
 
 #[test]
 fn tasks_share_a_pool_and_report_why_they_wait() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.run("quorate submit examples/pools.quorate.yaml")
@@ -274,7 +264,6 @@ fn tasks_share_a_pool_and_report_why_they_wait() {
 
 #[test]
 fn for_each_and_sub_workflows_run() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     ends(&user, "map.quorate.yaml", 0, "find succeeded, report succeeded, total succeeded");
@@ -312,7 +301,6 @@ fn for_each_and_sub_workflows_run() {
 
 #[test]
 fn sensors_continue_once_their_condition_holds() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let inbox = user.home.path().join("inbox");
@@ -343,7 +331,6 @@ fn sensors_continue_once_their_condition_holds() {
 
 #[test]
 fn each_trigger_event_starts_one_run() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     calendar_example_excludes_days(&user);

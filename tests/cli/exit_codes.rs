@@ -4,7 +4,6 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 /// Starts a run whose tasks can write to `$LEDGER`.
@@ -25,7 +24,7 @@ fn task(user: &User, run: &str, id: &str) -> Value {
 
 #[test]
 fn skip_uses_no_retry_keeps_artifacts_and_is_reused() {
-    let (_gate, mut user) = (Gate::light(), User::new());
+    let mut user = User::new();
     let _server = Server::start(&mut user);
     let run = start(
         &user,
@@ -61,7 +60,7 @@ fn skip_uses_no_retry_keeps_artifacts_and_is_reused() {
 
 #[test]
 fn state_reaches_the_next_attempt_until_a_failure() {
-    let (_gate, mut user) = (Gate::light(), User::new());
+    let mut user = User::new();
     let _server = Server::start(&mut user);
     let run = start(
         &user,
@@ -86,7 +85,7 @@ fn state_reaches_the_next_attempt_until_a_failure() {
 
 #[test]
 fn only_a_deliberate_exit_counts() {
-    let (_gate, mut user) = (Gate::light(), User::new());
+    let mut user = User::new();
     let _server = Server::start(&mut user);
     let setup = user.file("setup.sh", "exit 99");
     user.run(&format!("quorate environment set broken --setup @{setup}")).exits(0);

@@ -2,12 +2,10 @@
 
 use std::fs;
 
-use super::gate::Gate;
 use super::user::{Server, User};
 
 #[test]
 fn init_creates_a_runnable_file() {
-    let _gate = Gate::light();
     let user = User::new();
     let file = user.home.path().join("words.quorate.yaml");
     let line = format!("quorate init {}", file.display());
@@ -24,7 +22,6 @@ fn init_creates_a_runnable_file() {
 
 #[test]
 fn sequential_tasks_run_in_order() {
-    let _gate = Gate::light();
     let user = User::new();
     let ran = user.run("quorate run examples/sequential.quorate.yaml").exits(0);
     let at = |text: &str| ran.err.find(text).expect("progress shows the task");
@@ -39,7 +36,6 @@ fn sequential_tasks_run_in_order() {
 fn the_largest_workflow_runs() {
     use std::fmt::Write as _;
 
-    let _gate = Gate::light();
     let user = User::new();
     let mut text = "name: large\ntasks:\n- {id: first, run: 'true'}\n".to_owned();
     let middle: Vec<String> = (2..10_000).map(|at| format!("t{at}")).collect();
@@ -94,7 +90,6 @@ fn graph_supports_every_format() {
 
 #[test]
 fn diff_compares_semantically_and_sets_the_exit_code() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let one = "name: twice\ntasks:\n  - {id: a, run: echo a, timeout: 60s}\n";

@@ -6,7 +6,6 @@ use std::process::Stdio;
 use quorate_test_support::skip::{missing, skipped};
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::site::Site;
 use crate::user::{Running, Server, User, until};
 
@@ -109,7 +108,6 @@ fn fill(user: &User) {
 
 #[test]
 fn user_text_reaches_no_terminal_or_server_log_raw() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let data = user.home.path().join("data").display().to_string();
     let line = format!("quorate server --dev --listen 127.0.0.1:0 --name dev --data {data}");
@@ -145,7 +143,6 @@ fn user_text_reaches_no_terminal_or_server_log_raw() {
 
 #[test]
 fn plain_url_of_a_channel_is_not_quoted_and_can_be_applied() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|request| (404, vec![], format!("Cannot POST {}", request.path)));

@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 use quorate_test_support::skip::{missing, skipped};
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Ran, Running, Server, User, until};
 
 /// A server whose stdout and stderr go to one file.
@@ -72,7 +71,6 @@ fn self_signed(user: &User, name: &str, subject: &str) -> (String, String) {
 
 #[test]
 fn cli_needs_the_cluster_ca_and_login_saves_it() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let node = Node::start(&user, "one", "--tls");
     let (pin, token) = (node.awaits("--ca-fingerprint "), node.awaits("export QUORATE_TOKEN="));
@@ -121,7 +119,6 @@ fn openssl_accepts_the_certificate_in_strict_mode() {
     if !has_openssl() {
         return skipped();
     }
-    let _gate = Gate::light();
     let user = User::new();
     let node = Node::start(&user, "one", "--tls --no-tokens --tls-name api.example,192.0.2.7");
     let connect = format!(
@@ -148,7 +145,6 @@ fn openssl_accepts_the_certificate_in_strict_mode() {
 
 #[test]
 fn https_to_a_plain_server_fails_without_falling_back() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let https = server.url.replace("http://", "https://");
@@ -167,7 +163,6 @@ fn given_certificate_is_reloaded_and_a_mismatched_pair_is_ignored() {
     if !has_openssl() {
         return skipped();
     }
-    let _gate = Gate::one();
     let mut user = User::new();
     let (cert, key) = self_signed(&user, "served", "IP:127.0.0.1");
     let (new_cert, new_key) = self_signed(&user, "new", "IP:127.0.0.1");
@@ -222,7 +217,6 @@ fn use_a_follower(user: &mut User, flags: &str, ca: &str) {
 
 #[test]
 fn follower_forwards_over_tls() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let ca = path(&user, "two/ca.pem");
     use_a_follower(&mut user, "--tls", &ca);
@@ -233,7 +227,6 @@ fn follower_forwards_over_tls_with_a_certificate_that_only_clients_trust() {
     if !has_openssl() {
         return skipped();
     }
-    let _gate = Gate::light();
     let mut user = User::new();
     let (cert, key) = self_signed(&user, "served", "IP:127.0.0.1");
     use_a_follower(&mut user, &format!("--tls-cert {cert} --tls-key {key}"), &cert);
@@ -256,7 +249,6 @@ done
 
 #[test]
 fn off_loopback_plain_http_is_refused_and_local_commands_switch_to_https() {
-    let _gate = Gate::light();
     let user = User::new();
     // The server ends with the PID namespace.
     let private = ["--map-root-user", "--net", "--pid", "--fork", "--kill-child"];

@@ -1,6 +1,5 @@
 //! Help layout, accepted command forms, error output, and how times and workers are displayed.
 
-use crate::gate::Gate;
 use crate::user::{Ran, Running, Server, User, until};
 
 fn in_zone(user: &User, zone: &str, line: &str) -> Ran {
@@ -20,7 +19,6 @@ fn help_groups_commands_and_shows_examples() {
 
 #[test]
 fn accepts_the_forms_of_other_tools() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let [a, b, c] = ["a", "b", "c"].map(|name| user.file(&format!("{name}.yaml"), "run: 'true'\n"));
@@ -58,7 +56,6 @@ fn accepts_the_forms_of_other_tools() {
 
 #[test]
 fn a_server_error_is_printed_once() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/hello.quorate.yaml --from nonesuch";
@@ -68,7 +65,6 @@ fn a_server_error_is_printed_once() {
 
 #[test]
 fn retrying_a_task_of_a_finished_run_suggests_only() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("fails.yaml", "run: exit 1\n");
@@ -112,7 +108,6 @@ fn a_mistyped_secret_command_never_echoes_the_value() {
 
 #[test]
 fn last_run_is_remembered_per_cluster() {
-    let _gate = Gate::light();
     let (mut user, mut other) = (User::new(), User::new());
     let (one, two) = (Server::start(&mut user), Server::start(&mut other));
     let on = |url: &str, words: &str| user.run(&format!("quorate {words} -q --address {url}"));
@@ -133,7 +128,6 @@ fn last_run_is_remembered_per_cluster() {
 
 #[test]
 fn times_are_shown_in_the_users_zone_and_json_stays_utc() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("day.yaml", "timezone: Asia/Shanghai\nrun: 'true'\n");
@@ -152,7 +146,6 @@ fn times_are_shown_in_the_users_zone_and_json_stays_utc() {
 
 #[test]
 fn backfills_and_log_searches_name_dates_in_the_workflows_zone() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let source = "timezone: Asia/Shanghai\nschedule: 30 0 30 4 *\nrun: echo loaded\n";
@@ -166,7 +159,6 @@ fn backfills_and_log_searches_name_dates_in_the_workflows_zone() {
 
 #[test]
 fn backfill_output_shows_logical_dates() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("daily.yaml", "schedule: 0 3 * * *\nrun: exit 1\n");
@@ -188,7 +180,6 @@ fn backfill_output_shows_logical_dates() {
 
 #[test]
 fn a_worker_is_shown_by_its_name() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let file = user.file("twice.yaml", "retry: 1\nrun: exit 1\n");

@@ -8,7 +8,6 @@ use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
 use serde_json::json;
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 /// The user `daemon`. In a user namespace, `nobody` would seem to own root's files.
@@ -76,7 +75,6 @@ impl Machine {
 
 #[test]
 fn ssh_reads_the_current_system_configuration() {
-    let _gate = Gate::light();
     for (isolation, containment) in
         [("namespace", "pidns"), ("namespace", "pgroup"), ("landlock", "pidns"), ("none", "pidns")]
     {
@@ -100,7 +98,6 @@ fn ssh_reads_the_current_system_configuration() {
 
 #[test]
 fn replaced_file_in_etc_stays_readable_under_landlock() {
-    let _gate = Gate::light();
     // Without a mount namespace, the hidden folder must move, as the manual says.
     let moved = "mv etc/quorate keys; ln -s \"$PWD/keys\" etc/quorate";
     for (containment, prepare) in [("pidns", ""), ("pgroup", moved)] {

@@ -11,7 +11,6 @@ use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::user::{Ran, Server, User, until};
 
 const NOBODY: u32 = 65_534;
@@ -145,7 +144,6 @@ impl Node {
 }
 
 fn assert_nothing_is_reachable(mode: &str, containment: &str) {
-    let _gate = Gate::light();
     for owner in owners() {
         let Some(node) = Node::start(owner, mode, &["--containment", containment]) else {
             continue;
@@ -172,7 +170,6 @@ fn task_reaches_nothing_protected_under_landlock() {
 /// The probes above fail because of isolation, and for no other reason.
 #[test]
 fn task_reaches_everything_without_isolation() {
-    let _gate = Gate::light();
     for owner in owners() {
         let node = Node::start(owner, "none", &["--containment", "pgroup"]).unwrap();
         let [others @ .., (_, keeper)] = PROBES;
@@ -187,7 +184,6 @@ fn task_reaches_everything_without_isolation() {
 
 #[test]
 fn key_file_stays_hidden_when_it_is_replaced_or_moved() {
-    let _gate = Gate::light();
     let Some(node) = Node::start(None, "namespace", &[]) else { return skipped() };
     let run = |script: &str| node.run(&json!([{"id": "a", "run": script}])).exits(0);
     run("! cat $SITE/etc/secret.keys");
@@ -202,7 +198,6 @@ fn key_file_stays_hidden_when_it_is_replaced_or_moved() {
 /// The worker copies artifacts and inputs itself, and it is not isolated.
 #[test]
 fn artifacts_and_inputs_do_not_reach_protected_files() {
-    let _gate = Gate::light();
     let Some(node) = Node::start(None, "namespace", &[]) else { return skipped() };
     let site = node.site.path();
     for (workdir, artifact, run) in [
@@ -229,7 +224,6 @@ fn artifacts_and_inputs_do_not_reach_protected_files() {
 
 #[test]
 fn task_runs_as_an_allowed_user_only() {
-    let _gate = Gate::light();
     if lacks(Need::Root) {
         return skipped();
     }
@@ -251,7 +245,6 @@ fn task_runs_as_an_allowed_user_only() {
 
 #[test]
 fn unknown_task_user_stops_the_worker_and_a_local_run_ignores_user() {
-    let _gate = Gate::light();
     let user = User::new();
     let data = user.home.path().join("worker");
     let line = format!("quorate worker --data {} --task-user no-such-user", data.display());
@@ -263,7 +256,6 @@ fn unknown_task_user_stops_the_worker_and_a_local_run_ignores_user() {
 /// Only the leader knows the mode, so a follower must ask for it.
 #[test]
 fn follower_shows_the_isolation_of_workers() {
-    let _gate = Gate::one();
     let (mut first, mut second) = (User::new(), User::new());
     let start = |user: &mut User, flags: &str| {
         let folder = user.home.path().join("data");
@@ -280,7 +272,6 @@ fn follower_shows_the_isolation_of_workers() {
 
 #[test]
 fn data_directory_and_backups_are_private() {
-    let _gate = Gate::light();
     let node = Node::start(None, "none", &[]).unwrap();
     let mode = |name: &str| node.path(name).metadata().unwrap().mode() & 0o777;
     let (backup, restored) = (node.path("backup"), node.path("restored"));
@@ -295,7 +286,6 @@ fn data_directory_and_backups_are_private() {
 
 #[test]
 fn hidden_socket_cannot_be_reached() {
-    let _gate = Gate::light();
     let folder = tempfile::tempdir_in("/var/tmp").unwrap();
     let [hidden, open] = ["hidden", "open"].map(|name| folder.path().join(name));
     let _listeners = [&hidden, &open].map(|path| UnixListener::bind(path).unwrap());

@@ -6,7 +6,6 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::user::{Running, Server, User, until};
 
@@ -82,7 +81,6 @@ impl Scene {
 
 #[test]
 fn work_that_finished_without_an_agent_is_not_repeated() {
-    let _gate = Gate::light();
     let scene = Scene::new();
     let (user, worker) = (&scene.user, scene.worker("hand"));
     let [retry, hold, fail] = ["retry", "hold", "fail"].map(|policy| scene.start(policy, policy));
@@ -124,7 +122,6 @@ fn work_that_finished_without_an_agent_is_not_repeated() {
 
 #[test]
 fn repeat_is_shown_when_a_frozen_worker_returns_too_late() {
-    let _gate = Gate::light();
     let scene = Scene::new();
     let (user, worker) = (&scene.user, scene.worker("hand"));
     let [archived, live] = ["archived", "live"].map(|name| scene.start(name, "retry"));
@@ -153,7 +150,6 @@ fn repeat_is_shown_when_a_frozen_worker_returns_too_late() {
 
 #[test]
 fn repair_continues_on_another_worker_when_its_worker_is_lost() {
-    let _gate = Gate::light();
     let scene = Scene::new();
     let (user, worker) = (&scene.user, scene.worker("hand"));
     let first = scene.start("bills", "retry");

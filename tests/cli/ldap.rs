@@ -10,7 +10,6 @@ use quorate_test_support::ports;
 use quorate_test_support::skip::{missing, skipped};
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 const PASSWORD: &str = " pä*ss(w)ord\\ ";
@@ -126,7 +125,6 @@ impl Site {
 
 #[test]
 fn only_the_right_name_and_password_sign_in() {
-    let _gate = Gate::light();
     let Some(slapd) = Slapd::start("127.0.0.1") else { return skipped() };
     for url in [&slapd.ldap, &slapd.ldaps] {
         let site = Site::start(&slapd.settings(&[&format!("ldap://{}", ports::closed()), url]));
@@ -149,7 +147,6 @@ fn only_the_right_name_and_password_sign_in() {
 
 #[test]
 fn group_gets_a_namespace_and_a_local_user_survives_an_outage() {
-    let _gate = Gate::light();
     let Some(slapd) = Slapd::start("127.0.0.1") else { return skipped() };
     let mut site = Site::start(&slapd.settings(&[&slapd.ldaps]));
     site.user.address.clear();
@@ -181,7 +178,6 @@ fn group_gets_a_namespace_and_a_local_user_survives_an_outage() {
 
 #[test]
 fn wrong_settings_and_certificates_name_the_cause() {
-    let _gate = Gate::light();
     let Some(slapd) = Slapd::start("127.0.0.1") else { return skipped() };
     let other = Slapd::start("other.invalid").unwrap();
     let good = slapd.settings(&[&slapd.ldap]);

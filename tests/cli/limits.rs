@@ -1,11 +1,9 @@
 //! Input that is too deep or too large fails validation or its task, and the server stays up.
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
 fn deep_input_does_not_stop_the_server() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let mut server = Server::start(&mut user);
 

@@ -2,12 +2,10 @@
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
 fn outputs_are_read_as_booleans_numbers_and_instants() {
-    let _gate = Gate::light();
     let user = User::new();
     let ledger = user.file("ledger", "");
     let mut source = "timezone: Asia/Shanghai\ntasks:\n  - id: a\n    run: printf \
@@ -34,7 +32,6 @@ fn outputs_are_read_as_booleans_numbers_and_instants() {
 
 #[test]
 fn task_outputs_read_times_in_the_workflows_zone() {
-    let _gate = Gate::light();
     let user = User::new();
     let source = r#"{timezone: Asia/Tokyo, outputs: {day: "${{ tasks.a.outputs.day }}"}, tasks: [{
         id: a, sql: {connection: "sqlite::memory:", query: "select '2026-02-28T20:00:00Z' t"},
@@ -78,7 +75,6 @@ fn validate_points_out_date_mistakes_and_only_wrong_formats_fail_strict() {
 
 #[test]
 fn wait_that_had_nothing_to_wait_for_says_so() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let source = user.file("source.yaml", "edition: 2\nschedule: 30 2 * * *\nrun: echo");
@@ -98,7 +94,6 @@ fn wait_that_had_nothing_to_wait_for_says_so() {
 
 #[test]
 fn killed_program_is_retried_wherever_it_stands_and_watch_prints_only_json() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let kill = "echo noise; [ $QUORATE_ATTEMPT = 2 ] ||";

@@ -9,7 +9,6 @@ use quorate_test_support::ports;
 use quorate_test_support::skip::{missing, skipped};
 
 use crate::assert_golden;
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 /// Fetches `/metrics`.
@@ -49,7 +48,6 @@ values for `quorate_machine_*`, with the labels `worker` and `id`, and for `quor
 
 #[test]
 fn doctor_checks_the_machine_and_its_node() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let data = user.home.path().display().to_string();
     let line = format!("quorate doctor --data {data}/new --listen");
@@ -79,7 +77,6 @@ fn doctor_checks_the_machine_and_its_node() {
 
 #[test]
 fn example_alerts_and_dashboard_use_existing_metrics() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let has_report = |text: &String| text.contains("\nquorate_machine_disk_state{");
@@ -117,7 +114,6 @@ fn openmetrics_parser_accepts_the_metrics_and_every_histogram_ends_at_infinity()
         missing::<()>("the Python package prometheus_client");
         return skipped();
     }
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);

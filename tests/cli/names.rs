@@ -2,7 +2,6 @@
 
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::user::{Running, Server, User, until};
 
@@ -35,7 +34,6 @@ fn assert_aligned(text: &str, word: &str) {
 
 #[test]
 fn chinese_names_work_in_expressions_urls_artifacts_tables_and_metrics() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     apply(&user, CHINESE);
@@ -64,7 +62,6 @@ fn chinese_names_work_in_expressions_urls_artifacts_tables_and_metrics() {
 
 #[test]
 fn progress_lines_align_wide_names() {
-    let _gate = Gate::light();
     let user = User::new();
     let ran = user.run(&format!("quorate run {}", user.file("日报.yaml", CHINESE))).exits(0);
     assert_aligned(&ran.err, "succeeded");
@@ -72,7 +69,6 @@ fn progress_lines_align_wide_names() {
 
 #[test]
 fn describe_pause_and_resume_take_a_bare_workflow_name() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     // The second name looks like a part of a run ID.
@@ -98,7 +94,6 @@ fn describe_pause_and_resume_take_a_bare_workflow_name() {
 
 #[test]
 fn a_workflow_without_a_schedule_is_backfilled_by_interval_or_by_date() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     apply(&user, "name: report\nenv: {DAY: '${{ ds }}'}\nrun: echo \"day $DAY\"\n");
@@ -123,7 +118,6 @@ fn a_workflow_without_a_schedule_is_backfilled_by_interval_or_by_date() {
 
 #[test]
 fn backfill_finds_the_only_schedule_of_a_workflow() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     apply(&user, "name: stock\nschedule: [{name: early, cron: '15 4 * * *'}]\nrun: 'true'\n");

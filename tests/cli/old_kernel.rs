@@ -8,7 +8,6 @@ use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
 use serde_json::json;
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 fn start(user: &mut User, flags: &str) -> Server {
@@ -27,7 +26,6 @@ fn freeze_keeper(server: &Server) {
 
 /// The first attempt holds a lock for as long as any of its processes lives.
 fn task_ends_with_its_lease(containment: &str) {
-    let _gate = Gate::light();
     let mut user = User::new();
     let flags = format!("--lease 4s --containment {containment}");
     let server = start(&mut user, &flags);
@@ -77,7 +75,6 @@ fn workdir_follows_links_but_not_into_hidden_folders() {
     if lacks(Need::Program("python3")) || lacks(Need::MountNamespace(None)) {
         return skipped();
     }
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = start(&mut user, "--isolation namespace");
     let (ledger, link) = (user.file("ledger", ""), user.home.path().join("link"));

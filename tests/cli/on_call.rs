@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 use crate::date_rules::apply;
-use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::site::{Site, ok};
 use crate::user::{Server, User, until};
@@ -15,7 +14,6 @@ fn message_with(site: &Site, text: &str) -> Value {
 
 #[test]
 fn alert_names_the_date_the_task_and_its_masked_error() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|_| ok(""));
@@ -46,7 +44,6 @@ fn alert_names_the_date_the_task_and_its_masked_error() {
 
 #[test]
 fn only_a_complete_date_resolves_its_alert_and_counts_as_the_last_success() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let site = Site::start(|_| (202, Vec::new(), r#"{"status": "success"}"#.to_owned()));
@@ -82,7 +79,6 @@ fn only_a_complete_date_resolves_its_alert_and_counts_as_the_last_success() {
 
 #[test]
 fn failed_expectation_shows_its_values_in_the_log_and_the_reason() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let site = Site::start(|_| ok(r#"{"bad": 42}"#));
@@ -103,7 +99,6 @@ fn failed_expectation_shows_its_values_in_the_log_and_the_reason() {
 
 #[test]
 fn log_search_covers_attempts_loops_and_long_lines_and_reports_its_limits() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let tasks = "tasks:\n- {id: each, for_each: [1, 2], run: 'echo \"Key[$DAY]\" >&2'}\n\

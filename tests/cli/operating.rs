@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::user::{Running, Server, User, until};
 
@@ -48,7 +47,6 @@ fn await_log(user: &User, name: &str, text: &str) {
 
 #[test]
 fn admin_token_from_a_file_works_and_stays_revoked_after_a_restart() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let token = user.run("quorate token generate").exits(0).out;
     let file = private_file(&user, "token", &token);
@@ -69,7 +67,6 @@ fn admin_token_from_a_file_works_and_stays_revoked_after_a_restart() {
 
 #[test]
 fn cluster_that_never_stored_a_token_gets_the_one_in_the_file_at_a_restart() {
-    let _gate = Gate::light();
     let mut user = User::new();
     // Like a crash right after founding, this leaves a cluster without a token.
     let server = start(&mut user, "--no-worker --no-tokens");
@@ -115,7 +112,6 @@ fn await_metric(server: &Server, name: &str) {
 
 #[test]
 fn scheduled_backups_rotate_keep_their_schedule_and_restore() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let dir = user.home.path().join("backups");
     let flags = ["--backup-dir", dir.to_str().unwrap(), "--backup-keep", "1", "--backup-every"];
@@ -151,7 +147,6 @@ fn scheduled_backups_rotate_keep_their_schedule_and_restore() {
 
 #[test]
 fn failed_and_incomplete_backups_are_reported() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     user.run("quorate apply -f examples/project/etl.quorate.yaml").exits(0);
@@ -203,7 +198,6 @@ fn keeper_arguments(user: &User) -> Option<String> {
 
 #[test]
 fn json_log_covers_the_banner_the_keeper_and_the_worker() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = start(&mut user, "--tls --log-format json");
     await_log(&user, "err", "--cluster-key");
@@ -228,7 +222,6 @@ fn json_log_covers_the_banner_the_keeper_and_the_worker() {
 
 #[test]
 fn log_filter_selects_a_module_by_its_released_path() {
-    let _gate = Gate::light();
     let user = User::new();
     let file = user.file("a.quorate.yaml", "tasks:\n  - id: a\n    run: 'true'\n");
     let mut command = user.command(&format!("quorate run {file}"));
@@ -250,7 +243,6 @@ fn with_few_files(user: &User, words: &str) -> Command {
 
 #[test]
 fn server_and_worker_raise_their_file_limit_but_not_that_of_tasks() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let mut command = with_few_files(&user, "server --dev --listen 127.0.0.1:0 --label on=server");
     let server = Server::of(&mut user, &mut command);
@@ -270,7 +262,6 @@ fn server_and_worker_raise_their_file_limit_but_not_that_of_tasks() {
 
 #[test]
 fn min_free_disk_decides_whether_runs_are_accepted() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--min-free-disk", "1000Ti"]);
     await_metric(&server, "storage_state");

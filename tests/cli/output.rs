@@ -6,7 +6,6 @@ use std::process::Stdio;
 use quorate_test_support::ports;
 use quorate_test_support::skip::missing;
 
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 /// Starts an ANSI style sequence.
@@ -40,7 +39,6 @@ fn colour_settings_follow_their_precedence() {
 
 #[test]
 fn a_terminal_gets_colour_unless_disabled() {
-    let _gate = Gate::light();
     let user = User::new();
     let is_coloured = |variable: &str| {
         let mut command = std::process::Command::new("script");
@@ -68,7 +66,6 @@ fn a_terminal_gets_colour_unless_disabled() {
 
 #[test]
 fn output_formats_past_state_and_contexts() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let run = user.run("quorate submit examples/hello.quorate.yaml --wait -q").exits(0).word();
@@ -125,7 +122,6 @@ fn output_formats_past_state_and_contexts() {
 
 #[test]
 fn a_watched_list_prints_new_rows() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);

@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use crate::gate::Gate;
 use crate::user::{Ran, Server, User, until};
 
 /// A daily schedule that has ended, so that only the test starts runs.
@@ -14,13 +13,12 @@ const DAY: &str = "--from 2024-01-01 --to 2024-01-01";
 struct Team {
     _server: Server,
     user: User,
-    _gate: Gate,
 }
 
 impl Team {
     fn new() -> Self {
-        let (gate, mut user) = (Gate::light(), User::new());
-        Self { _server: Server::start(&mut user), user, _gate: gate }
+        let mut user = User::new();
+        Self { _server: Server::start(&mut user), user }
     }
 
     fn run(&self, words: &str) -> Ran {

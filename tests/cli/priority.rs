@@ -11,7 +11,6 @@ use quorate_test_support::machine::{Need, is_root};
 use quorate_test_support::skip::{lacks, skip, skipped};
 use serde_json::Value;
 
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 const NOBODY: u32 = 65_534;
@@ -29,7 +28,6 @@ fn nice(stat: &str) -> i32 {
 
 #[test]
 fn tasks_run_below_the_server_and_their_sandbox() {
-    let _gate = Gate::light();
     if lacks(Need::Program("ionice")) {
         return skipped();
     }
@@ -89,7 +87,6 @@ impl Drop for Cgroup {
 
 #[test]
 fn tasks_cannot_use_up_the_quota_of_their_worker() {
-    let _gate = Gate::light();
     let cpu = Cgroup::with("cpu", "cpu.cfs_quota_us", "80000");
     let memory = Cgroup::with("memory", "memory.limit_in_bytes", "1G");
     let Some((cpu, memory)) = cpu.zip(memory) else { return skipped() };

@@ -7,7 +7,6 @@ use std::process::Command;
 
 use quorate_test_support::skip::{missing, skipped};
 
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 const SUMMARY: &str = "33 of 247 countries and territories have more than one time zone.";
@@ -29,7 +28,6 @@ fn has_python(module: &str) -> Option<()> {
 
 #[test]
 fn the_example_project_runs_locally() {
-    let _gate = Gate::light();
     let user = User::new();
     let database = user.home.path().join("zones.db");
     let line = "quorate run examples/project/etl.quorate.yaml";
@@ -43,7 +41,6 @@ fn the_example_project_runs_locally() {
 #[test]
 fn the_python_task_of_the_example_runs_in_a_virtual_environment() {
     let Some(()) = has_python("ensurepip, zoneinfo") else { return skipped() };
-    let _gate = Gate::light();
     let user = User::new();
     let project = copy_example(&user);
     // Tests have no package index. The script then uses the system's time zone rules.
@@ -79,7 +76,6 @@ fn three_nodes(user: &mut User) -> Vec<Server> {
 
 #[test]
 fn the_example_project_runs_on_three_nodes_without_its_folder() {
-    let _gate = Gate::one();
     let mut user = User::new();
     let _servers = three_nodes(&mut user);
     let project = copy_example(&user);
@@ -111,7 +107,6 @@ fn the_example_project_runs_on_three_nodes_without_its_folder() {
 
 #[test]
 fn a_script_beside_the_workflow_runs_once_it_is_in_files() {
-    let _gate = Gate::light();
     let user = User::new();
     let script = user.file("greet.sh", "#!/bin/sh\necho greetings\n");
     fs::set_permissions(script, fs::Permissions::from_mode(0o755)).unwrap();
@@ -124,7 +119,6 @@ fn a_script_beside_the_workflow_runs_once_it_is_in_files() {
 
 #[test]
 fn env_values_stay_literal_and_path_extends_the_search_path() {
-    let _gate = Gate::light();
     let user = User::new();
     let file = user.file("literal.yaml", "env: {OUT: $HOME/out}\nrun: echo \"to $OUT\"\n");
     user.run(&format!("quorate run {file}")).exits(0).prints("to $HOME/out");
@@ -142,7 +136,6 @@ fn env_values_stay_literal_and_path_extends_the_search_path() {
 
 #[test]
 fn tasks_know_their_user() {
-    let _gate = Gate::light();
     let user = User::new();
     let file = user.file("who.yaml", "run: echo \"<$USER> <$LOGNAME>\"\n");
     let name = Running::of(Command::new("id").arg("-un")).ends().exits(0).word();
@@ -154,7 +147,6 @@ fn tasks_know_their_user() {
 #[test]
 fn python_output_reaches_the_log_before_the_task_ends() {
     let Some(()) = has_python("time") else { return skipped() };
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let source = "shell: python\nrun: |\n  import time\n  print('halfway')\n  time.sleep(600)\n";
@@ -169,7 +161,6 @@ fn python_output_reaches_the_log_before_the_task_ends() {
 
 #[test]
 fn a_setup_script_is_kept_until_it_is_replaced_or_removed() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let setup = user.file("setup.sh", "export TOOL=\"$BASE/tool\"\n");
@@ -190,7 +181,6 @@ fn a_setup_script_is_kept_until_it_is_replaced_or_removed() {
 
 #[test]
 fn an_unsaved_run_shows_no_version() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     user.run("quorate submit examples/hello.quorate.yaml --no-save --wait").exits(0);

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::site::{Site, ok};
 use crate::user::{Running, Server, User, until};
 
@@ -29,7 +28,6 @@ fn wait_for(user: &User, path: &str, state: &str) -> Value {
 
 #[test]
 fn task_actions_record_and_show_their_reason() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     for action in ["skip", "kill", "mark-success", "approve", "reject"] {
@@ -48,7 +46,6 @@ fn task_actions_record_and_show_their_reason() {
 
 #[test]
 fn reason_of_an_action_replaces_the_note_of_an_earlier_attempt() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let inner = user.file("inner.yaml", "name: inner\ntasks: [{id: load, run: 'false'}]");
@@ -61,7 +58,6 @@ fn reason_of_an_action_replaces_the_note_of_an_earlier_attempt() {
 
 #[test]
 fn reasons_reach_child_runs_and_notifications_and_survive_a_restart() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let site = Site::start(|_| ok("{}"));

@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use crate::gate::Gate;
 use crate::user::{Ran, Server, User, until};
 
 /// A daily schedule that has ended, so that only the test starts runs.
@@ -12,13 +11,12 @@ const DAILY: &str = "schedule: [{cron: 0 2 * * *, end: 2024-01-09T12:00}]\n";
 struct Team {
     _server: Server,
     user: User,
-    _gate: Gate,
 }
 
 impl Team {
     fn new() -> Self {
-        let (gate, mut user) = (Gate::light(), User::new());
-        Self { _server: Server::start(&mut user), user, _gate: gate }
+        let mut user = User::new();
+        Self { _server: Server::start(&mut user), user }
     }
 
     fn run(&self, words: &str) -> Ran {

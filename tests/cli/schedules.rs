@@ -5,7 +5,6 @@ use std::process::Stdio;
 use quorate_test_support::ports;
 use serde_json::Value;
 
-use super::gate::Gate;
 use super::user::{Running, Server, User, until};
 
 #[test]
@@ -73,7 +72,6 @@ fn preview_warns_where_dialects_disagree() {
 
 #[test]
 fn trigger_conditions_filter_runs_and_files() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let inbox = user.home.path().join("inbox");
@@ -106,7 +104,6 @@ fn trigger_conditions_filter_runs_and_files() {
 
 #[test]
 fn a_schedule_starts_runs_and_explains_them() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let text = "name: beat\nschedule: \"@every 1s\"\n\
@@ -177,7 +174,6 @@ fn a_schedule_starts_runs_and_explains_them() {
 
 #[test]
 fn a_backfill_runs_past_scheduled_times() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let line = "quorate submit examples/schedule.quorate.yaml -p days=7 --wait";
@@ -232,7 +228,6 @@ fn a_backfill_runs_past_scheduled_times() {
 
 #[test]
 fn a_current_run_preempts_a_running_backfill() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let go = user.home.path().join("go");
@@ -272,7 +267,6 @@ fn a_current_run_preempts_a_running_backfill() {
 
 #[test]
 fn apply_notes_a_date_that_tasks_get_in_another_zone() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let apply = |name: &str, text: &str| {

@@ -3,12 +3,10 @@
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
 fn side_writer_finishes_and_a_daemon_is_killed_visibly() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let workflow = r#"
@@ -40,7 +38,6 @@ tasks:
 
 #[test]
 fn out_of_memory_kill_is_reported_as_such() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let workflow = "

@@ -2,12 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::user::{Server, User, until};
 
 #[test]
 fn flags_override_the_config_file() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let data = user.home.path().join("told");
     let file = format!(

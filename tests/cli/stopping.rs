@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 
 use quorate_test_support::skip::{skip, skipped};
 
-use crate::gate::Gate;
 use crate::user::{Running, User, until};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
@@ -132,7 +131,6 @@ impl Task {
 
 #[test]
 fn a_draining_server_finishes_its_tasks_and_accepts_runs_without_starting_them() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let command = user.program(QUORATE);
     let server = Daemon::server(&mut user, command, "--drain-timeout 10m");
@@ -155,7 +153,6 @@ fn a_draining_server_finishes_its_tasks_and_accepts_runs_without_starting_them()
 
 #[test]
 fn the_next_worker_adopts_a_task_that_outlasts_the_drain() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let command = user.program(QUORATE);
     let _server = Daemon::server(&mut user, command, "--no-worker");
@@ -178,7 +175,6 @@ fn the_next_worker_adopts_a_task_that_outlasts_the_drain() {
 
 #[test]
 fn an_idle_server_keeps_serving_until_a_draining_worker_has_finished() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let command = user.program(QUORATE);
     let server = Daemon::server(&mut user, command, "--no-worker --drain-timeout 10m");
@@ -200,7 +196,6 @@ fn an_idle_server_keeps_serving_until_a_draining_worker_has_finished() {
 
 #[test]
 fn a_second_signal_ends_a_drain() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let Some(command) = as_pid_one(&user, &[QUORATE]) else { return skipped() };
     let server = Daemon::server(&mut user, command, "--drain-timeout 1h");
@@ -220,7 +215,6 @@ fn a_worker_rejects_a_drain_timeout_that_is_too_long() {
 
 #[test]
 fn pid_one_reaps_orphans_and_leaves_task_exit_codes_alone() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let script = "(while [ ! -e orphan.release ]; do sleep 0.05; done) & exec \"$0\" \"$@\"";
     let Some(command) = as_pid_one(&user, &["sh", "-c", script, QUORATE]) else { return skipped() };
@@ -238,7 +232,6 @@ fn pid_one_reaps_orphans_and_leaves_task_exit_codes_alone() {
 
 #[test]
 fn pid_one_exits_with_the_code_of_the_server() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let Some(command) = as_pid_one(&user, &[QUORATE]) else { return skipped() };
     Daemon::start(&user, command, "worker --drain-timeout 8d").exits(2);
@@ -250,7 +243,6 @@ fn pid_one_exits_with_the_code_of_the_server() {
 
 #[test]
 fn a_worker_as_pid_one_stops_its_tasks_and_releases_its_lease() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let command = user.program(QUORATE);
     let _server = Daemon::server(&mut user, command, "--no-worker");

@@ -6,7 +6,6 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, read};
 
 /// Plays the part of systemd.
@@ -62,7 +61,6 @@ fn folder(user: &User) -> String {
 
 #[test]
 fn server_is_ready_when_it_serves_and_tasks_do_not_inherit_the_socket() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let systemd = Supervisor::at_path(&user);
     let mut server = systemd.start(&user, "quorate server --dev --listen 127.0.0.1:0");
@@ -77,7 +75,6 @@ fn server_is_ready_when_it_serves_and_tasks_do_not_inherit_the_socket() {
 
 #[test]
 fn worker_reports_to_an_abstract_socket_and_asks_for_time_to_drain() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--no-worker"]);
     let systemd = Supervisor::at_abstract_name(&user);
@@ -93,7 +90,6 @@ fn worker_reports_to_an_abstract_socket_and_asks_for_time_to_drain() {
 
 #[test]
 fn node_that_waits_for_a_peer_is_ready_and_can_be_stopped() {
-    let _gate = Gate::one();
     let user = User::new();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let peer = silent.local_addr().unwrap();
@@ -122,7 +118,6 @@ fn server_that_cannot_start_is_never_ready() {
 /// The unit discards stdout, which keeps the first token out of the journal.
 #[test]
 fn server_with_discarded_stdout_names_the_token_file() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let systemd = Supervisor::at_path(&user);
     let mut command = systemd.command(&user, "quorate server --no-worker --listen 127.0.0.1:0");

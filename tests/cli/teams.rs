@@ -1,11 +1,9 @@
 //! Read limits and secret limits, through the CLI and on real tasks.
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
 fn limited_token_deploys_and_sees_only_its_own_workflows() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let (_server, admin) = Server::strict(&mut user);
     let admin = format!("quorate --token {admin}");
@@ -31,7 +29,6 @@ fn limited_token_deploys_and_sees_only_its_own_workflows() {
 
 #[test]
 fn secret_limit_is_checked_again_when_the_task_starts() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let set = |flags: &str| {

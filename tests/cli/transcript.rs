@@ -7,7 +7,6 @@ use quorate_test_support::ports;
 use regex::Regex;
 
 use crate::assert_golden;
-use crate::gate::Gate;
 use crate::user::{Ran, Server, User};
 
 const TYPED: &str = include_str!("typed");
@@ -73,7 +72,6 @@ fn masked_output(ran: &Ran, home: &str, hides: &str) -> String {
 
 #[test]
 fn every_command_matches_the_transcript() {
-    let _gate = Gate::light();
     let mut user = User::new();
     FILES.iter().for_each(|(name, text)| drop(user.file(name, text)));
     let server = Server::start(&mut user);

@@ -1,11 +1,9 @@
 //! Local users and their sessions.
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
 fn user_logs_in_changes_the_password_and_logs_out() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);
     user.address.clear();

@@ -4,7 +4,6 @@ use std::process::Command;
 
 use quorate_test_support::skip::{missing, skip, skipped};
 
-use crate::gate::Gate;
 use crate::monitoring::metrics;
 use crate::user::{Running, Server, User, until};
 
@@ -21,7 +20,6 @@ fn begin_worker(user: &User, server: &Server) -> Running {
 
 #[test]
 fn a_worker_joins_and_leaves() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -40,7 +38,6 @@ fn a_worker_joins_and_leaves() {
 
 #[test]
 fn global_options_may_come_before_a_subcommand() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -68,7 +65,6 @@ fn task(user: &User, id: &str) -> serde_json::Value {
 
 #[test]
 fn at_most_once_task_is_held_when_its_worker_is_lost() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--lease", "1s"]);
     let worker = begin_worker(&user, &server);
@@ -101,7 +97,6 @@ fn at_most_once_task_is_held_when_its_worker_is_lost() {
 
 #[test]
 fn drained_worker_finishes_its_tasks_and_gets_no_more() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -138,7 +133,6 @@ fn drained_worker_finishes_its_tasks_and_gets_no_more() {
 
 #[test]
 fn task_assigned_to_a_stopping_worker_is_reassigned_immediately() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let worker = begin_worker(&user, &server);
@@ -181,7 +175,6 @@ fn faketime() -> Option<std::path::PathBuf> {
 #[test]
 fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_not() {
     let Some(library) = faketime() else { return skipped() };
-    let _gate = Gate::alone();
     let mut user = User::new();
     let server = Server::start(&mut user);
     let folder = user.home.path().join("worker");
@@ -206,7 +199,6 @@ fn a_worker_whose_clock_is_off_by_two_percent_is_quarantined_and_a_good_one_is_n
 /// Without PID namespaces, a worker falls back to weaker containment and reports which.
 #[test]
 fn a_worker_without_namespaces_reports_its_containment() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let none = "echo 0 > /proc/sys/user/max_pid_namespaces";
     let within = |script: &str| {

@@ -1,11 +1,9 @@
 //! The life cycle of a stored workflow, and the logs of its runs.
 
-use crate::gate::Gate;
 use crate::user::{Running, Server, User};
 
 #[test]
 fn a_workflow_is_previewed_updated_restored_and_deleted() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let old = user.file("w.yaml", "name: w\ntasks: [{id: only, run: echo old}]\n");

@@ -17,7 +17,7 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Starts a node, completes some runs and kills it.
 fn killed() -> Cluster {
-    let mut cluster = Cluster::start(1, &Options::default());
+    let mut cluster = Cluster::start(1, &Options::with_short_lease());
     run_some(&cluster, 20);
     cluster.nodes[0].kill();
     cluster

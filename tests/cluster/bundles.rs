@@ -8,7 +8,7 @@ use std::process::Command;
 
 use crate::harness::bundle::Bundle;
 use crate::harness::node::Process;
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, Options, Request, SOON, until};
 
 /// Runs the bundle's script, which prints the end of its data file.
 const TASKS: &str = "  - {id: show, run: ./show.sh}\nfiles: [data.txt, show.sh]\n";
@@ -20,7 +20,7 @@ fn bundle() -> Bundle {
 }
 
 fn options(workers: bool) -> Options {
-    Options { lease: LONG_LEASE, workers, ..Options::default() }
+    Options { workers, ..Options::default() }
 }
 
 #[track_caller]
@@ -188,7 +188,7 @@ fn quorate(arguments: &[&str], folder: &Path) {
 
 #[test]
 fn restored_backup_and_recovered_node_run_the_project() {
-    let (mut cluster, bundle) = (Cluster::start(1, &Options::default()), bundle());
+    let (mut cluster, bundle) = (Cluster::start(1, &Options::with_short_lease()), bundle());
     let other = Bundle::pack(&[("other.txt", "another project")]);
     upload(&cluster, &bundle);
     upload(&cluster, &other);

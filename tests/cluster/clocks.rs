@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::chaos::Clocks;
 use crate::harness::cluster::folder;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, skip, until};
+use crate::harness::{Cluster, Options, Request, SOON, skip, until};
 use crate::schedules::Timers;
 
 const HOURS_8: i64 = 8 * 3_600;
@@ -24,7 +24,7 @@ pub(crate) fn start(count: usize) -> Result<(Cluster, Clocks), String> {
     env.push(("QUORATE_RETENTION_INTERVAL".to_owned(), "200ms".to_owned()));
     env.push(("QUORATE_RETENTION_AGE".to_owned(), "1d".to_owned()));
     let options = Options { workers: false, env, ..Options::default() };
-    Ok((Cluster::start_in(Gate::one(), place, count, &options), clocks))
+    Ok((Cluster::start_in(place, count, &options), clocks))
 }
 
 pub(crate) fn reboot(cluster: &mut Cluster, clocks: &Clocks, position: usize, ahead: i64) {

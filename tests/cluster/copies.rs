@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, Response, SOON, skip, until};
+use crate::harness::{Cluster, Options, Request, Response, SOON, skip, until};
 use crate::site::{Site, ok};
 
 const MAKE: &str = "  - {id: make, run: seq 20000; seq 200000 > rows, artifacts: [rows]}\n";
@@ -26,7 +26,7 @@ pub(crate) fn numbers(count: usize) -> String {
 
 pub(crate) fn options(settings: &[(&str, &str)]) -> Options {
     let env = settings.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    Options { lease: LONG_LEASE, env, ..Options::default() }
+    Options { env, ..Options::default() }
 }
 
 fn change(file: &Path, edit: impl FnOnce(&mut Vec<u8>)) {

@@ -11,7 +11,7 @@ use crate::copies::{LOG, numbers, options};
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, short_or_long, skip, until};
+use crate::harness::{Cluster, Options, Request, SOON, short_or_long, skip, until};
 
 /// Each kind of file: its folder in the data folder, and a part of its path below that folder.
 const KINDS: &[(&str, &str)] = &[
@@ -169,7 +169,7 @@ fn power_cuts_lose_no_artifact_and_no_log_silently() {
     let mut seed = Seed::choose();
     let homes = disks.iter().map(|disk| disk.folder().join("data")).collect();
     let options = Options { homes, lease: "4s", ..scrubbing() };
-    let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &options);
+    let mut cluster = Cluster::start(3, &options);
     let mut runs = make(&cluster);
     cluster.await_copies();
     let victim = seed.below(3);

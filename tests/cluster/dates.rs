@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, Options, Request, SOON, until};
 
 pub(crate) const DATE: &str = "2024-01-05T00:00:00Z";
 
@@ -41,7 +41,7 @@ pub(crate) fn date(cluster: &Cluster, name: &str) -> Value {
 
 #[test]
 fn downstream_work_starts_once_when_partial_reruns_complete_the_date() {
-    let cluster = Cluster::start(1, &Options { lease: LONG_LEASE, ..Options::default() });
+    let cluster = Cluster::start(1, &Options::default());
     let task =
         |id| format!("{{id: {id}, run: 'test -e FOLDER/fixed && echo {id} >> FOLDER/rows'}}");
     put(&cluster, "regions", &format!("tasks: [{}, {}]", task("eu"), task("us")));
@@ -67,7 +67,7 @@ fn downstream_work_starts_once_when_partial_reruns_complete_the_date() {
 #[test]
 fn state_and_staleness_survive_retention_and_a_failover() {
     let env = [("QUORATE_RETENTION_INTERVAL".to_owned(), "200ms".to_owned())].into();
-    let options = Options { lease: LONG_LEASE, workers: false, env, ..Options::default() };
+    let options = Options { workers: false, env, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     put(&cluster, "up", "retention: {runs: 1}\ntasks: [{id: a, noop: true}]");
     put(&cluster, "down", "tasks: [{id: w, wait: {workflow: up}}]");

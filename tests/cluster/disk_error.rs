@@ -102,7 +102,7 @@ fn break_leader(cluster: &mut Cluster, number: usize) -> Result<(), String> {
 
 #[test]
 fn node_exits_on_failed_fsync_and_cluster_continues() {
-    let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
+    let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::with_short_lease() });
     cluster.start_worker("far", &["--slots", "4"]);
     let client = cluster.client.clone();
     let stop = AtomicBool::new(false);
@@ -124,7 +124,7 @@ fn node_exits_on_failed_fsync_and_cluster_continues() {
 /// A single node has no peer to take over. It must not acknowledge a write that is not durable.
 #[test]
 fn single_node_acknowledges_nothing_after_failed_fsync() {
-    let mut cluster = Cluster::start(1, &Options::default());
+    let mut cluster = Cluster::start(1, &Options::with_short_lease());
     assert_eq!(cluster.client.await_end(&cluster.client.submit(SHORT)), "succeeded");
     let pid = cluster.nodes[0].pid().expect("the process is running");
     let log = cluster.folder().join("strace");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::harness::cluster::folder;
 use crate::harness::disk::{Disk, allocate};
-use crate::harness::{Cluster, Gate, Options, Request, Response, SOON, skip, skipped, until};
+use crate::harness::{Cluster, Options, Request, Response, SOON, skip, skipped, until};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
 use crate::verdict::{assert_history_valid, seen};
@@ -38,7 +38,7 @@ impl DiskCluster {
 
     /// Starts only the nodes, which run tasks if `workers` is set.
     fn start_with(count: usize, workers: bool) -> Option<Self> {
-        Self::start_as(count, Options { workers, ..Options::default() })
+        Self::start_as(count, Options { workers, ..Options::with_short_lease() })
     }
 
     fn start_as(count: usize, options: Options) -> Option<Self> {
@@ -53,7 +53,7 @@ impl DiskCluster {
         };
         let homes = disks.iter().map(|disk| disk.folder().join("data")).collect();
         let options = Options { homes, ..options };
-        let cluster = Cluster::start_in(Gate::heavy(), folder(), count, &options);
+        let cluster = Cluster::start(count, &options);
         Some(Self { cluster, disks, _place: place })
     }
 
@@ -188,8 +188,6 @@ fn leader_with_full_disk_steps_down_serves_reads_and_recovers() {
 
 #[test]
 fn follower_with_full_disk_disrupts_no_node() {
-    // Load from other tests could also cause an election.
-    let _gate = Gate::alone();
     let Some(mut testbed) = DiskCluster::start(3) else { return skipped() };
     let leader = testbed.cluster.await_leader();
     let follower = (leader + 1) % 3;

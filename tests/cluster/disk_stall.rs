@@ -20,7 +20,7 @@ fn check_task_dies_with_its_lease(containment: &str) {
         Ok(disk) => disk,
         Err(reason) => return skip(&reason),
     };
-    let mut cluster = Cluster::start(1, &Options { workers: false, ..Options::default() });
+    let mut cluster = Cluster::start(1, &Options { workers: false, ..Options::with_short_lease() });
     symlink(disk.folder(), cluster.folder().join("stalled")).expect("the link can be made");
     cluster.start_worker("stalled", &["--containment", containment]);
     assert!(disk.folder().join("stalled.log").exists(), "the worker logs to the disk");

@@ -19,7 +19,7 @@ use quorate_test_support::ports;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, skip, until};
+use crate::harness::{Cluster, Options, Request, SOON, skip, until};
 use crate::tasks::SHORT;
 
 /// HMAC-SHA256 of the only signed body, `{"id": 7}`, keyed with the secret `HOOK`.
@@ -99,7 +99,7 @@ fn act(cluster: &mut Cluster, words: &[String]) {
             runtime.expect("a runtime starts").block_on(submitted).expect("the job is submitted");
         }
         ["gain", "a", "voter"] => {
-            cluster.add_node(&Options::default(), &[]);
+            cluster.add_node(&Options::with_short_lease(), &[]);
             cluster.await_voters(2);
         }
         _ => panic!("unknown action {words:?}"),
@@ -144,7 +144,7 @@ fn node_with_keys(home: &TempDir) -> Cluster {
     assert!(made.status.success());
     let keys = keys.to_string_lossy().into_owned();
     let env = vec![("QUORATE_SECRET_KEYS".to_owned(), keys)];
-    let cluster = Cluster::start(1, &Options { env, ..Options::default() });
+    let cluster = Cluster::start(1, &Options { env, ..Options::with_short_lease() });
     // The golden file shows the first entry of the log, which must be this registration.
     let has_worker = || cluster.view(0).filter(|view| view["workers_live"] == 1);
     crate::harness::until(crate::harness::SOON, "the worker registers", has_worker);
@@ -221,8 +221,7 @@ fn streams_beyond_the_limit_are_rejected_with_retry_after() {
     if !raised.is_ok_and(|status| status.success()) {
         return skip("cannot raise the open file limit to the stream limit");
     }
-    // Sending each event to thousands of streams can delay a lease renewal in a debug build.
-    let cluster = Cluster::start(1, &Options { lease: LONG_LEASE, ..Options::default() });
+    let cluster = Cluster::start(1, &Options::default());
     let node = cluster.nodes[0].address();
     let open = || {
         let mut stream = TcpStream::connect(node).expect("the node listens");

@@ -8,9 +8,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::folder;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, short_or_long};
+use crate::harness::{Cluster, Options, short_or_long};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::{LONG_THEN_NEXT, SHORT, chain, task};
 use crate::verdict::{assert_history_valid, seen};
@@ -159,7 +158,7 @@ fn killing_a_node_every_two_seconds_loses_and_duplicates_nothing() {
     let configured = std::env::var(SECONDS).ok().and_then(|text| text.parse().ok());
     let usual = short_or_long(SECONDS_DEFAULT, SECONDS_LONG);
     let seconds = configured.unwrap_or(usual);
-    let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let (mut rng, stop) = (Seed::new(seconds), AtomicBool::new(false));
     let Cluster { nodes, client, .. } = &mut cluster;
     let client = &*client;

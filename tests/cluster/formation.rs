@@ -17,7 +17,7 @@ use crate::harness::cluster::{folder, own_address};
 use crate::harness::network::Network;
 use crate::harness::node::{Process, Role, Setup};
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, Request, Response, SOON, short_or_long, skip, until};
+use crate::harness::{Cluster, Options, Request, Response, SOON, short_or_long, skip, until};
 use crate::load::{StopOnDrop, submit_until_stopped};
 use crate::tasks::SHORT;
 
@@ -66,8 +66,8 @@ pub(crate) fn setup(dir: &Path, position: usize, listen: SocketAddr) -> Setup {
 }
 
 /// A cluster without nodes. It kills the nodes that a test adds, and shows their logs on failure.
-pub(crate) fn empty_cluster(gate: Gate) -> Cluster {
-    Cluster::start_in(gate, folder(), 0, &Options::default())
+pub(crate) fn empty_cluster() -> Cluster {
+    Cluster::start(0, &Options::with_short_lease())
 }
 
 /// Starts a node, and returns the lines of its stdout.
@@ -148,10 +148,10 @@ fn wipe_each_under_load(cluster: &mut Cluster, order: &[usize]) {
 /// The short form wipes the nodes of every fifth cluster, and the long form those of all.
 #[test]
 fn three_nodes_from_one_file_form_one_cluster_and_survive_wipes() {
-    let (_gate, mut seed, addresses) = (Gate::heavy(), Seed::choose(), addresses());
+    let (mut seed, addresses) = (Seed::choose(), addresses());
     let mut clusters = BTreeSet::new();
     for round in 0..FORMATIONS {
-        let mut cluster = empty_cluster(Gate::idle());
+        let mut cluster = empty_cluster();
         let dir = cluster.folder().to_owned();
         write_config(&dir, &addresses, "tokens = false\nlease = \"2s\"");
         for position in seed.shuffled(&[0, 1, 2]) {
@@ -168,7 +168,7 @@ fn three_nodes_from_one_file_form_one_cluster_and_survive_wipes() {
 
 #[test]
 fn wiped_nodes_wait_while_a_silent_peer_might_have_a_cluster() {
-    let (mut cluster, addresses) = (empty_cluster(Gate::one()), addresses());
+    let (mut cluster, addresses) = (empty_cluster(), addresses());
     let dir = cluster.folder().to_owned();
     // Two empty nodes would be enough, so only the silent peer holds them back.
     write_config(&dir, &addresses, "tokens = false\nworker = false");
@@ -199,7 +199,7 @@ fn wiped_nodes_wait_while_a_silent_peer_might_have_a_cluster() {
 
 #[test]
 fn nodes_name_differing_settings_and_form_once_they_agree() {
-    let (mut cluster, addresses) = (empty_cluster(Gate::one()), addresses());
+    let (mut cluster, addresses) = (empty_cluster(), addresses());
     let dir = cluster.folder().to_owned();
     let secrets = write_private(&dir, "secret.keys", &"5a".repeat(32));
     // The nodes use TLS among themselves, and still serve plain HTTP to this machine.
@@ -240,7 +240,7 @@ fn nodes_name_differing_settings_and_form_once_they_agree() {
 
 #[test]
 fn joiner_and_worker_wait_for_a_name_whose_server_starts_later() {
-    let mut cluster = empty_cluster(Gate::one());
+    let mut cluster = empty_cluster();
     let dir = cluster.folder().to_owned();
     // Holds the port on 127.0.0.1, the only address of `localhost` that every machine has.
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
@@ -263,7 +263,6 @@ fn joiner_and_worker_wait_for_a_name_whose_server_starts_later() {
 
 #[test]
 fn nodes_on_a_wildcard_address_find_their_own_addresses() {
-    let _gate = Gate::one();
     let network = match Network::create(3) {
         Ok(network) => network,
         Err(reason) => return skip(&reason),
@@ -271,7 +270,7 @@ fn nodes_on_a_wildcard_address_find_their_own_addresses() {
     let hosts =
         [0, 1, 2].map(|host| (network.namespace(host), (network.address(host), 8780).into()));
     let addresses: Vec<SocketAddr> = hosts.iter().map(|&(_, address)| address).collect();
-    let mut cluster = Cluster::start_on(network, 0, &Options::default());
+    let mut cluster = Cluster::start_on(network, 0, &Options::with_short_lease());
     let dir = cluster.folder().to_owned();
     let token = write_private(&dir, "token", TOKEN);
     let more = format!("listen = \"0.0.0.0:8780\"\ninsecure = true\nadmin_token_file = {token:?}");

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, Options, Request, SOON, until};
 
 /// A producer and a consumer that need different workers. The file has several parts.
 const ACROSS: &str = "
@@ -24,7 +24,7 @@ fn three_nodes() -> Cluster {
 }
 
 fn one_node() -> Cluster {
-    Cluster::start(1, &Options { lease: LONG_LEASE, ..Options::default() })
+    Cluster::start(1, &Options::default())
 }
 
 #[track_caller]

@@ -7,7 +7,7 @@ use quorate_test_support::environment::isolate;
 use serde_json::{Value, json};
 
 use crate::harness::bundle::Bundle;
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, Options, Request, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
 use crate::verdict::assert_history_valid_with_losses;
 
@@ -22,7 +22,7 @@ fn three(options: &Options) -> Cluster {
 }
 
 fn without_workers() -> Options {
-    Options { lease: LONG_LEASE, workers: false, ..Options::default() }
+    Options { workers: false, ..Options::default() }
 }
 
 #[track_caller]
@@ -203,7 +203,7 @@ fn health_reports_a_stale_voter_until_its_disk_returns() {
 /// address of a dead one produces the same membership.
 #[test]
 fn four_voters_on_three_processes_are_repaired() {
-    let mut cluster = Cluster::start(4, &Options::default());
+    let mut cluster = Cluster::start(4, &Options::with_short_lease());
     let (moved, address) = (id_of(&cluster, 3), cluster.nodes[2].address());
     // The move is recorded while the other three voters still form a quorum.
     cluster.nodes[3].setup.flags.extend(["--advertise".to_owned(), address.to_string()]);

@@ -58,5 +58,3 @@ mod verify;
 mod worker_credentials;
 
 use quorate_test_support::{book, site};
-
-quorate_test_support::overlap_tests!();

@@ -5,14 +5,14 @@ use std::net::TcpListener;
 use serde_json::Value;
 
 use crate::harness::node::Process;
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, Options, Request, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, SHORT, chain};
 use crate::verdict::assert_history_valid;
 
 /// T14: the servers restart in turn while a standalone worker keeps running.
 #[test]
 fn rolling_restart_restarts_no_task() {
-    let options = Options { lease: LONG_LEASE, workers: false, ..Options::default() };
+    let options = Options { workers: false, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     cluster.start_worker("far", &["--slots", "8"]);
     let long = cluster.client.submit(LONG_THEN_NEXT);
@@ -38,7 +38,7 @@ fn rolling_restart_restarts_no_task() {
 /// T14 with servers that are also workers: their tasks keep running through the restart.
 #[test]
 fn rolling_upgrade_under_load_kills_and_reruns_no_task() {
-    let options = Options { lease: LONG_LEASE, slots: 6, ..Options::default() };
+    let options = Options { slots: 6, ..Options::default() };
     let mut cluster = Cluster::start(3, &options);
     let mut runs: Vec<_> = (0..6).map(|_| cluster.client.submit(LONG_THEN_NEXT)).collect();
     runs.iter().for_each(|run| cluster.await_start(run, "long"));
@@ -74,7 +74,7 @@ fn reports_silent(cluster: &Cluster, node: usize, id: u64) -> bool {
 /// A dead node is removed, and a new node takes its place with a new id.
 #[test]
 fn dead_node_is_replaced_by_a_new_one() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let before: Vec<String> = (0..10).map(|_| cluster.client.submit(SHORT)).collect();
     before.iter().for_each(|run| assert_eq!(cluster.client.await_end(run), "succeeded"));
     let dead = (0..3).find(|&node| Some(node) != cluster.leader()).expect("a follower exists");

@@ -10,10 +10,9 @@ use quorate_test_support::environment::{binary, isolate};
 use quorate_test_support::user::Running;
 use serde_json::{Value, json};
 
-use crate::harness::cluster::folder;
 use crate::harness::network::Network;
 use crate::harness::switch::Link;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, skip, until};
+use crate::harness::{Cluster, Options, Request, SOON, skip, until};
 use crate::tasks::{LONG_THEN_NEXT, SHORT};
 
 /// The default lease, which a search for the leader must fit in.
@@ -46,7 +45,7 @@ fn assert_succeeds(cluster: &Cluster, run: &str) {
 
 #[test]
 fn worker_and_context_outlive_the_first_server_of_a_cluster_that_grew() {
-    let mut cluster = Cluster::start_in(Gate::one(), folder(), 1, &options());
+    let mut cluster = Cluster::start(1, &options());
     cluster.start_worker("far", &[]);
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
@@ -98,7 +97,7 @@ fn worker_and_context_outlive_the_first_server_of_a_cluster_that_grew() {
 
 #[test]
 fn event_stream_outlives_the_only_server_that_existed_when_it_began() {
-    let mut cluster = Cluster::start_in(Gate::one(), folder(), 1, &options());
+    let mut cluster = Cluster::start(1, &options());
     assert_cli(&cluster, &["config", "set", "lab", &cluster.nodes[0].address().to_string()]);
     let (printed, saved) = (cluster.folder().join("events"), cluster.folder().join("quorate"));
     let mut events = command(&cluster, &["events"]);

@@ -64,7 +64,7 @@ fn default_lease_survives_a_stop_of_ten_seconds_and_a_crash_of_seven() {
 
 #[test]
 fn next_leader_waits_for_an_extended_lease() {
-    let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
+    let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::with_short_lease() });
     cluster.start_worker("first", &[]);
     let run = start(&cluster, None);
     cluster.start_worker("second", &[]);
@@ -104,7 +104,7 @@ fn leader_without_a_quorum_ends_no_lease() {
 #[test]
 fn grace_of_the_cluster_carries_a_task_through_an_outage() {
     let env = vec![("QUORATE_DISCONNECT_GRACE".to_owned(), "10m".to_owned())];
-    let mut cluster = Cluster::start(1, &Options { env, ..Options::default() });
+    let mut cluster = Cluster::start(1, &Options { env, ..Options::with_short_lease() });
     let [kept, cancelled, leased] = [None, None, Some("0s")].map(|grace| start(&cluster, grace));
     cluster.nodes[0].kill();
     thread::sleep(Duration::from_secs(4));
@@ -119,7 +119,7 @@ fn grace_of_the_cluster_carries_a_task_through_an_outage() {
 #[test]
 #[ignore = "long"]
 fn task_restarts_elsewhere_only_after_its_grace_under_any_leader() {
-    let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
+    let mut cluster = Cluster::start(3, &Options { workers: false, ..Options::with_short_lease() });
     cluster.start_worker("first", &["--slots", "3"]);
     let [leased, short, long] = [None, Some("8s"), Some("10m")].map(|grace| start(&cluster, grace));
     cluster.start_worker("second", &["--slots", "3"]);
@@ -140,7 +140,7 @@ fn task_restarts_elsewhere_only_after_its_grace_under_any_leader() {
 #[test]
 #[ignore = "long"]
 fn every_registration_restarts_the_grace() {
-    let mut cluster = Cluster::start(1, &Options { workers: false, ..Options::default() });
+    let mut cluster = Cluster::start(1, &Options { workers: false, ..Options::with_short_lease() });
     cluster.start_worker("far", &[]);
     let run = start(&cluster, Some("8s"));
     for _ in 0..3 {

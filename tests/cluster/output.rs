@@ -22,14 +22,24 @@ const TASKS: &str = "
 
 #[test]
 fn logs_and_artifacts_are_readable_from_every_node_after_worker_dies() {
-    let options = Options { workers: false, ..Options::default() };
+    let options = Options { workers: false, ..Options::with_short_lease() };
     let mut cluster = Cluster::start(3, &options);
     cluster.start_worker("far", &[]);
     let run = cluster.client.submit(TASKS);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     let copies = |node: usize| cluster.nodes[node].setup.home.join("copies").join(&run);
     let is_copied = || {
-        let files = |node| std::fs::read_dir(copies(node)).into_iter().flatten().count();
+        // A copy has a hidden name until it is complete.
+        let is_complete =
+            |file: &std::fs::DirEntry| !file.file_name().to_string_lossy().starts_with('.');
+        let files = |node| {
+            std::fs::read_dir(copies(node))
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(is_complete)
+                .count()
+        };
         // The first task's copy, and the marker that the second task has no output.
         (0..3).any(|node| files(node) == 2).then_some(())
     };

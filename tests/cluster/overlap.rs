@@ -99,7 +99,7 @@ fn count_open_dates(cluster: &Cluster) -> usize {
 
 #[test]
 fn green_dates_have_the_current_rows_after_overlapping_starts_and_kills() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     deploy(&cluster);
     let mut random = std::env::var("QUORATE_SEED").map_or(1_u64, |seed| seed.parse().unwrap());
     let mut draw = |bound: usize| {

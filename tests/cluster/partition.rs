@@ -23,7 +23,7 @@ fn start_with(containment: &str) -> Option<Cluster> {
             return None;
         }
     };
-    let options = Options { workers: false, ..Options::default() };
+    let options = Options { workers: false, ..Options::with_short_lease() };
     let mut cluster = Cluster::start_on(network, 3, &options);
     for name in ["w3", "w4"] {
         cluster.start_worker(name, &["--slots", "1", "--containment", containment]);

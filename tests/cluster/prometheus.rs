@@ -24,7 +24,7 @@ use crate::copies::options;
 use crate::dates::post;
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
-use crate::harness::{Cluster, Gate, Options, Request, skip, skipped, within};
+use crate::harness::{Cluster, Options, Request, skip, skipped, within};
 use crate::history_damage;
 use crate::storage::{outcome, start_worker_on};
 use crate::strain::{self, Cgroup};
@@ -217,8 +217,7 @@ fn three_servers() -> Result<BTreeSet<String>, String> {
     ];
     let mut homes = ["node0", "node1"].map(|name| place.path().join(name).join("data")).to_vec();
     homes.push(server.folder().join("data"));
-    let mut cluster =
-        Cluster::start_in(Gate::heavy(), place, 3, &Options { homes, ..options(&settings) });
+    let mut cluster = Cluster::start_in(place, 3, &Options { homes, ..options(&settings) });
     start_worker_on(&mut cluster, &worker, "far");
     let watch = Watch::start(&cluster);
     cause_worker_faults(&mut cluster, &watch, &worker);
@@ -229,7 +228,7 @@ fn three_servers() -> Result<BTreeSet<String>, String> {
 
 /// Causes the faults of memory and of load.
 fn strained() -> Result<BTreeSet<String>, String> {
-    let mut cluster = Cluster::start_in(Gate::heavy(), folder(), 3, &options(&[]));
+    let mut cluster = Cluster::start(3, &options(&[]));
     cluster.start_worker("small", &[]);
     let watch = Watch::start(&cluster);
     let memory = Cgroup::with_full_memory(cluster.workers[0].pid().unwrap())?;

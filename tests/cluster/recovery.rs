@@ -12,7 +12,7 @@ use crate::formation::{
     write_config, write_private,
 };
 use crate::harness::cluster::folder;
-use crate::harness::{Cluster, Gate, Request};
+use crate::harness::{Cluster, Request};
 use crate::history_damage::outcome;
 
 const BACKUP: &str = include_str!("../../docs/operate/backup.md");
@@ -20,7 +20,7 @@ const SECRETS: &str = include_str!("../../docs/secure/secrets.md");
 
 #[test]
 fn restore_works_with_the_shared_configuration_and_is_audited() {
-    let (mut cluster, addresses) = (empty_cluster(Gate::heavy()), addresses());
+    let (mut cluster, addresses) = (empty_cluster(), addresses());
     let dir = cluster.folder().to_owned();
     write_config(&dir, &addresses, "tokens = false");
     let _output = [0, 1, 2].map(|node| launch(&mut cluster, setup(&dir, node, addresses[node])));

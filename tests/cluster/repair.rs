@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Options, Request, SOON, until};
 
 #[test]
 fn repair_runs_each_date_once_and_in_order_across_a_failover() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let ledger = cluster.folder().join("ledger");
     let note = |words: &str| format!("echo {words} ${{{{ ds }}}} >> {}", ledger.display());
     let put = |name: &str, tasks: Value| {

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, LONG_LEASE, Options, SOON, until};
+use crate::harness::{Cluster, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain, continue_then_next, failing};
 use crate::verdict::{assert_history_valid, assert_history_valid_with_losses};
 
@@ -12,7 +12,7 @@ use crate::verdict::{assert_history_valid, assert_history_valid_with_losses};
 #[test]
 fn cluster_recovers_from_full_outage_in_any_restart_order() {
     let mut seed = Seed::choose();
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     cluster.start_worker("far", &["--slots", "4"]);
     let mut runs = Vec::new();
     for round in 0..3 {
@@ -42,7 +42,7 @@ fn cluster_recovers_from_full_outage_in_any_restart_order() {
 /// setting keeps running, and the task without it is killed.
 #[test]
 fn continue_task_survives_the_loss_of_all_nodes() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let [lasting, leased] = [&continue_then_next(), LONG_THEN_NEXT].map(|workflow| {
         let run = cluster.client.submit(workflow);
         cluster.await_start(&run, "long");
@@ -67,7 +67,7 @@ fn continue_task_survives_the_loss_of_all_nodes() {
 /// is not restarted.
 #[test]
 fn node_restarted_within_its_lease_keeps_its_task() {
-    let options = Options { lease: LONG_LEASE, ..Options::default() };
+    let options = Options::default();
     let mut cluster = Cluster::start(3, &options);
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
@@ -107,7 +107,7 @@ fn node_silent_for_less_than_its_lease_keeps_its_task() {
 /// Part of T7: a dead worker's processes are killed before its task restarts elsewhere.
 #[test]
 fn task_restarts_elsewhere_only_after_dead_worker_lease_ends() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let holder = cluster.worker_of(&run, "long");
@@ -125,7 +125,7 @@ fn task_restarts_elsewhere_only_after_dead_worker_lease_ends() {
 /// A worker that is frozen past its lease finds its task reassigned when it resumes.
 #[test]
 fn worker_frozen_past_its_lease_loses_its_task() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let run = cluster.client.submit(LONG_THEN_NEXT);
     cluster.await_start(&run, "long");
     let holder = cluster.worker_of(&run, "long");

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, Response, SOON, until};
+use crate::harness::{Cluster, Options, Request, Response, SOON, until};
 
 fn options(workers: bool, settings: &[(&str, &str)]) -> Options {
     let settings = settings.iter().chain(&[("QUORATE_RETENTION_INTERVAL", "200ms")]);
     let env = settings.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    Options { lease: LONG_LEASE, workers, env, ..Options::default() }
+    Options { workers, env, ..Options::default() }
 }
 
 /// Stores a workflow and starts a run of it.

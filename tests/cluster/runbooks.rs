@@ -9,7 +9,7 @@ use quorate_test_support::environment::isolate;
 use crate::book::{blocks, filled};
 use crate::harness::cluster::own_address;
 use crate::harness::node::{Process, Role, Setup};
-use crate::harness::{Cluster, LONG_LEASE, Options, SOON, until};
+use crate::harness::{Cluster, Options, SOON, until};
 use crate::tasks::{LONG_THEN_NEXT, chain};
 use crate::verdict::assert_history_valid;
 
@@ -77,7 +77,7 @@ impl Cluster {
     /// Adds a voter by following a runbook, which may first remove the node `removed`.
     #[track_caller]
     pub(crate) fn add_voter(&mut self, name: &str, title: &str, own: &str, removed: &str) {
-        let (folder, options) = (self.folder().join(name), Options::default());
+        let (folder, options) = (self.folder().join(name), Options::with_short_lease());
         let home = folder.join("data").display().to_string();
         let other = self.nodes[0].address().to_string();
         let names = [
@@ -110,7 +110,7 @@ impl Cluster {
 /// Grows from one node to five, shrinks to three, then replaces a dead node and a lost disk.
 #[test]
 fn runbooks_add_remove_and_replace_nodes_under_load() {
-    let mut cluster = Cluster::start(1, &Options::default());
+    let mut cluster = Cluster::start(1, &Options::with_short_lease());
     let mut runs = vec![cluster.client.submit(LONG_THEN_NEXT)];
     cluster.await_start(&runs[0], "long");
     for name in ["second", "third", "fourth", "fifth"] {
@@ -149,7 +149,7 @@ fn runbooks_add_remove_and_replace_nodes_under_load() {
 /// Moves every node in turn. The last one advertises a host name instead of its listen address.
 #[test]
 fn runbook_changes_node_addresses_without_restarting_tasks() {
-    let options = Options { lease: LONG_LEASE, ..Options::default() };
+    let options = Options::default();
     let mut cluster = Cluster::start(3, &options);
     let mut runs: Vec<_> = (0..6).map(|_| cluster.client.submit(LONG_THEN_NEXT)).collect();
     runs.iter().for_each(|run| cluster.await_start(run, "long"));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::chaos::Clocks;
 use crate::harness::cluster::folder;
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, short_or_long, skip, until};
+use crate::harness::{Cluster, Options, Request, SOON, short_or_long, skip, until};
 
 /// The checker. Needs croniter.
 const JUDGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/judge/scheduled_times.py");
@@ -98,7 +98,7 @@ impl Testbed {
         let ahead = whole_seconds(begin.0.since(real_time()));
         let options = Options { workers: false, env: clocks.env(), ..Options::default() };
         set(&clocks, ahead);
-        let cluster = Cluster::start_in(Gate::light(), place, 3, &options);
+        let cluster = Cluster::start_in(place, 3, &options);
         for (name, days) in calendars().as_object().expect("a JSON object") {
             let put = Request::new("PUT", format!("/v1/calendars/{name}")).json(days);
             assert!(cluster.client.request(&put).is_ok());

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::chaos::Clocks;
 use crate::harness::cluster::folder;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, skip, until};
+use crate::harness::{Cluster, Options, Request, SOON, skip, until};
 use crate::site::{Site, ok};
 use crate::verify::log_of;
 
@@ -23,7 +23,7 @@ const KILLS: usize = 3;
 /// T16: a schedule fires every second while the leader is killed repeatedly.
 #[test]
 fn each_scheduled_time_starts_one_run_across_failovers() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let text = "schedule: \"@every 1s\"\ntasks: [{id: nothing, noop: true}]\n";
     let put = Request::new("PUT", "/v1/workflows/beat").yaml(text);
     assert!(cluster.client.request(&put).is_ok());
@@ -166,7 +166,7 @@ fn clock_jump_fires_nothing_early_and_raises_an_alert() {
     let mut env = clocks.env();
     env.push(("QUORATE_HTTP_ALLOW".to_owned(), "127.0.0.0/8".to_owned()));
     let options = Options { workers: false, env, ..Options::default() };
-    let cluster = Cluster::start_in(Gate::one(), place, 1, &options);
+    let cluster = Cluster::start_in(place, 1, &options);
     let channel = json!({"kind": "webhook", "options": {"url": site.url("/")}, "every": "0s"});
     assert!(
         cluster.client.request(&Request::new("PUT", "/v1/channels/ops").json(&channel)).is_ok()
@@ -197,7 +197,7 @@ fn leader_with_always_wrong_clock_fires_nothing_early() {
         clocks.set(node, ahead).expect("the clock can be set");
     }
     let options = Options { workers: false, env: clocks.env(), ..Options::default() };
-    let cluster = Cluster::start_in(Gate::one(), place, 3, &options);
+    let cluster = Cluster::start_in(place, 3, &options);
     let timers = Timers::put(&cluster);
     let wrong = cluster.view(2).expect("the node answers")["node"].clone();
     let lead = Request::post("/v1/cluster/leader").json(&json!({"to": wrong}));

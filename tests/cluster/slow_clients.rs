@@ -6,8 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::harness::cluster::folder;
-use crate::harness::{Cluster, Gate, Options, Request, SOON, skip};
+use crate::harness::{Cluster, Options, Request, SOON, skip};
 
 /// A node's connection limit. Must match the server's.
 const CONNECTIONS_MAX: usize = 8_192;
@@ -51,7 +50,7 @@ fn slow_clients_are_disconnected_and_node_keeps_serving() {
         return skip("cannot raise the open file limit to 16,384");
     }
     let options = Options { workers: false, ..Options::default() };
-    let cluster = Cluster::start_in(Gate::idle(), folder(), 1, &options);
+    let cluster = Cluster::start(1, &options);
     let node = cluster.nodes[0].address();
     let head = format!("POST /v1/runs HTTP/1.1\r\nhost: {node}\r\ncontent-length: 100\r\n\r\n");
     let began = Instant::now();

@@ -6,7 +6,7 @@ use crate::chaos::Tracer;
 use crate::harness::bundle::Bundle;
 use crate::harness::network::Network;
 use crate::harness::switch::Link;
-use crate::harness::{Cluster, LONG_LEASE, Options, skip};
+use crate::harness::{Cluster, Options, skip};
 use crate::tasks::LONG_THEN_NEXT;
 use crate::verdict::assert_history_valid;
 
@@ -53,8 +53,7 @@ fn failover_takes_one_election_and_restarts_no_task() {
 
 #[test]
 fn node_with_a_stalled_disk_sends_an_upload_elsewhere() {
-    let cluster =
-        Cluster::start(3, &Options { workers: false, lease: LONG_LEASE, ..Options::default() });
+    let cluster = Cluster::start(3, &Options { workers: false, ..Options::default() });
     let pid = cluster.nodes[0].pid().expect("the node runs");
     let _tracer = match Tracer::attach(pid, "delay_exit=6000000", cluster.folder()) {
         Ok(tracer) => tracer,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::copies::options;
 use crate::harness::cluster::folder;
 use crate::harness::disk::Disk;
-use crate::harness::{Cluster, Gate, Options, SOON, skip, until};
+use crate::harness::{Cluster, Options, SOON, skip, until};
 
 const FILL: &str = "head -c 500000000 /dev/zero >";
 
@@ -68,7 +68,7 @@ impl Testbed {
         ];
         let homes = vec![disks[0].folder().join("data")];
         let options = Options { workers: false, homes, ..options(&settings) };
-        let mut cluster = Cluster::start_in(Gate::light(), folder(), 1, &options);
+        let mut cluster = Cluster::start(1, &options);
         start_worker_on(&mut cluster, &disks[1], "far");
         let testbed = Self { cluster, pager: Site::start(|_| ok("")), disks, _place: place };
         testbed.run(&format!("channel set ops webhook url={} --every 0s", testbed.pager.url("/")));

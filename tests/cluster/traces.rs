@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, Options, Request, SOON, until};
 use crate::site::{Site, ok};
 
 /// A trace context in the environment of the servers and workers.
@@ -173,7 +173,7 @@ fn options(variable: &str, endpoint: &str) -> Options {
         ("TRACEPARENT", UNRELATED),
     ];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    Options { lease: LONG_LEASE, workers: false, env, ..Options::default() }
+    Options { workers: false, env, ..Options::default() }
 }
 
 fn start(nodes: usize, options: &Options) -> Cluster {

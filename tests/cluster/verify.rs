@@ -84,7 +84,7 @@ fn report(output: &Output) -> Value {
 
 #[test]
 fn verify_passes_after_a_leader_failure() {
-    let mut cluster = Cluster::start(3, &Options::default());
+    let mut cluster = Cluster::start(3, &Options::with_short_lease());
     let runs: Vec<String> = (0..5)
         .flat_map(|_| [chain(3, 2), failing("flaky", &[], 1, 2), SHORT.to_owned()])
         .map(|tasks| cluster.client.submit(&tasks))
@@ -121,7 +121,7 @@ fn verify_passes_after_a_leader_failure() {
 
 #[test]
 fn verify_rejects_a_corrupt_log() {
-    let mut cluster = Cluster::start(1, &Options::default());
+    let mut cluster = Cluster::start(1, &Options::with_short_lease());
     let runs: Vec<String> = (0..5).map(|_| cluster.client.submit(SHORT)).collect();
     runs.iter().for_each(|run| assert_eq!(cluster.client.await_end(run), "succeeded"));
     cluster.nodes[0].power_off();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::harness::bundle::Bundle;
 use crate::harness::cluster::folder;
 use crate::harness::node::{Process, Role, Setup};
-use crate::harness::{Cluster, Gate, LONG_LEASE, Options, Request, SOON, until};
+use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON, until};
 use crate::tasks::LONG_THEN_NEXT;
 
 const REFUSED: &str = "create one with `quorate worker credential create NAME`";
@@ -28,9 +28,8 @@ fn cluster(count: usize, lease: &'static str) -> Cluster {
     let folder = folder();
     let key = write_private(&folder.path().join("cluster.key"), &"5a".repeat(32));
     let env = vec![("QUORATE_CLUSTER_KEY".to_owned(), key)];
-    let gate = if count == 1 { Gate::light() } else { Gate::one() };
     let options = Options { lease, workers: false, env, ..Options::default() };
-    Cluster::start_in(gate, folder, count, &options)
+    Cluster::start_in(folder, count, &options)
 }
 
 #[track_caller]

@@ -15,6 +15,7 @@ use quorate_model::{FormatVersion, State};
 use quorate_pinned::{Release, releases};
 use quorate_test_support::environment::{binary, isolate, repository};
 use quorate_test_support::machine::Need;
+use quorate_test_support::size::short_or_full;
 use serde_json::Value;
 
 /// Timeout for anything a test waits for. The usual wait is under a second.
@@ -29,8 +30,11 @@ pub(crate) fn for_each_release(test: impl Fn(Release) + Sync) {
 /// Like [`for_each_release`], for the releases that have `format`.
 pub(crate) fn for_each_release_since(format: FormatVersion, test: impl Fn(Release) + Sync) {
     let test = &test;
+    let all: Vec<Release> = releases().filter(|release| release.format >= format).collect();
+    // The short form takes the oldest and the newest.
+    let step = short_or_full(all.len().max(2) - 1, 1);
     thread::scope(|scope| {
-        for release in releases().filter(|release| release.format >= format) {
+        for release in all.into_iter().step_by(step) {
             let thread = thread::Builder::new().name(format!("release {}", release.version));
             thread.spawn_scoped(scope, move || test(release)).expect("a thread starts");
         }

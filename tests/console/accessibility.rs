@@ -9,7 +9,6 @@ use serde_json::json;
 
 use super::{FAILS, SEED_COMMANDS, setup};
 use crate::browser::{Browser, ENTER};
-use crate::gate::Gate;
 use crate::shop::Shop;
 use crate::user::{Server, User, until};
 
@@ -176,7 +175,7 @@ pub(crate) fn seed(user: &User) -> [(&'static str, String); 4] {
 
 #[test]
 fn pages_have_no_serious_violations() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let Some(mut auditor) = Auditor::new(&browser) else { return skipped() };
     let runs = seed(&user);
     let fill =
@@ -210,7 +209,6 @@ fn pages_have_no_serious_violations() {
 
 #[test]
 fn sign_in_and_account_pages_have_no_serious_violations() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let Some(mut auditor) = Auditor::new(&browser) else { return skipped() };
     let mut user = User::new();
@@ -231,7 +229,6 @@ fn sign_in_and_account_pages_have_no_serious_violations() {
 
 #[test]
 fn audit_reports_violations_in_each_theme() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let Some(mut auditor) = Auditor::new(&browser) else { return skipped() };
     // The text is readable only in the light theme, and the button has no name.

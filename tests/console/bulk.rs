@@ -17,7 +17,7 @@ fn count(user: &User, filter: &str) -> usize {
 
 #[test]
 fn failed_runs_of_one_week_are_rerun_in_one_action_without_scripts() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let mended = user.home.path().join("mended");
     let file = user.file("etl.yaml", &format!("name: etl\nrun: test -e {}\n", mended.display()));
     // Noon is on the same day in nearly every time zone, and the days keep clear of the bounds.
@@ -48,7 +48,7 @@ fn failed_runs_of_one_week_are_rerun_in_one_action_without_scripts() {
 
 #[test]
 fn selection_survives_live_updates_and_only_selected_runs_are_cancelled() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = user.file("asks.yaml", "name: asks\ntasks: [{id: ok, approval: Go}]\n");
     let submit = || user.run(&format!("quorate submit {file}")).exits(0).word();
     let [spared, first, second] = [submit(), submit(), submit()];

@@ -5,7 +5,6 @@ use serde_json::json;
 
 use super::{PAGES, SEED_COMMANDS, join_two_nodes, setup, store_waits};
 use crate::browser::Browser;
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 /// The status summary at the top of a page.
@@ -19,7 +18,7 @@ fn act(browser: &Browser, path: &str) {
 
 #[test]
 fn run_is_paused_resumed_and_cancelled_and_task_is_killed() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     store_waits(&user);
     let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
@@ -43,7 +42,7 @@ fn run_is_paused_resumed_and_cancelled_and_task_is_killed() {
 
 #[test]
 fn worker_is_drained_and_made_eligible_again() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     browser.open(&format!("{}/workers", server.url));
     browser.click("a.row");
     browser.until("location.pathname.startsWith('/workers/')");
@@ -62,7 +61,7 @@ fn worker_is_drained_and_made_eligible_again() {
 
 #[test]
 fn schedule_is_paused_resumed_and_triggered() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run("quorate apply -f examples/schedule.quorate.yaml").exits(0);
     browser.open(&format!("{}/schedules", server.url));
     browser.click("a.row");
@@ -78,7 +77,7 @@ fn schedule_is_paused_resumed_and_triggered() {
 
 #[test]
 fn timeline_of_a_running_task_advances_without_events() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     store_waits(&user);
     let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
@@ -91,7 +90,6 @@ fn timeline_of_a_running_task_advances_without_events() {
 /// Browsers send a host's cookies to all of its ports.
 #[test]
 fn session_survives_failover_to_another_node_on_the_same_host() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     let (server, token) = Server::strict(&mut user);
@@ -115,7 +113,7 @@ fn session_survives_failover_to_another_node_on_the_same_host() {
 /// The second click happens before the response to the first.
 #[test]
 fn double_click_triggers_one_run() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run("quorate apply -f examples/schedule.quorate.yaml").exits(0);
     browser.open(&format!("{}/schedules/daily-sales", server.url));
     let press = "document.querySelector(\"form[action$='/trigger'] button\").click()";
@@ -126,7 +124,7 @@ fn double_click_triggers_one_run() {
 
 #[test]
 fn spinner_respects_reduced_motion() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     store_waits(&user);
     let run = user.run("quorate submit waits").exits(0).word();
     browser.open(&format!("{}/runs/{run}", server.url));
@@ -141,7 +139,7 @@ fn spinner_respects_reduced_motion() {
 
 #[test]
 fn leadership_is_transferred_and_buttons_are_disabled_without_quorum() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     SEED_COMMANDS.iter().for_each(|line| drop(user.run(&format!("quorate {line}")).exits(0)));
     let others = join_two_nodes(&browser, &user, &server);
     browser.click("form[action='/cluster/leader'] button");
@@ -161,7 +159,7 @@ fn leadership_is_transferred_and_buttons_are_disabled_without_quorum() {
 
 #[test]
 fn chosen_theme_overrides_the_system_theme_and_persists() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    let Some((browser, _user, server)) = setup() else { return skipped() };
     let shown = "getComputedStyle(document.body).backgroundColor == 'rgb(18, 19, 21)'";
     let prefers = json!({"features": [{"name": "prefers-color-scheme", "value": "dark"}]});
     browser.command("Emulation.setEmulatedMedia", &prefers);

@@ -197,7 +197,7 @@ fn stored(browser: &Browser, name: &str) -> Value {
 
 #[test]
 fn diamond_is_built_saved_and_run_with_only_the_mouse() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    let Some((browser, _user, server)) = setup() else { return skipped() };
     let editor = Editor::open(&browser, &format!("{}/new", server.url));
     editor.click(&kind("run"));
     editor.drag(&task("greet"), &task("script"));
@@ -221,7 +221,7 @@ fn diamond_is_built_saved_and_run_with_only_the_mouse() {
 
 #[test]
 fn diamond_is_built_and_saved_with_only_the_keyboard() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    let Some((browser, _user, server)) = setup() else { return skipped() };
     let editor = Editor::open(&browser, &format!("{}/new", server.url));
     browser.tabs_to(&kind("run"));
     (0..4).for_each(|_| browser.presses(ENTER));
@@ -260,7 +260,7 @@ fn diamond_is_built_and_saved_with_only_the_keyboard() {
 
 #[test]
 fn visual_edits_change_only_the_intended_lines_and_can_be_undone() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let editor = Editor::of(&browser, &user, &server, COMMENTED);
     editor.drag(&task("extract"), &task("load"));
     let connected = COMMENTED.replace("[check]", "[check, extract]");
@@ -288,7 +288,7 @@ fn visual_edits_change_only_the_intended_lines_and_can_be_undone() {
 
 #[test]
 fn cycle_is_refused_while_it_is_drawn() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let editor = Editor::of(&browser, &user, &server, COMMENTED);
     let held = editor.hold(&task("load"), &task("extract"));
     editor.shows("#canvas-status.fault", "extract → check → load");
@@ -307,7 +307,7 @@ fn cycle_is_refused_while_it_is_drawn() {
 
 #[test]
 fn graph_follows_the_text_and_survives_a_syntax_error() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let editor = Editor::of(&browser, &user, &server, COMMENTED);
     let broken = format!("{COMMENTED}  - {{id: more, needs: [load");
     editor.paste(&broken);
@@ -332,7 +332,7 @@ fn graph_follows_the_text_and_survives_a_syntax_error() {
 
 #[test]
 fn form_edits_nested_values_and_keeps_those_it_cannot_show() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let editor = Editor::of(&browser, &user, &server, COMMENTED);
     let text =
         "name: orders\ntasks:\n  - id: a\n    run: 'true'\n    retry: 2\n    timeout: [1m]\n";
@@ -371,7 +371,7 @@ fn form_edits_nested_values_and_keeps_those_it_cannot_show() {
 
 #[test]
 fn every_task_kind_in_the_palette_starts_valid() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let editor = Editor::open(&browser, &format!("{}/new", server.url));
     let schema: Value =
         serde_json::from_str(include_str!("../../api/spec/src/workflow.schema.json")).unwrap();
@@ -388,7 +388,7 @@ fn every_task_kind_in_the_palette_starts_valid() {
 
 #[test]
 fn concurrent_change_is_detected_when_a_visual_edit_is_saved() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let editor = Editor::of(&browser, &user, &server, COMMENTED);
     editor.drag(&task("extract"), &task("load"));
     let mine = COMMENTED.replace("[check]", "[check, extract]");

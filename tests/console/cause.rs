@@ -8,7 +8,6 @@ use quorate_test_support::skip::{missing, skipped};
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
-use crate::gate::Gate;
 use crate::layout::{faults, resize};
 use crate::setup;
 use crate::shop::{BAD_DATE, MARKUP, Shop};
@@ -39,8 +38,8 @@ with DAG("orders", start_date=start, schedule="0 2 * * *", doc_md=__doc__):
 "#;
 
 /// Starts a server that saves each alert to the file `alerts`, and a browser in New York.
-fn start(path: Option<&PathBuf>) -> Option<(Gate, Browser, User, Server)> {
-    let (gate, browser, mut user) = (Gate::alone(), Browser::start()?, User::new());
+fn start(path: Option<&PathBuf>) -> Option<(Browser, User, Server)> {
+    let (browser, mut user) = (Browser::start()?, User::new());
     let script =
         user.file("keep", &format!("#!/bin/sh\ncat > {}/alerts\n", user.home.path().display()));
     fs::set_permissions(script, fs::Permissions::from_mode(0o755)).unwrap();
@@ -55,7 +54,7 @@ fn start(path: Option<&PathBuf>) -> Option<(Gate, Browser, User, Server)> {
     );
     browser.command("Emulation.setTimezoneOverride", &json!({"timezoneId": "America/New_York"}));
     resize(&browser, 1_440);
-    Some((gate, browser, user, server))
+    Some((browser, user, server))
 }
 
 fn program(variable: &str) -> Option<PathBuf> {
@@ -138,7 +137,7 @@ fn is_inert(browser: &Browser) {
 
 #[test]
 fn alert_leads_to_a_failed_item_and_repair_reruns_its_date() {
-    let Some((_gate, browser, user, server)) = start(None) else { return skipped() };
+    let Some((browser, user, server)) = start(None) else { return skipped() };
     let (shop, error) = (shop(&user), "KeyError: no rate for USD");
     shop.apply_loop();
     shop.submit("regions", "2024-03-26", 0);
@@ -178,7 +177,7 @@ fn alert_leads_to_a_failed_item_and_repair_reruns_its_date() {
 
 #[test]
 fn alert_leads_through_sub_workflows_and_repair_reruns_the_outermost_date() {
-    let Some((_gate, browser, user, server)) = start(None) else { return skipped() };
+    let Some((browser, user, server)) = start(None) else { return skipped() };
     let (shop, error) = (shop(&user), "KeyError: no rate for USD");
     shop.apply_loop();
     let run = follow_alert(&browser, &user, &shop, "parent", error);
@@ -193,7 +192,7 @@ fn alert_leads_through_sub_workflows_and_repair_reruns_the_outermost_date() {
 
 #[test]
 fn long_loop_lists_each_item_once_and_a_retry_keeps_those_that_succeeded() {
-    let Some((_gate, browser, user, server)) = start(None) else { return skipped() };
+    let Some((browser, user, server)) = start(None) else { return skipped() };
     let shop = Shop::new(&user);
     let (ledger, fixed) = (shop.write("ledger", ""), shop.path("fixed"));
     let script = format!(
@@ -223,7 +222,7 @@ fn long_loop_lists_each_item_once_and_a_retry_keeps_those_that_succeeded() {
 
 #[test]
 fn large_dbt_project_is_drawn_around_its_failure_and_its_sql_is_inert() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let shop = Shop::new(&user);
     shop.apply_models(200);
     let [_, run] = ["2024-03-26", BAD_DATE].map(|day| shop.submit("marts", day, 0));
@@ -247,7 +246,7 @@ fn large_dbt_project_is_drawn_around_its_failure_and_its_sql_is_inert() {
 #[ignore = "long"]
 fn alert_leads_to_a_failed_dbt_test_and_repair_reruns_its_date() {
     let Some(dbt) = program("QUORATE_TEST_DBT") else { return skipped() };
-    let Some((_gate, browser, user, _server)) = start(Some(&dbt)) else { return skipped() };
+    let Some((browser, user, _server)) = start(Some(&dbt)) else { return skipped() };
     let shop = shop(&user);
     let output = json!({"type": "duckdb", "path": shop.path("shop.duckdb")});
     shop.write(
@@ -289,7 +288,7 @@ fn alert_leads_to_a_failed_dbt_test_and_repair_reruns_its_date() {
 #[ignore = "long"]
 fn alert_leads_to_a_failed_airflow_task_and_repair_reruns_its_date() {
     let Some(python) = program("QUORATE_TEST_AIRFLOW") else { return skipped() };
-    let Some((_gate, browser, user, server)) = start(Some(&python)) else { return skipped() };
+    let Some((browser, user, server)) = start(Some(&python)) else { return skipped() };
     let (shop, secret) = (shop(&user), "s3cret-of-the-shop");
     let folder = shop.path("").display().to_string();
     shop.write("dags/sales team/orders.py", &DAG.replace("FOLDER/", &folder));

@@ -10,7 +10,7 @@ const DATES: &str = "[...document.querySelectorAll('td.date')].map(td => td.inne
 
 #[test]
 fn clock_times_follow_the_browser_until_the_user_chooses_and_logical_dates_never_do() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = user.file("one.yaml", "name: one\ntimezone: Asia/Shanghai\nrun: \"true\"\n");
     let submit = |date: &str| {
         user.run(&format!("quorate submit {file} --logical-time 2026-03-{date}Z")).exits(0);

@@ -6,7 +6,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::skip::{missing, skipped};
 use serde::Deserialize;
 
@@ -25,7 +24,6 @@ struct Edited {
 
 /// Runs a script, which must succeed, and returns its output.
 fn node(script: &str, arguments: &[String]) -> Option<String> {
-    let _gate = Gate::one();
     let mut command = Command::new("node");
     command.current_dir(ROOT).arg(format!("tests/console/document/{script}")).args(arguments);
     let output = match command.output() {

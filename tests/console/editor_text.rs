@@ -74,7 +74,7 @@ pub(crate) fn offers(browser: &Browser, button: &str, label: &str) {
 
 #[test]
 fn editor_validates_and_completes_while_typing() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    let Some((browser, _user, server)) = setup() else { return skipped() };
     let record = "window.blocked = []; \
         addEventListener('securitypolicyviolation', event => blocked.push(event.blockedURI))";
     browser.command("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": record }));
@@ -110,7 +110,7 @@ fn editor_validates_and_completes_while_typing() {
 
 #[test]
 fn concurrent_change_is_shown_and_merged_with_the_same_line_endings() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     apply(&user, &NOTES.replace('\n', "\r\n"));
     open(&browser, &server, "/workflows/notes/edit");
     assert_eq!(browser.value(WARNS), false);
@@ -140,7 +140,7 @@ fn concurrent_change_is_shown_and_merged_with_the_same_line_endings() {
 
 #[test]
 fn text_survives_a_rejected_save_a_conflict_and_a_lost_server() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     apply(&user, NOTES);
     open(&browser, &server, "/workflows/notes/edit");
     types(&browser, "oops: 1");
@@ -172,7 +172,7 @@ fn text_survives_a_rejected_save_a_conflict_and_a_lost_server() {
 
 #[test]
 fn editor_is_a_plain_form_without_scripts() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     apply(&user, NOTES);
     browser.command("Emulation.setScriptExecutionDisabled", &json!({"value": true}));
     browser.open(&format!("{}/workflows/notes/edit", server.url));

@@ -73,7 +73,7 @@ fn touch(browser: &Browser, kind: &str, fingers: &[[f64; 2]]) {
 
 #[test]
 fn mouse_pans_and_zooms_and_a_live_update_keeps_the_view() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = open_large_run(&browser, &user, &server);
     let (page, frame) = (browser.url(), place(&browser, "#graph"));
     let [x, y, ..] = place(&browser, "#node-s3").map(f64::round);
@@ -121,7 +121,7 @@ fn mouse_pans_and_zooms_and_a_live_update_keeps_the_view() {
 
 #[test]
 fn keyboard_fills_the_page_zooms_and_pans() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = open_large_run(&browser, &user, &server);
     let (frame, position) = (place(&browser, "#graph"), scroll_position(&browser));
     browser.presses("+");
@@ -155,7 +155,7 @@ fn keyboard_fills_the_page_zooms_and_pans() {
 
 #[test]
 fn two_fingers_zoom_and_one_finger_pans() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     open_large_run(&browser, &user, &server);
     let screen = json!({"enabled": true, "maxTouchPoints": 2});
     browser.command("Emulation.setTouchEmulationEnabled", &screen);
@@ -179,7 +179,7 @@ fn two_fingers_zoom_and_one_finger_pans() {
 
 #[test]
 fn dependency_map_appears_changes_color_live_and_fits_a_phone() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     browser.open(&format!("{}/dependencies", server.url));
     for (name, rest) in [("load", ""), ("report", ", triggers: [{workflow: load}]")] {
         let file = user.file("one.yaml", &format!("{{name: {name}, run: 'true'{rest}}}"));
@@ -212,7 +212,7 @@ fn dependency_map_appears_changes_color_live_and_fits_a_phone() {
 
 #[test]
 fn keyboard_folds_nested_groups_and_a_live_update_keeps_them() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = user.home.path().join("file");
     let script = format!("until [ -e {} ]; do sleep 0.02; done; exit 1", file.display());
     let text = format!(

@@ -7,7 +7,6 @@ use serde_json::json;
 
 use crate::accessibility::{IS_READY, PAGES, seed};
 use crate::browser::Browser;
-use crate::gate::Gate;
 use crate::setup;
 use crate::shop::Shop;
 use crate::user::User;
@@ -34,7 +33,6 @@ pub(crate) fn faults(browser: &Browser) -> Vec<String> {
 
 #[test]
 fn check_finds_overlapping_touching_and_clipped_text() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     browser.open(
         "data:text/html,<p>under<b style='margin-left:-20px'>over</b><p style='width:9px;overflow:hidden'>\
@@ -84,7 +82,7 @@ fn add_workflows(user: &User) {
 #[test]
 #[ignore = "long"]
 fn no_page_has_overlapping_or_clipped_text() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let (runs, shop) = (seed(&user), Shop::new(&user));
     add_workflows(&user);
     let fill =

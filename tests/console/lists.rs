@@ -17,7 +17,7 @@ tasks:
 
 #[test]
 fn pause_switch_works_without_scripts_and_keeps_the_filter() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run(&format!("quorate apply -f {}", user.file("busy.yaml", BUSY))).exits(0);
     browser.command("Emulation.setScriptExecutionDisabled", &json!({"value": true}));
     let url = format!("{}/workflows?label=team%3Ddata", server.url);
@@ -36,7 +36,7 @@ fn pause_switch_works_without_scripts_and_keeps_the_filter() {
 
 #[test]
 fn worker_shows_its_capacity_and_home_columns_line_up() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run(&format!("quorate submit {} --wait", user.file("fails.yaml", FAILS))).exits(3);
     user.run(&format!("quorate submit {}", user.file("busy.yaml", BUSY))).exits(0);
     let size = json!({"width": 1_440, "height": 900, "deviceScaleFactor": 1, "mobile": false});

@@ -19,7 +19,7 @@ fn open_slowly(browser: &Browser, url: &str, path: &str) {
 
 #[test]
 fn page_that_arrives_slowly_does_not_move() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    let Some((browser, _user, server)) = setup() else { return skipped() };
     open_slowly(&browser, &server.url, "/runs");
     let (_, moved) = browser.painted();
     // An empty list has no time that could grow wider.
@@ -28,7 +28,7 @@ fn page_that_arrives_slowly_does_not_move() {
 
 #[test]
 fn task_page_is_shown_before_its_whole_log_has_arrived() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let path = user.file("long.yaml", "tasks: [{id: a, run: seq 600}]");
     let run = user.run(&format!("quorate submit {path} --wait")).exits(0).word();
     let source = "requestAnimationFrame(() => { window.first = document.querySelectorAll('.log li').length })";

@@ -29,9 +29,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use browser::{Browser, ENTER, TAB};
-use gate::Gate;
 use quorate_test_support::skip::skipped;
-use quorate_test_support::{browser, gate, user};
+use quorate_test_support::{browser, user};
 use regex::Regex;
 use serde_json::json;
 use user::{Running, Server, User, signal};
@@ -117,13 +116,12 @@ const LAYOUT_SHIFT_MAX: f64 = 0.01;
 /// The leader status shown on every page.
 const LEADER_STATUS: &str = "document.querySelector('#quorum small').innerText";
 
-/// Starts a browser and a server with the machine to themselves. Returns `None` without a browser.
-fn setup() -> Option<(Gate, Browser, User, Server)> {
-    let gate = Gate::alone();
+/// Starts a browser and a server. Returns `None` without a browser.
+fn setup() -> Option<(Browser, User, Server)> {
     let browser = Browser::start()?;
     let mut user = User::new();
     let server = Server::start(&mut user);
-    Some((gate, browser, user, server))
+    Some((browser, user, server))
 }
 
 /// Applies the workflow that waits for a file, and returns that file's path.
@@ -136,7 +134,7 @@ fn store_waits(user: &User) -> PathBuf {
 
 #[test]
 fn run_started_from_a_form_updates_live_until_it_finishes() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = store_waits(&user);
     browser.open(&format!("{}/workflows", server.url));
     browser.click("a[href='/workflows/waits/run']");
@@ -150,7 +148,7 @@ fn run_started_from_a_form_updates_live_until_it_finishes() {
 
 #[test]
 fn run_with_hundreds_of_tasks_updates_live() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = user.home.path().join("file");
     let chain = (1..12).map(|at| format!("  - {{id: s{at}, needs: s{}, run: 'true'}}\n", at - 1));
     let rest = (0..300).map(|at| format!("  - {{id: n{at}, needs: s11, noop: true}}\n"));
@@ -168,7 +166,7 @@ fn run_with_hundreds_of_tasks_updates_live() {
 
 #[test]
 fn run_with_a_hundred_tasks_is_complete_and_usable_over_a_slow_network() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let tasks: String =
         (1..100).map(|at| format!("  - {{id: n{at}, needs: n{}, noop: true}}\n", at / 2)).collect();
     let text = format!("name: hundred\ntasks:\n  - {{id: n0, noop: true}}\n{tasks}");
@@ -188,7 +186,7 @@ fn run_with_a_hundred_tasks_is_complete_and_usable_over_a_slow_network() {
 
 #[test]
 fn hung_server_is_distinguished_from_an_idle_one() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     browser.open(&format!("{}/runs", server.url));
     signal(&server.child, "STOP");
     browser.until("!document.querySelector('#away').hidden");
@@ -202,7 +200,7 @@ fn hung_server_is_distinguished_from_an_idle_one() {
 
 #[test]
 fn log_page_updates_live() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let file = store_waits(&user);
     let run = user.run("quorate submit waits -p who=you").exits(0).word();
     browser.open(&format!("{}/runs/{run}/tasks/first", server.url));
@@ -223,7 +221,7 @@ fn log_page_updates_live() {
 
 #[test]
 fn long_log_is_followed_to_its_end() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let more = user.home.path().join("more");
     let script = format!("seq 100000; until [ -e {} ]; do sleep 0.02; done", more.display());
     let text =
@@ -255,7 +253,7 @@ fn join_two_nodes(browser: &Browser, user: &User, server: &Server) -> [Running; 
 
 #[test]
 fn page_fails_over_when_its_node_is_killed() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let _others = join_two_nodes(&browser, &user, &server);
     browser.open(&format!("{}/runs?state=failed", server.url));
     let url = server.url.clone();
@@ -268,7 +266,7 @@ fn page_fails_over_when_its_node_is_killed() {
 
 #[test]
 fn leader_change_is_shown_without_a_reload() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let _others = join_two_nodes(&browser, &user, &server);
     let other =
         "[...document.querySelectorAll('.row')].find(row => row.innerText != 'node 1').href";
@@ -285,7 +283,7 @@ fn leader_change_is_shown_without_a_reload() {
 
 #[test]
 fn error_line_is_two_clicks_from_the_run_list() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let path = user.file("fails.yaml", FAILS);
     user.run(&format!("quorate submit {path} --wait")).exits(3);
     browser.open(&format!("{}/runs", server.url));
@@ -313,7 +311,7 @@ fn error_line_is_two_clicks_from_the_run_list() {
 
 #[test]
 fn task_can_be_retried_with_only_tab_and_enter() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let path = user.file("fails.yaml", FAILS);
     user.run(&format!("quorate submit {path} --wait")).exits(3);
     let run = user.run("quorate ls -q").exits(0).word();
@@ -339,7 +337,7 @@ fn task_can_be_retried_with_only_tab_and_enter() {
 
 #[test]
 fn approval_and_navigation_work_with_only_the_keyboard() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run("quorate submit examples/approval.quorate.yaml").exits(0);
     browser.open(&server.url);
     browser.type_text("body", "ga");
@@ -373,7 +371,7 @@ fn approval_and_navigation_work_with_only_the_keyboard() {
 
 #[test]
 fn relative_times_advance_on_an_idle_page() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
     browser.open(&format!("{}/runs", server.url));
     let age = "parseInt(document.querySelector('.runs .ago').innerText)";
@@ -408,7 +406,7 @@ fn commands_shown_on_pages_are_valid() {
 
 #[test]
 fn live_update_keeps_a_filled_form_bound_to_its_run() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let submit = || drop(user.run("quorate submit examples/approval.quorate.yaml").exits(0));
     submit();
     browser.open(&format!("{}/approvals", server.url));
@@ -422,7 +420,7 @@ fn live_update_keeps_a_filled_form_bound_to_its_run() {
 
 #[test]
 fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     SEED_COMMANDS.iter().for_each(|line| drop(user.run(&format!("quorate {line}")).exits(0)));
     let run = user.run("quorate ls --workflow etl -q").word();
     let path = user.file("fails.yaml", FAILS);
@@ -488,7 +486,6 @@ fn pages_work_on_small_screens_without_scripts_and_after_a_server_restart() {
 
 #[test]
 fn admin_signs_in_creates_a_token_and_signs_out() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);

@@ -4,7 +4,6 @@ use quorate_test_support::skip::skipped;
 use serde_json::json;
 
 use crate::browser::{Browser, ENTER};
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 /// Follows the links from the home page. Returns the pages that fail, show `default` or leave the
@@ -31,7 +30,6 @@ fn submit(browser: &Browser, field: &str, text: &str, shown: &str) {
 
 #[test]
 fn team_works_in_its_own_namespace() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     let (server, token) = Server::strict(&mut user);

@@ -8,7 +8,6 @@ use quorate_test_support::skip::skipped;
 
 use crate::browser::{Browser, ENTER};
 use crate::editor_text::{self, BACKSPACE, CONTROL, END};
-use crate::gate::Gate;
 use crate::nginx::Port;
 use crate::sign_in::{audit_row, line_after, sign_in_at_provider, start_provider};
 use crate::user::{Running, Server, User};
@@ -19,7 +18,7 @@ fn start_node(user: &User, flags: &str) -> (Running, String, String) {
     let (folder, printed) = (user.home.path().join("node"), user.home.path().join("node.out"));
     let line = format!("quorate server --listen 127.0.0.1:0 --data {} {flags}", folder.display());
     let mut command = user.command(&line);
-    command.stdin(Stdio::null()).stdout(File::create(&printed).unwrap()).stderr(Stdio::null());
+    command.stdin(Stdio::null()).stdout(File::create(&printed).unwrap()).stderr(user.log.stream());
     let node = Running { child: command.spawn().unwrap(), streams: None };
     let token = line_after(&printed, "export QUORATE_TOKEN=");
     (node, line_after(&printed, "listening on "), token)
@@ -33,7 +32,6 @@ fn shows(browser: &Browser, heading: &str) {
 
 #[test]
 fn console_works_through_nginx_and_at_the_port_of_the_node() {
-    let _gate = Gate::alone();
     let (Some(port), Some(browser)) = (Port::open(), Browser::start()) else { return skipped() };
     let mut user = User::new();
     let url = port.url();
@@ -93,7 +91,6 @@ fn console_works_through_nginx_and_at_the_port_of_the_node() {
 
 #[test]
 fn provider_sign_in_works_through_an_nginx_that_keeps_the_prefix() {
-    let _gate = Gate::alone();
     let (Some(port), Some(browser)) = (Port::open(), Browser::start()) else { return skipped() };
     let user = User::new();
     let url = port.url();
@@ -115,7 +112,6 @@ fn provider_sign_in_works_through_an_nginx_that_keeps_the_prefix() {
 
 #[test]
 fn cli_and_alerts_use_the_address_of_nginx() {
-    let _gate = Gate::one();
     let Some(port) = Port::open() else { return skipped() };
     let mut user = User::new();
     let url = port.url();

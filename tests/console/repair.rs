@@ -27,7 +27,7 @@ fn ledger(user: &User) -> String {
 
 #[test]
 fn five_dates_are_repaired_with_fixed_code_and_the_grid_ends_green() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     apply(&user, "cat typo");
     user.run("quorate backfill etl --every 1d --from 2024-01-01 --to 2024-01-05 --wait").exits(3);
     apply(&user, "cat raw");
@@ -61,7 +61,7 @@ fn five_dates_are_repaired_with_fixed_code_and_the_grid_ends_green() {
 
 #[test]
 fn retry_offers_the_latest_version_and_run_again_keeps_the_date_variables_and_labels() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     apply(&user, "cat typo");
     let submit =
         "quorate submit etl --logical-time 2024-01-05 --var stage=dev --label why=a,b --wait";

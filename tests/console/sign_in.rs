@@ -11,7 +11,6 @@ use quorate_test_support::skip::{missing, skipped};
 use serde_json::json;
 
 use crate::browser::{Browser, ENTER};
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 const SETTINGS: &str = r#"
@@ -84,7 +83,6 @@ pub(crate) fn audit_row(browser: &Browser, who: &str) -> String {
 
 #[test]
 fn console_and_cli_sign_in_through_a_provider() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     // The provider must know the console's address before the nodes start.
@@ -132,7 +130,6 @@ fn console_and_cli_sign_in_through_a_provider() {
 
 #[test]
 fn admin_creates_a_user_who_signs_in_and_changes_the_password() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);

@@ -16,7 +16,7 @@ tasks:
 
 #[test]
 fn task_page_lists_more_steps_than_log_lines_with_failures_first() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     user.run(&format!("quorate submit {} --wait", user.file("steps.yaml", STEPS))).exits(0);
     let run = user.run("quorate ls -q").exits(0).word();
     browser.open(&format!("{}/runs/{run}/tasks/a", server.url));

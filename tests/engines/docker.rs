@@ -292,7 +292,6 @@ fn container_that_was_created_but_not_recorded_starts_once() {
 }
 
 #[test]
-#[ignore = "long"]
 fn task_of_a_dead_worker_starts_nowhere_else_and_its_cancel_waits() {
     let Some(mut podman) = Podman::with_lease("8s") else { return skipped() };
     for is_cancelled in [false, true] {
@@ -317,7 +316,6 @@ fn task_of_a_dead_worker_starts_nowhere_else_and_its_cancel_waits() {
 }
 
 #[test]
-#[ignore = "long"]
 fn worker_that_loses_its_lease_removes_its_container() {
     let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     let (run, ledger) = podman.start_job("ledger");
@@ -329,7 +327,6 @@ fn worker_that_loses_its_lease_removes_its_container() {
 }
 
 #[test]
-#[ignore = "long"]
 fn container_outlives_the_lease_within_its_grace() {
     let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     let (run, ledger) = podman.submit_job_with("defaults: {disconnect_grace: 10m}\n", "ledger");
@@ -344,7 +341,6 @@ fn container_outlives_the_lease_within_its_grace() {
 }
 
 #[test]
-#[ignore = "long"]
 fn task_waits_while_the_engine_is_down() {
     let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     fs::write(podman.file("down"), "").unwrap();
@@ -355,7 +351,6 @@ fn task_waits_while_the_engine_is_down() {
 }
 
 #[test]
-#[ignore = "long"]
 fn memory_limit_ends_the_container() {
     let Some(podman) = Podman::with_lease("8s") else { return skipped() };
     let grow = "x=x; while [ ${#x} -lt 200000000 ]; do x=$x$x; done";

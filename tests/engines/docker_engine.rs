@@ -232,7 +232,6 @@ fn local_run_fails_if_no_engine_answers() {
 }
 
 #[test]
-#[ignore = "long"]
 fn local_run_fails_if_the_engine_dies_under_its_job() {
     let Some(scene) = Scene::start() else { return skipped() };
     let (rig, host) = (&scene.rig, scene.engine.host());

@@ -8,7 +8,6 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_test_support::gate::Gate;
 use serde_json::Value;
 
 use crate::user::{Ran, Running, Server, User, signal};
@@ -23,7 +22,6 @@ const POLL: Duration = Duration::from_millis(100);
 pub(crate) struct Rig {
     pub(crate) server: Server,
     pub(crate) user: User,
-    _gate: Gate,
 }
 
 impl Rig {
@@ -37,12 +35,12 @@ impl Rig {
     }
 
     pub(crate) fn with_server(start: impl FnOnce(&mut User) -> Server) -> Self {
-        let (gate, mut user) = (Gate::one(), User::new());
+        let mut user = User::new();
         let server = start(&mut user);
         for folder in ["bin", "shared"] {
             fs::create_dir(user.home.path().join(folder)).unwrap();
         }
-        Self { server, user, _gate: gate }
+        Self { server, user }
     }
 
     /// A directory that tasks may write, for ledgers and flag files.

@@ -1,5 +1,4 @@
-//! End-to-end tests of remote jobs against real engines. `cargo test` runs the short form, and
-//! `scripts/engines` and CI run every scenario.
+//! End-to-end tests of remote jobs against real engines.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -247,7 +247,6 @@ fn script_ends_with_a_cancel_and_survives_restarts_of_its_worker() {
 }
 
 #[test]
-#[ignore = "long"]
 fn host_keeps_a_script_for_its_grace_and_no_longer() {
     let Some(mut host) = Host::with_lease("5s") else { return skipped() };
     let jobs = ["0s", "15s", "10m"].map(|grace| {
@@ -296,7 +295,6 @@ fn stored_exit_status_is_used_instead_of_a_second_start() {
 }
 
 #[test]
-#[ignore = "long"]
 fn other_worker_confirms_the_end_before_it_cancels_or_starts_again() {
     let Some(mut host) = Host::with_lease("8s") else { return skipped() };
     for is_cancelled in [false, true] {
@@ -329,7 +327,6 @@ fn other_worker_confirms_the_end_before_it_cancels_or_starts_again() {
 }
 
 #[test]
-#[ignore = "long"]
 fn script_ends_when_the_heartbeats_stop() {
     let Some(host) = Host::with_lease("5m") else { return skipped() };
     let ledger = host.rig.ledger("ledger");

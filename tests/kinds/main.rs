@@ -32,6 +32,4 @@ mod whole;
 #[cfg(not(feature = "sql"))]
 mod without;
 
-use quorate_test_support::{database, gate, site, user};
-
-quorate_test_support::overlap_tests!(3);
+use quorate_test_support::{database, site, user};

@@ -9,7 +9,6 @@ use std::process::{Child, Command, Stdio};
 use quorate_test_support::skip::{missing, skipped};
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::http::{Strict, child_command, run};
 use crate::site::{Site, ok};
 use crate::tls;
@@ -181,7 +180,6 @@ fn node_proxy_serves_tasks_and_sensors_under_the_egress_policy() {
 
 #[test]
 fn channels_use_the_proxy_of_the_server() {
-    let _gate = Gate::one();
     let Some(proxy) = Proxy::start("127.0.0.1") else { return skipped() };
     let (mut user, url) = (User::new(), proxy.url());
     let [site, near] = [(); 2].map(|()| Site::start(|_| ok("")));

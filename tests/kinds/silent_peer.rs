@@ -9,7 +9,6 @@ use quorate_test_support::skip::{lacks, skipped};
 use serde_json::json;
 
 use crate::database::Postgres;
-use crate::gate::Gate;
 use crate::sql::attempt;
 use crate::sql_jdbc::jar;
 use crate::user::{Running, User, until};
@@ -71,7 +70,6 @@ fn session(server: &Postgres, text: &str) -> (String, String) {
 
 #[test]
 fn connections_of_native_and_jdbc_drivers_have_keepalive() {
-    let _gate = Gate::light();
     let Some(jar) = jar("postgresql").filter(|_| !lacks(Need::Program("ss"))) else {
         return skipped();
     };
@@ -103,7 +101,6 @@ fn vanished_database_causes_a_retry_and_a_slow_one_does_not() {
         let Some(server) = Postgres::start_with_tls() else { return skipped() };
         cut_connections(&server, &jar);
     } else {
-        let _gate = Gate::one();
         let mut inside = Command::new("unshare");
         inside.arg("--net").arg(std::env::current_exe().unwrap()).env(IS_INSIDE, "1");
         inside.args(["--ignored", "--exact", std::thread::current().name().unwrap()]);

@@ -8,7 +8,6 @@ use quorate_test_support::skip::{missing, skipped};
 use serde_json::json;
 
 use crate::database::{MySql, Postgres, free_port};
-use crate::gate::Gate;
 use crate::sql::attempt;
 use crate::sql_client::{Tasks, assert_guards_hold, assert_returning_is_counted};
 use crate::sql_values::{
@@ -111,7 +110,7 @@ fn driver_can_be_a_file_of_the_project() {
 #[ignore = "long"]
 fn postgresql_values_and_guards_hold() {
     let Some((_server, url)) = postgres() else { return skipped() };
-    let (_gate, tasks) = (Gate::heavy(), assert_values_work(&url));
+    let tasks = assert_values_work(&url);
     assert_guards_hold(&tasks);
     assert_returning_is_counted(&tasks);
 }
@@ -128,7 +127,7 @@ fn mariadb_values_and_guards_hold() {
     let url = format!("jdbc:mariadb://127.0.0.1:{}/shop jars={jar} user=root", server.port);
     let ann = Tasks::on(&format!("{url} user=ann password=p%20w%25"));
     assert_eq!(ann.query("select current_user() u")["u"], "ann@localhost");
-    let (_gate, tasks) = (Gate::heavy(), assert_values_work(&url));
+    let tasks = assert_values_work(&url);
     assert_guards_hold(&tasks);
 }
 
@@ -204,7 +203,7 @@ fn assert_spark_outcomes_are_true(user: &User, url: &str, tasks: &Tasks) {
 #[test]
 #[ignore = "long"]
 fn spark_works_through_the_hive_driver() {
-    let (_gate, user) = (Gate::heavy(), User::new());
+    let user = User::new();
     let Some((_server, url)) = thrift_server(&user) else { return skipped() };
     let tasks = Tasks::on(&url);
     assert_strings_stay_text(&tasks);

@@ -20,7 +20,6 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-use crate::gate::Gate;
 use crate::http::run_child;
 use crate::site::{Site, ok};
 use crate::user::{Ran, Server, User, until};
@@ -125,7 +124,6 @@ async fn take_mail(stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
 
 #[test]
 fn email_is_sent_over_tls_with_credentials() {
-    let _gate = Gate::one();
     let mut user = User::new();
     let (mail, mails) = mpsc::channel();
     let port = serve([file("cert.pem"), file("key.pem")], false, Some(mail)).port();
@@ -233,7 +231,6 @@ openssl x509 -req -in csr.pem -CA ca.pem -CAkey ca-key.pem -set_serial 1 -days 7
 
 #[test]
 fn expiring_channel_certificate_raises_an_alert() {
-    let _gate = Gate::one();
     let mut user = User::new();
     let own = |name: &str| user.home.path().join(name);
     let mut make = Command::new("sh");

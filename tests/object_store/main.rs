@@ -8,5 +8,3 @@ mod patterns;
 mod restore;
 mod services;
 mod settings;
-
-quorate_test_support::overlap_tests!();

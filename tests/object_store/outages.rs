@@ -4,7 +4,6 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::sync::atomic::Ordering;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::minio::{KEY, Minio, files_under};
 use quorate_test_support::skip::skipped;
 
@@ -30,7 +29,6 @@ fn assert_only_the_store_has(node: &Node, run: &str, content: &[u8]) {
 
 #[test]
 fn outage_and_wrong_key_delay_an_upload_without_losing_it() {
-    let _gate = Gate::light();
     let Some(mut minio) = minio() else { return skipped() };
     let flags = flags(&minio, &minio.endpoint);
     let mut node = Node::started(&flags);
@@ -55,7 +53,6 @@ fn outage_and_wrong_key_delay_an_upload_without_losing_it() {
 
 #[test]
 fn unmounted_directory_is_an_outage() {
-    let _gate = Gate::light();
     let mut node = Node::new();
     let [store, disk, bare, new] = ["store", "disk", "bare", "new"].map(|name| node.path(name));
     let mount = |folder: &std::path::Path| {
@@ -89,7 +86,6 @@ fn unmounted_directory_is_an_outage() {
 
 #[test]
 fn upload_resumes_after_a_restart_of_the_node_and_of_the_store() {
-    let _gate = Gate::light();
     let Some(mut minio) = minio() else { return skipped() };
     let relay = Relay::start(minio.address, 18 << 20);
     let mut node = Node::started(&flags(&minio, &relay.endpoint));
@@ -112,7 +108,6 @@ fn upload_resumes_after_a_restart_of_the_node_and_of_the_store() {
 
 #[test]
 fn interrupted_backup_is_never_restored_and_is_deleted() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let mut node = Node::started("--dev");
     produce(&node, 13);
@@ -140,7 +135,6 @@ fn interrupted_backup_is_never_restored_and_is_deleted() {
 
 #[test]
 fn files_of_a_discarded_worker_come_from_the_store() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let node = Node::started(&format!("{} --no-worker", flags(&minio, &minio.endpoint)));
     let worker =

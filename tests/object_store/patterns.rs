@@ -3,7 +3,6 @@
 use std::fs;
 use std::sync::atomic::Ordering;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::minio::{KEY, KEY_ID, Minio};
 use quorate_test_support::skip::skipped;
 
@@ -31,7 +30,6 @@ pub(crate) fn sensor(condition: &str) -> String {
 
 #[test]
 fn sensor_matches_across_pages_and_waits_for_a_late_object() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let node = Node::started("--dev");
     set_key(&node, KEY);
@@ -61,7 +59,6 @@ fn sensor_matches_across_pages_and_waits_for_a_late_object() {
 
 #[test]
 fn sensor_obeys_the_egress_policy_and_the_proxy_and_fails_on_a_wrong_key() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     minio.put("ready", "");
     let source = sensor(&format!("file: {{{}}}", file(&minio, "ready")));
@@ -90,7 +87,6 @@ fn sensor_obeys_the_egress_policy_and_the_proxy_and_fails_on_a_wrong_key() {
 
 #[test]
 fn trigger_starts_one_run_per_object_across_a_wrong_key_and_a_restart() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let mut node = Node::started("--dev");
     let ledger = node.user.file("ledger", "");
@@ -125,7 +121,6 @@ fn trigger_starts_one_run_per_object_across_a_wrong_key_and_a_restart() {
 
 #[test]
 fn sensor_takes_its_bucket_and_keys_from_a_connection() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let node = Node::started("--dev");
     let set =

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::minio::files_under;
 use quorate_test_support::skip::skipped;
 
@@ -69,7 +68,6 @@ fn restore_and_retention_cover_more_than_a_page_of_keys() {
 
 /// One run has `width` tasks, each with three objects.
 fn wipe_and_restore(width: usize) {
-    let _gate = Gate::one();
     let Some(minio) = minio() else { return skipped() };
     let flags = format!("{} --backup-every 2s --backup-keep 2", store_flags(&minio));
     let nodes = grow(Node::started(&flags), &flags);
@@ -114,7 +112,6 @@ fn wipe_and_restore(width: usize) {
 
 #[test]
 fn restored_cluster_leaves_the_objects_of_its_running_origin_alone() {
-    let _gate = Gate::light();
     let store = tempfile::tempdir().unwrap();
     let url = format!("file://{}", store.path().display());
     let flags = format!("--object-store {url}");
@@ -165,7 +162,6 @@ fn restored_cluster_leaves_the_objects_of_its_running_origin_alone() {
 
 #[test]
 fn artifacts_expire_in_the_store_while_logs_stay() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let mut node = Node::started(&store_flags(&minio));
     let run = node.succeed("small", SMALL);
@@ -180,7 +176,6 @@ fn artifacts_expire_in_the_store_while_logs_stay() {
 
 #[test]
 fn restore_takes_the_backup_with_the_most_entries_whatever_its_name() {
-    let _gate = Gate::light();
     let store = tempfile::tempdir().unwrap();
     let url = format!("file://{}", store.path().display());
     let flags = format!("--object-store {url}");

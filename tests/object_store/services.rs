@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::site::{MockResponse, RecordedRequest, Site, ok};
 use quorate_test_support::skip::skipped;
 
@@ -11,7 +10,6 @@ use crate::harness::{Node, await_uploads, eventually, minio, store_flags};
 
 #[test]
 fn bucket_in_the_host_name_works_and_its_outage_is_reported() {
-    let _gate = Gate::light();
     let Some(mut minio) = minio() else { return skipped() };
     let flags = store_flags(&minio).replace("127.0.0.1", "{bucket}.s3.localhost");
     let node = Node::started(&format!("{flags} --retention-size 1Ki"));
@@ -62,7 +60,6 @@ fn bucket(accepts: fn(&RecordedRequest) -> bool) -> Site {
 
 #[test]
 fn upload_gets_a_checksum_if_the_bucket_needs_one_and_a_refusal_stops_a_new_node() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     let flags = |site: &Site| store_flags(&minio).replace(&minio.endpoint, &site.url(""));
     let locked = bucket(|request| request.headers.contains_key("x-amz-checksum-sha256"));

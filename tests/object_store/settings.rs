@@ -1,6 +1,5 @@
 //! Bad settings, TLS, and the secrecy of the store's keys.
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::machine::Need;
 use quorate_test_support::minio::{KEY, KEY_ID, Minio};
 use quorate_test_support::ports;
@@ -35,7 +34,6 @@ fn invalid_settings_stop_the_start_and_name_the_fix() {
 
 #[test]
 fn wrong_key_or_bucket_stops_a_new_node_and_a_restore() {
-    let _gate = Gate::light();
     let Some(minio) = minio() else { return skipped() };
     assert_refused(&store_flags(&minio).replace("//lake", "//pond"), "create the bucket");
     minio.write_key_file("hunter2");
@@ -48,7 +46,6 @@ fn wrong_key_or_bucket_stops_a_new_node_and_a_restore() {
 
 #[test]
 fn tasks_see_neither_the_keys_nor_the_directory() {
-    let _gate = Gate::light();
     let Some(minio) = minio().filter(|_| !lacks(Need::MountNamespace(None))) else {
         return skipped();
     };
@@ -65,7 +62,6 @@ fn tasks_see_neither_the_keys_nor_the_directory() {
 
 #[test]
 fn private_ca_is_trusted_only_where_it_is_set() {
-    let _gate = Gate::light();
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let minio = Minio::start(Some((&own.cert.pem(), &own.signing_key.serialize_pem())));
     let Some(minio) = minio.or_else(|| missing("MinIO")) else { return skipped() };

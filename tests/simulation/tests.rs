@@ -7,6 +7,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_test_support::size::short_or_full;
+
 use crate::verdict::{Verdict, judge};
 
 /// Selects the seed that a process runs.
@@ -15,9 +17,6 @@ const SEED: &str = "QUORATE_SIMULATION_SEED";
 /// The number of seeds to run, and the first seed.
 const SEEDS: &str = "QUORATE_SIMULATION_SEEDS";
 const FIRST: &str = "QUORATE_SIMULATION_FIRST";
-
-/// The default number of seeds: half a minute on two slow cores.
-const SEEDS_DEFAULT: u64 = 12;
 
 /// The number of seeds from which a run counts as full. Use `scripts/simulate` for such a run.
 const SEEDS_FULL: u64 = 60;
@@ -121,7 +120,7 @@ fn run(seed: u64) -> Result<Counters, String> {
 
 #[test]
 fn same_seed_gives_the_same_trace_in_another_process() {
-    for seed in [1, 5] {
+    for seed in short_or_full(vec![5], vec![1, 5]) {
         let other = std::thread::spawn(move || run(seed).unwrap());
         let (one, other) = (run(seed).unwrap(), other.join().unwrap());
         let same = |name| one[name] == other[name];
@@ -135,7 +134,10 @@ fn same_seed_gives_the_same_trace_in_another_process() {
 
 #[test]
 fn many_seeds_keep_every_promise() {
-    let (count, first) = (number(SEEDS).unwrap_or(SEEDS_DEFAULT), number(FIRST).unwrap_or(1));
+    // The other tests already run seeds 1 and 5.
+    let (count, first) = short_or_full((1, 2), (12, 1));
+    let first = number(FIRST).unwrap_or(first);
+    let count = number(SEEDS).unwrap_or(count);
     let (begun, next) = (Instant::now(), AtomicU64::new(first));
     let (counters, failed) = (Mutex::new(Counters::new()), Mutex::new(Vec::new()));
     let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&seed| seed < first + count);

@@ -190,13 +190,14 @@ fn every_test_and_function_that_the_docs_name_exists() {
         ["cluster", "nodes", "backup", "disks"].map(|it| format!("docs/operate/{it}.md"));
     let cites_code =
         |page: &Source| runbooks.contains(&page.path) || places.iter().any(|it| page.is_in(it));
+    let names = names_of_tests();
     for page in pages().into_iter().filter(cites_code) {
-        let missing = tests_missing(&page.text).into_iter();
+        let missing = tests_missing(&page.text, &names).into_iter();
         assert_none(missing.map(|word| format!("{} names {word}: no such item", page.path)));
     }
 }
 
-fn tests_missing(text: &str) -> BTreeSet<&str> {
+fn tests_missing<'t>(text: &'t str, names: &BTreeSet<String>) -> BTreeSet<&'t str> {
     const WORDS_OF_A_TEST: usize = 5;
     let is_name = |word: &&str| {
         let letter = |c: char| c.is_ascii_alphanumeric() || "_:*…".contains(c);
@@ -205,7 +206,6 @@ fn tests_missing(text: &str) -> BTreeSet<&str> {
             word.split('_').count() >= WORDS_OF_A_TEST && word.contains(char::is_lowercase);
         word.chars().all(letter) && (word.contains("::") || is_long)
     };
-    let names = names_of_tests();
     let is_there = |word: &&str| {
         let word = word.trim_end_matches("::");
         let module = word.rsplit("::").nth(1).unwrap_or_default();

@@ -4,7 +4,6 @@
 mod coverage;
 mod docs;
 mod features;
-mod gate;
 mod imports;
 mod packaging;
 mod resume;
@@ -156,8 +155,7 @@ fn no_markers_of_unfinished_work() {
 
 #[test]
 fn unsafe_code_stays_in_the_system_modules() {
-    let files =
-        ["tests/cluster/harness/sys.rs", "tests/fuzz/src/guided.rs", "tests/support/src/gate.rs"];
+    let files = ["tests/cluster/harness/sys.rs", "tests/fuzz/src/guided.rs"];
     let allowed = |path: &str| files.contains(&path) || path.starts_with("src/worker/sys/");
     let unsafe_word = concat!("unsafe", " {");
     let found = sources().into_iter().filter(|source| !allowed(&source.path));

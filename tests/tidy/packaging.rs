@@ -10,6 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 use regex::Regex;
 use serde_json::Value;
 
@@ -169,6 +171,9 @@ fn release(folder: &Path) -> build::Found {
 
 #[test]
 fn release_build_has_the_commit_and_marks_changed_sources() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
     let (folder, commit) = repository();
     write(folder.path(), "README.md", "not part of the binary");
     let found = release(folder.path());
@@ -183,6 +188,9 @@ fn release_build_has_the_commit_and_marks_changed_sources() {
 
 #[test]
 fn debug_build_and_sources_inside_another_repository_have_no_commit() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
     let (folder, _) = repository();
     assert_eq!(build::find(folder.path(), None, false), Ok(build::Found::default()));
     let unpacked = folder.path().join("unpacked");
@@ -192,6 +200,9 @@ fn debug_build_and_sources_inside_another_repository_have_no_commit() {
 
 #[test]
 fn checkout_of_cargo_has_the_commit_even_if_git_fails() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
     let (folder, commit) = repository();
     write(folder.path(), ".git/config", "[broken");
     assert_eq!(release(folder.path()).commit, None);
@@ -201,6 +212,9 @@ fn checkout_of_cargo_has_the_commit_even_if_git_fails() {
 
 #[test]
 fn variable_overrides_a_packaged_commit_which_overrides_git() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
     let (folder, _) = repository();
     let info = "{\n  \"git\": {\n    \"sha1\": \"0123abcd\",\n    \"dirty\": true\n  }\n}";
     write(folder.path(), ".cargo_vcs_info.json", info);

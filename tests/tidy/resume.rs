@@ -5,6 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
+
 use super::packaging::git;
 use super::root;
 
@@ -12,7 +15,7 @@ use super::root;
 const CHECK: &str =
     "#!/bin/sh\necho ${0##*/} >>target/ledger\n! grep -qsx ${0##*/} target/broken\n";
 
-fn write(folder: &Path, name: &str, text: &str) {
+pub(super) fn write(folder: &Path, name: &str, text: &str) {
     let path = folder.join(name);
     fs::create_dir_all(path.parent().expect("it is in a folder")).expect("a folder can be created");
     fs::write(&path, text).expect("the file can be written");
@@ -51,6 +54,9 @@ fn full(folder: &Path, steps: &[&str]) -> (bool, String, String) {
 
 #[test]
 fn full_tier_runs_only_the_steps_that_have_not_passed_on_this_commit() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
     let folder = repository();
     let folder = folder.path();
     let commit = git(folder, "rev-parse HEAD");
@@ -78,6 +84,9 @@ fn full_tier_runs_only_the_steps_that_have_not_passed_on_this_commit() {
 
 #[test]
 fn committed_record_holds_in_another_clone_until_the_product_changes() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
     let folder = repository();
     let folder = folder.path();
     let commit = git(folder, "rev-parse HEAD");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_model::{DurationMs, Epoch, WorkerId};
 use quorate_runtime::protocol::messages::FromWorker;
+use quorate_test_support::size::short_or_full;
 
 use super::fixture::*;
 use super::processes::{children, keeper_in};
@@ -88,24 +89,24 @@ async fn keeper_drops_the_registration_before_it_is_released() {
     stopping.await.unwrap();
 }
 
-/// 10,000 tasks leak no processes, no descriptors and no significant memory.
+/// Thousands of tasks leak no processes, no descriptors and no significant memory.
 #[tokio::test]
 async fn keeper_does_not_leak_resources() {
-    const STARTS: u64 = 10_000;
     const AT_ONCE: u64 = 4;
+    let starts = short_or_full(1_000, 10_000);
     let dir = tempfile::tempdir().unwrap();
     let mut keeper = start_keeper(&dir).await;
     grant_lease(&keeper, 10, sys::boottime().after(DurationMs(600_000))).await;
     let pid = keeper_in(dir.path());
     let mut before = None;
-    for key in 0..STARTS {
+    for key in 0..starts {
         spawn(&keeper, key, 10).await;
         if key < AT_ONCE {
             continue;
         }
         let KeeperEvent::Exited(exit) = note(&mut keeper).await else { panic!() };
         keeper.send(&KeeperRequest::Forget(vec![exit.key]), &[]).await.unwrap();
-        if key == STARTS / 10 {
+        if key == starts / 10 {
             before = Some(footprint(pid));
         }
     }

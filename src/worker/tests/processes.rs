@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use quorate_model::{Containment, DurationMs, Epoch, Json, Outcome, WorkerId};
 use quorate_runtime::output::retention::FixedLimits;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
-use quorate_test_support::gate::Gate;
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skip, skipped};
 use serde_json::json;
@@ -62,8 +61,6 @@ struct WorkerProcess {
     child: Child,
     /// An argument of every process of the task.
     token: String,
-    /// These tests measure deadlines, so only two run at a time, and never beside a heavy test.
-    _gate: Gate,
 }
 
 impl WorkerProcess {
@@ -92,7 +89,6 @@ impl WorkerProcess {
         count: usize,
         containment: Containment,
     ) -> Self {
-        let gate = Gate::one();
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("script"), script).unwrap();
         let program = this_program("tests::worker_subprocess");
@@ -104,7 +100,7 @@ impl WorkerProcess {
             command.uid(user).gid(user).current_dir(dir.path());
         }
         let child = command.stdout(Stdio::null()).spawn().unwrap();
-        let process = Self { dir, child, token, _gate: gate };
+        let process = Self { dir, child, token };
         let what = format!("its task runs in {}", containment.text());
         until(&what, || process.sleepers().len() == count).await;
         process

@@ -8,6 +8,8 @@ use quorate_model::{Containment, Json, Name, Outcome, SecretPlace, SecretSlot};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::{Preload, Project};
 use quorate_runtime::protocol::secret::{Secret, Secrets};
+use quorate_test_support::machine::Need;
+use quorate_test_support::skip::{lacks, skipped};
 use serde_json::json;
 
 use super::fixture::*;
@@ -98,6 +100,9 @@ fn project(start: &mut StartTask) -> &mut Project {
 
 #[tokio::test]
 async fn simultaneous_attempts_share_one_import_and_nothing_else() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("seen = []\nhere = os.path.dirname(__file__)").await;
     let script = "import glob, random
 me = os.environ['QUORATE_TASK']
@@ -121,6 +126,9 @@ assert sorted(glob.glob('/proc/[0-9]*')) == ['/proc/1', '/proc/2']";
 
 #[tokio::test]
 async fn fork_sees_and_reports_the_same_as_a_cold_start() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("print('loading')\nos.environ['OWN'] = os.getcwd()").await;
     let facts = "import atexit
 def show(*what): print(repr(what).replace(os.path.dirname(__file__), ''))
@@ -158,6 +166,9 @@ atexit.register(print, 'bye')";
 
 #[tokio::test]
 async fn warm_process_gets_no_secret_and_no_value_of_an_attempt() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("env = dict(os.environ)").await;
     let script = "assert [os.environ[it] for it in ('PASSWORD', 'DAY')] == ['hunter2', 'monday']";
     site.forked(script, |start| {
@@ -181,6 +192,9 @@ for first, last in re.findall(r'(\\w+)-(\\w+) rw', open('/proc/self/maps').read(
 
 #[tokio::test]
 async fn namespaces_environments_and_constants_have_their_own_processes() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("id = os.urandom(8).hex()").await;
     let changes: [fn(&mut StartTask); 5] = [
         |_| {},
@@ -203,6 +217,9 @@ async fn namespaces_environments_and_constants_have_their_own_processes() {
 
 #[tokio::test]
 async fn changed_code_is_imported_again_while_earlier_forks_go_on() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("sys.path.append(folder)\nfrom library import value").await;
     fs::write(site.harness.path("library.py"), "value = 1").unwrap();
     let waiting = site.task(
@@ -227,6 +244,9 @@ async fn changed_code_is_imported_again_while_earlier_forks_go_on() {
 
 #[tokio::test]
 async fn module_that_cannot_be_forked_starts_cold() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("").await;
     for (module, reason) in [
         ("import _thread\n_thread.start_new_thread(time.sleep, (99,))", "a thread"),
@@ -258,6 +278,9 @@ async fn module_that_cannot_be_forked_starts_cold() {
 
 #[tokio::test]
 async fn settings_that_a_fork_cannot_follow_start_cold() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let (_node, _harness, mut line) = Node::with_worker(LONG).await;
     let start = |index| preloading("csv", task(attempt(index), "import sys; sys.modules['csv']"));
     let (mut lasting, mut with_setup) = (start(1), start(2));
@@ -271,6 +294,9 @@ async fn settings_that_a_fork_cannot_follow_start_cold() {
 
 #[tokio::test]
 async fn stop_signals_and_then_kills_one_fork() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let (mut site, token) = (Site::new("").await, token());
     let rest = "signal.signal(15, lambda *_: print('asked'))\n\
                 open(heavy.folder + 'runs', 'w')\ntime.sleep(99)";
@@ -288,6 +314,9 @@ async fn stop_signals_and_then_kills_one_fork() {
 
 #[tokio::test]
 async fn stopping_the_first_attempt_restarts_the_import_for_the_others() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("while not os.path.exists(folder + 'gate'): time.sleep(0.01)").await;
     let (first, second) = (site.task(""), site.task(""));
     site.line.start(first).await;
@@ -304,6 +333,9 @@ async fn stopping_the_first_attempt_restarts_the_import_for_the_others() {
 #[tokio::test]
 #[ignore = "long"]
 async fn warm_processes_are_limited_and_exit_when_idle() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut site = Site::new("").await;
     for mode in 0..10 {
         site.forked("", |start| set(start, "MODE", &mode.to_string())).await;

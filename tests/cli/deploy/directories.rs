@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::Repo;
-use crate::gate::Gate;
 
 const TRUE: &str = "run: 'true'\n";
 
@@ -19,7 +18,6 @@ channels: {ops: {kind: log, every: 120s}}
 
 #[test]
 fn subdirectories_need_the_recursive_flag() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[
         ("top.yaml", TRUE),
         ("team/deep/inner.yaml", "run:    'true'\n"),
@@ -46,7 +44,6 @@ fn subdirectories_need_the_recursive_flag() {
 
 #[test]
 fn prune_never_deletes_a_workflow_whose_file_was_not_understood() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[("a.yaml", TRUE), ("sub/b.yaml", TRUE)]);
     repo.run("quorate apply -R .").exits(0);
     for broken in ["", "name: b\ntsaks: []\n", "<<<<<<< HEAD\nrun: [\n", COMPOSE.1] {
@@ -64,7 +61,6 @@ fn prune_never_deletes_a_workflow_whose_file_was_not_understood() {
 
 #[test]
 fn a_selector_limits_what_is_pruned() {
-    let _gate = Gate::light();
     let of = |team| format!("labels: {{team: {team}}}\n{TRUE}");
     let (ours, theirs) = (of("data"), of("web"));
     let files =
@@ -79,7 +75,6 @@ fn a_selector_limits_what_is_pruned() {
 
 #[test]
 fn two_files_cannot_define_one_workflow() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[("a/etl.yaml", TRUE), ("b/etl.yaml", TRUE)]);
     repo.run("quorate apply -R .").exits(1).prints_stderr("both define workflow etl");
     repo.run("quorate validate -R . --strict").exits(1).prints("also defines workflow `etl`");
@@ -88,7 +83,6 @@ fn two_files_cannot_define_one_workflow() {
 
 #[test]
 fn data_that_a_workflow_ships_is_not_a_workflow() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[
         ("etl.yaml", "files: [conf/]\nrun: 'true'\n"),
         ("conf/empty.json", "{}"),
@@ -102,7 +96,6 @@ fn data_that_a_workflow_ships_is_not_a_workflow() {
 
 #[test]
 fn one_command_sets_up_a_cluster() {
-    let _gate = Gate::light();
     let workflow = "schedule: {cron: '0 2 1 1 *', calendar: workdays}\nenvironment: tools\n\
         env: {REGION: '${{ vars.region }}'}\n\
         tasks: [{id: a, pool: warehouse, run: 'echo $REGION $MODE $EXTRA'}]\n";
@@ -129,7 +122,6 @@ fn one_command_sets_up_a_cluster() {
 
 #[test]
 fn the_diff_of_a_new_workflow_is_json_too() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[("etl.yaml", TRUE)]);
     let printed = repo.run("quorate diff etl.yaml -o json").exits(1).out;
     let change = &serde_json::from_str::<Value>(&printed).unwrap()["items"][0];

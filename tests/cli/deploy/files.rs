@@ -1,14 +1,12 @@
 //! Project files: what is shipped, and which version uses it.
 
 use super::Repo;
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 const ETL: (&str, &str) = ("etl/etl.yaml", "files: [scripts/]\nrun: ./scripts/job.sh\n");
 
 #[test]
 fn each_version_runs_its_own_files() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[ETL, ("etl/scripts/job.sh", "#!/bin/sh\necho first\n")]);
     repo.run("quorate apply etl --dry-run").exits(0).prints("v1       yes");
     assert!(!repo.run("quorate api /v1/bundles").exits(0).out.contains("\"id\""));
@@ -33,7 +31,6 @@ fn each_version_runs_its_own_files() {
 
 #[test]
 fn the_whole_directory_is_shipped_without_ignored_files() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[
         ("list.yaml", "files: .\nrun: find . -type f | LC_ALL=C sort | xargs\n"),
         (".git/HEAD", ""),
@@ -51,7 +48,6 @@ fn the_whole_directory_is_shipped_without_ignored_files() {
 
 #[test]
 fn entries_that_cannot_be_shipped_are_errors_at_their_position() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[("outside.txt", ""), ("etl/lib/a.py", "")]);
     std::os::unix::fs::symlink("../../outside.txt", repo.dir.join("etl/lib/link")).unwrap();
     for (entry, problem) in [
@@ -69,7 +65,6 @@ fn entries_that_cannot_be_shipped_are_errors_at_their_position() {
 
 #[test]
 fn a_project_over_the_limit_names_its_largest_files_and_changes_nothing() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start_in(&mut user, &[], &[("QUORATE_BUNDLE_MAX_SIZE", "1Mi")]);
     let dump = "x".repeat(2 << 20);
@@ -83,7 +78,6 @@ fn a_project_over_the_limit_names_its_largest_files_and_changes_nothing() {
 
 #[test]
 fn validate_warns_about_a_script_that_is_not_shipped() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[("w.yaml", "run: ./job.sh\n"), ("job.sh", "#!/bin/sh\n")]);
     repo.run("quorate validate w.yaml").exits(0).prints("`job.sh` is not in `files`");
     repo.run("quorate validate w.yaml --strict").exits(1).prints("1 error");
@@ -94,7 +88,6 @@ fn validate_warns_about_a_script_that_is_not_shipped() {
 
 #[test]
 fn validate_warns_about_credentials() {
-    let _gate = Gate::light();
     let key =
         format!("-----BEGIN {0}-----\n{1}\n-----END {0}-----\n", "PRIVATE KEY", "A".repeat(64));
     let workflow = ("w.yaml", "files: .\nrun: 'true'\n");
@@ -106,7 +99,6 @@ fn validate_warns_about_credentials() {
 
 #[test]
 fn a_new_project_is_valid_and_runs() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[("taken/.quorateignore", "mine")]);
     repo.run("quorate init --project sales").exits(0).prints_stderr("sales/sales.quorate.yaml");
     repo.run("quorate validate -R --strict sales").exits(0).prints("project file, 1 setting");

@@ -1,7 +1,6 @@
 //! `apply` names the settings and grants that its workflows lack.
 
 use super::Repo;
-use crate::gate::Gate;
 
 const NEEDY: &str = "edition: 2
 params: {stage: dev}
@@ -22,7 +21,6 @@ connections:
 
 #[test]
 fn apply_names_each_missing_setting_until_it_is_stored_or_shared() {
-    let _gate = Gate::light();
     let files = ["a.quorate.yaml", "b.quorate.yaml"].map(|name| (name, NEEDY));
     let repo = Repo::with_server(&files);
     repo.write("quorate.project.yaml", PROJECT);
@@ -50,7 +48,6 @@ fn apply_names_each_missing_setting_until_it_is_stored_or_shared() {
 
 #[test]
 fn apply_names_all_missing_grants_before_any_change() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[
         ("a.quorate.yaml", "tasks: [{id: a, workflow: 'sales::load'}]"),
         ("b.quorate.yaml", "triggers: {workflow: 'sales::orders'}\nrun: 'true'"),

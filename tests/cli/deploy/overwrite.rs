@@ -6,7 +6,6 @@ use std::process::Stdio;
 use quorate_test_support::skip::{missing, skipped};
 
 use super::Repo;
-use crate::gate::Gate;
 use crate::user::{Ran, Running};
 
 const SALES: [(&str, &str); 2] = [
@@ -33,7 +32,6 @@ fn on_terminal(repo: &Repo, words: &str, answer: &str) -> Option<Ran> {
 
 #[test]
 fn submit_stores_nothing_with_no_save_and_warns_without_it() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&SALES);
     repo.run("quorate apply sales.yaml").exits(0);
     let tried = repo.run("quorate submit draft.yaml --no-save --watch").exits(0).prints("new");
@@ -47,7 +45,6 @@ fn submit_stores_nothing_with_no_save_and_warns_without_it() {
 
 #[test]
 fn submit_asks_on_a_terminal() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&SALES);
     repo.run("quorate apply sales.yaml").exits(0);
     let Some(declined) = on_terminal(&repo, "submit draft.yaml", "n\n") else { return skipped() };
@@ -59,7 +56,6 @@ fn submit_asks_on_a_terminal() {
 
 #[test]
 fn a_large_upload_shows_progress_only_on_a_terminal() {
-    let _gate = Gate::light();
     let dump = "x".repeat(8 << 20);
     let repo = Repo::with_server(&[("w.yaml", "files: .\nrun: 'true'\n"), ("dump.csv", &dump)]);
     let piped = repo.run("quorate apply .").exits(0);
@@ -71,7 +67,6 @@ fn a_large_upload_shows_progress_only_on_a_terminal() {
 
 #[test]
 fn deleting_a_workflow_names_those_that_need_it() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[
         ("child.yaml", "run: 'true'\n"),
         ("parent.yaml", "tasks: [{id: a, workflow: child}]\n"),
@@ -89,7 +84,6 @@ fn deleting_a_workflow_names_those_that_need_it() {
 
 #[test]
 fn schedule_commands_take_a_workflow_with_one_schedule() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&SALES);
     repo.run("quorate apply sales.yaml").exits(0);
     repo.run("quorate schedule pause sales").exits(0).prints("sales:nightly");

@@ -1,11 +1,9 @@
 //! `--params-file` and `--env-file`.
 
 use super::Repo;
-use crate::gate::Gate;
 
 #[test]
 fn parameters_come_from_files_and_flags_override_them() {
-    let _gate = Gate::light();
     let workflow = "params: {release: {type: string}, rows: {type: int}}\n\
         env: {A: '${{ params.release }}', B: '${{ params.rows + 1 }}'}\nrun: echo $A $B\n";
     let repo = Repo::with_server(&[
@@ -27,7 +25,6 @@ fn parameters_come_from_files_and_flags_override_them() {
 
 #[test]
 fn a_local_run_takes_its_environment_and_secrets_from_a_file() {
-    let _gate = Gate::light();
     let workflow = "env: {OWN: workflow, KEY: '${{ secrets.API_KEY }}', R: '${{ vars.REGION }}'}\n\
         run: echo \"$GREETING, $OWN, ${#KEY}, $R\"\n";
     let env = "\u{feff}# local\r\nexport GREETING=\"good day\" # quoted\r\nOWN=file\r\n\
@@ -40,7 +37,6 @@ fn a_local_run_takes_its_environment_and_secrets_from_a_file() {
 
 #[test]
 fn submit_sends_only_the_variables_that_the_workflow_uses() {
-    let _gate = Gate::light();
     let workflow = "env: {A: '${{ vars.REGION }}', B: \"${{ vars['TIER'] }}\"}\nrun: echo $A $B\n";
     let repo =
         Repo::with_server(&[("w.yaml", workflow), (".env", "REGION=eu\nTIER=1\nKEY=hunter2")]);

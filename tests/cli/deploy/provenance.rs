@@ -8,7 +8,6 @@ use quorate_test_support::skip::{lacks, skipped};
 use serde_json::{Value, json};
 
 use super::Repo;
-use crate::gate::Gate;
 
 fn git(repo: &Repo, words: &str) -> String {
     let mut git = repo.user.program("git");
@@ -48,7 +47,6 @@ fn version_records_the_commit_that_has_its_files() {
     if lacks(Need::Program("git")) {
         return skipped();
     }
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[
         ("etl.quorate.yaml", "files: [lib]\nrun: sh lib/a.sh"),
         ("lib/a.sh", "echo 1"),
@@ -82,7 +80,6 @@ fn version_records_the_commit_that_has_its_files() {
 
 #[test]
 fn console_shows_the_changed_lines_of_scripts_as_text() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[]);
     for word in ["old", "<new>"] {
         repo.write("etl.quorate.yaml", &format!("files: [lib]\nrun: |\n  date\n  # run {word}\n"));

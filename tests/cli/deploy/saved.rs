@@ -7,7 +7,6 @@ use std::process::Stdio;
 use quorate_test_support::skip::missing;
 
 use super::Repo;
-use crate::gate::Gate;
 use crate::user::{Ran, Running, Server, User, until};
 
 const TRUE: &str = "run: 'true'\n";
@@ -36,7 +35,6 @@ impl Repo {
 
 #[test]
 fn a_workflow_is_the_same_in_every_encoding() {
-    let _gate = Gate::light();
     let clean = "name: Daily_ETL\n# Nightly.\nrun: |\n  echo café\n  echo done\n";
     let repo = Repo::with_server(&[("etl.yaml", clean)]);
     repo.run("quorate apply etl.yaml").exits(0);
@@ -74,7 +72,6 @@ fn a_legacy_encoding_is_reported_with_its_line_and_never_rewritten() {
 
 #[test]
 fn a_value_from_a_file_has_no_line_end() {
-    let _gate = Gate::light();
     let workflow = "params: {day: '2026-01-01', limit: 1}\nsecrets: [KEY]\n\
         env: {V: '${{ params.day }}/${{ params.limit }}/${{ vars.region }}'}\n\
         run: echo \"<$V> ${#KEY}\"\n";
@@ -99,7 +96,6 @@ fn a_value_from_a_file_has_no_line_end() {
 
 #[test]
 fn an_environment_is_read_from_files() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[("bad.env", "A=1\noops\n")]);
     repo.save("prod.env", &marked("# Production\nA=1\nexport B='two words'\n"));
     repo.save("setup.sh", &utf16("C=3\nD=4\n"));
@@ -123,7 +119,6 @@ fn a_parameter_file_with_pasted_text_is_refused() {
 
 #[test]
 fn holidays_are_read_from_lists_and_spreadsheets() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[]);
     let table = "date,name\n2026-12-24,Christmas Eve\n2026-12-31,New Year's Eve\n";
     let expected = "shift skip\nexclude 2026-12-24\nexclude 2026-12-31\n";
@@ -155,7 +150,6 @@ fn holidays_are_read_from_lists_and_spreadsheets() {
 
 #[test]
 fn the_client_and_the_server_decode_an_sql_file_alike() {
-    let _gate = Gate::light();
     let workflow = "secrets: [DB]\ntasks: [{id: a, sql: {connection: DB, file: a.sql}}]\n";
     let repo = Repo::with_server(&[("w.yaml", workflow)]);
     repo.save("a.sql", &utf16("-- first\nselect 'café';\n"));
@@ -167,7 +161,6 @@ fn the_client_and_the_server_decode_an_sql_file_alike() {
 
 #[test]
 fn configuration_key_and_token_files_may_come_from_windows() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let home = user.home.path().to_owned();
     let keys = home.join("secret.key");
@@ -184,7 +177,10 @@ fn configuration_key_and_token_files_may_come_from_windows() {
 
     fs::write(&config, utf16(&settings)).unwrap();
     let mut command = user.command(&line);
-    command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(fs::File::create(&printed).unwrap());
+    command
+        .stdin(Stdio::null())
+        .stderr(user.log.stream())
+        .stdout(fs::File::create(&printed).unwrap());
     let _server = Server { child: command.spawn().unwrap(), url: String::new() };
     let (url, token) = until("the server listens", || {
         let text = fs::read_to_string(&printed).ok()?;
@@ -206,7 +202,6 @@ fn configuration_key_and_token_files_may_come_from_windows() {
 
 #[test]
 fn a_sensor_matches_directories_classes_and_links() {
-    let _gate = Gate::light();
     let repo = Repo::new(&[("in/2026-01/a.csv", "")]);
     std::os::unix::fs::symlink("2026-01", repo.dir.join("in/current")).unwrap();
     let dir = repo.dir.join("in").display().to_string();
@@ -220,7 +215,6 @@ fn a_sensor_matches_directories_classes_and_links() {
 
 #[test]
 fn an_unreadable_subdirectory_blocks_pruning() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[("a.yaml", TRUE), ("team/locked/b.yaml", TRUE)]);
     repo.run("quorate apply -R .").exits(0);
     let locked = repo.dir.join("team/locked");

@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::Repo;
-use crate::gate::Gate;
 use crate::user::{Ran, Server, User, until};
 
 /// More than one batch.
@@ -97,7 +96,6 @@ fn sources_in(requests: &Requests) -> usize {
 
 #[test]
 fn apply_sends_only_the_changed_files_in_a_few_requests() {
-    let _gate = Gate::light();
     let repo = Repo::site(WORKFLOWS);
     repo.run("quorate apply .").exits(0);
     repo.write("lib/a.txt", "second");
@@ -119,7 +117,6 @@ fn apply_sends_only_the_changed_files_in_a_few_requests() {
 
 #[test]
 fn older_server_and_lost_response_each_give_one_new_version() {
-    let _gate = Gate::light();
     let repo = Repo::site(3);
     repo.run("quorate apply .").exits(0);
     for (version, route) in [(2, Route::Unknown), (3, Route::ResponseLost)] {
@@ -133,7 +130,6 @@ fn older_server_and_lost_response_each_give_one_new_version() {
 
 #[test]
 fn changed_template_takes_effect_in_an_unchanged_workflow_file() {
-    let _gate = Gate::light();
     let repo = Repo::with_server(&[("w.yaml", "tasks: [{id: a, uses: greet}]\n")]);
     for word in ["first", "second"] {
         repo.write("templates/greet.yaml", &format!("kind: template\nrun: echo {word} greeting\n"));
@@ -144,7 +140,6 @@ fn changed_template_takes_effect_in_an_unchanged_workflow_file() {
 
 #[test]
 fn rejected_workflow_stops_its_batch_and_the_prune_and_the_next_apply_finishes() {
-    let _gate = Gate::light();
     let repo = Repo::site(WORKFLOWS + 1);
     repo.run("quorate apply .").exits(0);
     repo.write("lib/a.txt", "second");
@@ -164,7 +159,6 @@ fn rejected_workflow_stops_its_batch_and_the_prune_and_the_next_apply_finishes()
 
 #[test]
 fn batch_does_not_exceed_the_cap_on_workflows() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--max-workflows", "2"]);
     let files = ["a.yaml", "b.yaml", "c.yaml", "d.yaml"].map(|name| (name, "run: 'true'"));
@@ -180,7 +174,6 @@ fn bytes_in(folder: &Path) -> u64 {
 
 #[test]
 fn old_versions_share_their_files_on_disk_and_still_run() {
-    let _gate = Gate::light();
     let repo = Repo::site(1);
     for version in 1..=8 {
         repo.write("lib/a.txt", &version.to_string());

@@ -1,11 +1,9 @@
 //! Values reach a task exactly as they were given, or the task fails.
 
 use super::Repo;
-use crate::gate::Gate;
 
 #[test]
 fn parameters_variables_and_items_arrive_as_written() {
-    let _gate = Gate::light();
     let workflow = r#"
 params: {day: 01, go: 1.9, versions: [1], rate: 0.10}
 vars: {office: 0042}
@@ -31,7 +29,6 @@ tasks:
 
 #[test]
 fn digits_survive_outputs_sub_workflows_reruns_and_the_api() {
-    let _gate = Gate::light();
     let id = "123456789012345678901234";
     let parent = r#"
 params: {day: 1, ids: [1]}
@@ -61,7 +58,6 @@ tasks:
 
 #[test]
 fn a_secret_in_an_output_fails_the_task_instead_of_changing_the_value() {
-    let _gate = Gate::light();
     let workflow = r#"
 secrets: [TIER]
 tasks:

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::{Gate, Server, User};
+use crate::{Server, User};
 
 const TESTDATA: &str = "api/import/testdata";
 
@@ -85,7 +85,6 @@ fn an_imported_file_includes_nothing_from_outside_its_folder() {
 
 #[test]
 fn imported_cron_job_keeps_its_shell_folder_input_and_password() {
-    let _gate = Gate::light();
     let user = User::new();
     let (home, out) = (within(&user, ""), within(&user, "out"));
     let crontab = format!(
@@ -106,7 +105,6 @@ fn imported_cron_job_keeps_its_shell_folder_input_and_password() {
 
 #[test]
 fn imported_schedule_stays_paused_until_it_is_resumed() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let out = within(&user, "out");

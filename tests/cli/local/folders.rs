@@ -1,7 +1,6 @@
 //! Files from above the workflow's folder.
 
 use super::Checkout;
-use crate::gate::Gate;
 use crate::user::Server;
 
 const WORKFLOW: &str = r#"
@@ -21,7 +20,7 @@ tasks:
 
 #[test]
 fn a_workflow_ships_any_folder_below_the_project_file() {
-    let (_gate, file) = (Gate::light(), "flows/daily/w.yaml");
+    let file = "flows/daily/w.yaml";
     let mut it = Checkout::new(&[
         (file, WORKFLOW),
         ("flows/daily/own.txt", "own\n"),
@@ -48,7 +47,6 @@ fn a_workflow_ships_any_folder_below_the_project_file() {
 #[cfg(feature = "sql")]
 #[test]
 fn sql_and_copy_tasks_read_shared_files() {
-    let _gate = Gate::light();
     let text = r#"
 files: [../lib]
 params: {name: in.csv}

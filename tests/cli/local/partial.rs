@@ -3,7 +3,6 @@
 use std::fs;
 
 use super::Checkout;
-use crate::gate::Gate;
 use crate::user::Server;
 
 const CHAIN: &str = r#"
@@ -37,7 +36,7 @@ fn chain() -> Checkout {
 
 #[test]
 fn selected_tasks_get_the_results_and_date_of_earlier_runs() {
-    let (_gate, it) = (Gate::light(), chain());
+    let it = chain();
     it.refuses("run w.yaml --only c", "b has no saved result");
     it.runs("run w.yaml --until get-rows --logical-time 2026-01-05", &["a"]);
     it.runs("run w.yaml --from b", &["b", C]).prints_stderr("hooks do not run");
@@ -53,7 +52,7 @@ fn selected_tasks_get_the_results_and_date_of_earlier_runs() {
 
 #[test]
 fn stale_results_are_refused_before_any_task_starts() {
-    let (_gate, it) = (Gate::light(), chain());
+    let it = chain();
     it.runs("run w.yaml --logical-time 2026-01-05", &["a", "b", C, "hook"]);
     it.refuses("run w.yaml --only c --logical-time 2026-01-06", "ran for the logical date");
     it.refuses("run w.yaml --only c -p region=us", r#"params.region = "eu", not "us""#);
@@ -71,7 +70,7 @@ fn stale_results_are_refused_before_any_task_starts() {
 
 #[test]
 fn replaced_artifacts_are_removed_and_damaged_ones_refused() {
-    let (_gate, it) = (Gate::light(), chain());
+    let it = chain();
     it.runs("run w.yaml --only get-rows", &["a"]);
     it.runs("run w.yaml --only get-rows", &["a"]);
     let list = |dir| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
@@ -109,7 +108,6 @@ const JOINED: &str = "y hi x y g";
 
 #[test]
 fn loops_sub_workflows_and_switches_are_reused() {
-    let _gate = Gate::light();
     let it = Checkout::new(&[("w.yaml", NESTED), ("other.yaml", CHILD)]);
     it.runs("run w.yaml --until join", &[JOINED]);
     it.refuses("run w.yaml --from join", "pick has no saved result");
@@ -123,7 +121,6 @@ fn loops_sub_workflows_and_switches_are_reused() {
 
 #[test]
 fn a_cluster_run_supplies_results_and_parameters() {
-    let _gate = Gate::light();
     let mut it = Checkout::new(&[("w.yaml", NESTED), ("other.yaml", CHILD)]);
     let server = Server::start(&mut it.user);
     it.runs("submit other.yaml --wait", &[]);
@@ -143,7 +140,6 @@ fn a_cluster_run_supplies_results_and_parameters() {
 
 #[test]
 fn skipped_waits_keep_the_order_of_tasks() {
-    let _gate = Gate::light();
     let text = "
 order: sequential
 tasks:
@@ -160,7 +156,6 @@ tasks:
 
 #[test]
 fn a_local_run_fires_no_schedule_and_finishes_detached_children() {
-    let _gate = Gate::light();
     let parent = "schedule: '@every 1s'\ntasks: [{id: a, workflow: {name: child, wait: false}}]";
     let child = "schedule: '@every 1s'\nrun: echo begun >> LEDGER; sleep 2; echo done >> LEDGER";
     let it = Checkout::new(&[("w.yaml", parent), ("child.yaml", child)]);
@@ -169,7 +164,6 @@ fn a_local_run_fires_no_schedule_and_finishes_detached_children() {
 
 #[test]
 fn a_failure_handler_gets_the_saved_failure() {
-    let _gate = Gate::light();
     let text = "
 tasks:
   - {id: a, run: exit 7}

@@ -6,7 +6,6 @@ use std::process::Command;
 use quorate_test_support::skip::{missing, skipped};
 
 use super::Checkout;
-use crate::gate::Gate;
 
 fn python() -> Option<()> {
     let works = Command::new("python3").arg("-V").output().is_ok_and(|it| it.status.success());
@@ -16,7 +15,6 @@ fn python() -> Option<()> {
 #[test]
 fn inline_python_imports_shipped_modules_and_inputs() {
     let Some(()) = python() else { return skipped() };
-    let _gate = Gate::light();
     let text = r#"
 files: [., ../lib]
 tasks:
@@ -63,7 +61,6 @@ fn locked_versions_are_installed_once_for_all_local_runs() {
     let Some(uv) = python().and(uv).or_else(|| missing("uv in QUORATE_TEST_UV")) else {
         return skipped();
     };
-    let _gate = Gate::light();
     let text = format!(
         "files: [../src]\npath: [{}]\npython: {{requirements: ../pyproject.toml}}\n\
          run: python -c 'import pin, own; print(pin.V, own.V)' >> LEDGER",
@@ -127,7 +124,6 @@ def sums(top: int = 300000, title: str = "a") -> None:
 #[test]
 fn python_functions_get_small_and_large_saved_values() {
     let Some(()) = python() else { return skipped() };
-    let _gate = Gate::light();
     let it = Checkout::new(&[("sums.quorate.py", FUNCTIONS)]);
     it.runs("run sums.quorate.py", &["a [1, 300000]"]);
     it.edit("sums.quorate.py", "len(value)", "len(value) + 1");

@@ -1,11 +1,9 @@
 //! The set-up of a team: members, contexts, shared settings and grants.
 
 use super::{Site, hinted};
-use crate::gate::Gate;
 
 #[test]
 fn user_without_a_default_role_manages_a_team() {
-    let _gate = Gate::light();
     let site = Site::new(&["sales"]);
     let person = |words: &str| site.run(&[("QUORATE_ADDR", "")], words);
     let login = |flags: &str| person(&format!("login {} --user {flags}", site.user.address));
@@ -40,7 +38,6 @@ fn user_without_a_default_role_manages_a_team() {
 
 #[test]
 fn team_uses_only_what_is_shared_or_granted() {
-    let _gate = Gate::light();
     let site = Site::new(&["sales", "hr"]);
     let token = site.token("author", "sales");
     let team = |words: &str| site.with_token(&token, &format!("{words} --namespace sales"));

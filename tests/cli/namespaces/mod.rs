@@ -40,7 +40,7 @@ impl Site {
         let printed = folder.with_extension("out");
         let mut command = self.user.command("quorate server --listen 127.0.0.1:0 --slots 8 --data");
         command.arg(&folder).arg("--secret-keys").arg(folder.with_file_name("keys"));
-        command.stdin(Stdio::null()).stderr(Stdio::null());
+        command.stdin(Stdio::null()).stderr(self.user.log.stream());
         let child = command.stdout(fs::File::create(&printed).unwrap()).spawn().unwrap();
         self.server = Some(Server { child, url: String::new() });
         self.user.address = until("the server listens", || {

@@ -3,12 +3,10 @@
 use quorate_test_support::site::{Site as Receiver, ok};
 
 use super::Site;
-use crate::gate::Gate;
 use crate::user::{Running, Server, User, until};
 
 #[test]
 fn offboarding_revokes_everything_that_a_person_has() {
-    let _gate = Gate::light();
     let site = Site::new(&["sales"]);
     site.admin("user create ann --role none").exits(0);
     for member in ["user:ann", "ldap:ANN", "ldap:bob"] {
@@ -39,7 +37,6 @@ fn offboarding_revokes_everything_that_a_person_has() {
 
 #[test]
 fn monitoring_token_reads_a_later_namespace_and_changes_nothing() {
-    let _gate = Gate::light();
     let site = Site::new(&[]);
     site.admin("token create all --role author --all-namespaces").exits(1);
     let token = site.admin("token create all --role viewer --all-namespaces").exits(0).word();
@@ -59,7 +56,6 @@ fn monitoring_token_reads_a_later_namespace_and_changes_nothing() {
 
 #[test]
 fn confined_namespace_waits_and_a_restore_resumes_only_its_own_pauses() {
-    let _gate = Gate::light();
     let mut site = Site::new(&["sales"]);
     site.write("job.yaml", "run: RECORD job");
     site.admin("namespace set sales --workers reserved").exits(0).prints_stderr("no live worker");
@@ -86,7 +82,6 @@ fn confined_namespace_waits_and_a_restore_resumes_only_its_own_pauses() {
 
 #[test]
 fn worker_named_like_an_id_is_refused_and_its_loss_reaches_a_namespace() {
-    let _gate = Gate::light();
     let (mut user, pager) = (User::new(), Receiver::start(|_| ok("")));
     let server = Server::start_with(&mut user, &["--http-allow", "127.0.0.0/8", "--lease", "3s"]);
     let own = until("the server's worker joins", || {

@@ -7,7 +7,6 @@ use quorate_test_support::http::Request;
 use serde_json::{Value, json};
 
 use super::Site;
-use crate::gate::Gate;
 use crate::user::until;
 
 /// Names the test's ways for each origin. A new origin does not compile until it has some.
@@ -125,7 +124,6 @@ fn attack(
 
 #[test]
 fn no_way_to_start_a_run_passes_a_safeguard() {
-    let _gate = Gate::light();
     let site = Site::new(&["sales"]);
     let tokens = [site.token("operator", "default"), site.token("author", "sales")];
     site.admin("secret set KEY").exits(0);
@@ -153,7 +151,6 @@ fn no_way_to_start_a_run_passes_a_safeguard() {
 
 #[test]
 fn trigger_passes_no_outside_value_to_a_script_if_the_cluster_refuses_injection() {
-    let _gate = Gate::light();
     let site = Site::new(&[]);
     site.write("up.yaml", "params: {v: safe}\nrun: 'true'");
     for (name, value) in [("pasting", "${{ event.params.v }}"), ("fixed", "constant")] {

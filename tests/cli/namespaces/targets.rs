@@ -1,7 +1,6 @@
 //! `namespace` and `targets` in the project file.
 
 use super::{Site, hinted};
-use crate::gate::Gate;
 
 const PROJECT: &str = "quorate.project.yaml";
 
@@ -18,7 +17,6 @@ const LOAD: &str =
 
 #[test]
 fn contradicting_choices_deploy_nothing() {
-    let _gate = Gate::light();
     let site = Site::new(&["dev", "prod", "ann"]);
     let in_dev = [("QUORATE_TOKEN", &*site.admin_token), ("QUORATE_NAMESPACE", "dev")];
     let stored = || site.admin("ls workflows -q --namespace *").exits(0).out;
@@ -62,7 +60,6 @@ fn contradicting_choices_deploy_nothing() {
 
 #[test]
 fn each_target_has_its_own_variables_and_prunes_only_its_namespace() {
-    let _gate = Gate::light();
     let site = Site::new(&["dev", "prod"]);
     site.write("old.yaml", "run: 'true'");
     for namespace in ["default", "dev", "prod"] {
@@ -97,7 +94,6 @@ fn each_target_has_its_own_variables_and_prunes_only_its_namespace() {
 
 #[test]
 fn nothing_starts_by_itself_while_schedules_are_off() {
-    let _gate = Gate::light();
     let site = Site::new(&["dev", "prod"]);
     let tick = |word: &str| format!("schedule: {{every: 1s}}\nrun: RECORD {word}");
     site.write(PROJECT, TARGETS);
@@ -137,7 +133,6 @@ fn nothing_starts_by_itself_while_schedules_are_off() {
 
 #[test]
 fn target_replaces_a_connection_of_the_project() {
-    let _gate = Gate::light();
     let site = Site::new(&["dev", "prod"]);
     let project = "namespace: prod\nconnections: {db: 'sqlite://SHARED/prod.db'}\n\
                    targets: {dev: {namespace: dev, connections: {db: 'sqlite://SHARED/dev.db'}}}";

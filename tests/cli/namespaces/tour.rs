@@ -4,7 +4,6 @@
 use std::fs;
 
 use super::{Site, hinted};
-use crate::gate::Gate;
 use crate::user::Ran;
 
 const SETTINGS: &str = "\
@@ -128,7 +127,7 @@ impl Team {
         self.run("describe @last").exits(0).prints("销售::shops");
         site.touch("open");
         self.unselected(hinted(&failed.err)).exits(0);
-        crate::until("the approval", || {
+        crate::user::until("the approval", || {
             (self.run("approve @last sign").code == Some(0)).then_some(())
         });
         self.run("wait @last").exits(0);
@@ -208,7 +207,6 @@ impl Team {
 }
 
 fn tour(has_full_names: bool) {
-    let _gate = Gate::light();
     let mut team = Team::deploy(has_full_names);
     team.backfill_and_repair();
     team.rerun_and_cancel();

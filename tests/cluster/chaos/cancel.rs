@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::harness::client::{Client, log_index};
-use crate::harness::{Cluster, LONG_LEASE, Options, Request, SOON};
+use crate::harness::{Cluster, Options, Request, SOON};
 use crate::judge::{Access, AccessResult};
 
 /// Cancels a run through any node, and gives up after `limit`.
@@ -33,7 +33,7 @@ fn only_the_entry_that_cancelled_the_run_is_recorded() {
       . \"$PROOF/ledger.sh\"
       trap '' TERM; began; work_until go; ended
 ";
-    let cluster = Cluster::start(1, &Options { lease: LONG_LEASE, ..Options::default() });
+    let cluster = Cluster::start(1, &Options::default());
     let node = cluster.nodes[0].address();
     let cancel_through = |client: &Client| {
         let run = cluster.client.submit(IGNORES_SIGTERM);

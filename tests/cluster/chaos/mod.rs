@@ -31,7 +31,7 @@ use crate::harness::network::Network;
 use crate::harness::node::Process;
 use crate::harness::seed::Seed;
 use crate::harness::wait::within;
-use crate::harness::{Cluster, Gate, Options, Request, short_or_long, skip};
+use crate::harness::{Cluster, Options, Request, short_or_long, skip};
 use crate::judge::{ALONE, Coverage, History, Mark, ScheduleHistory, Verdict, judge};
 use crate::load::StopOnDrop;
 use crate::verify::{VerifyResults, verify};
@@ -123,9 +123,9 @@ impl Testbed {
         if has_snapshots {
             env.push(("QUORATE_SNAPSHOT_AFTER".to_owned(), SNAPSHOT_AFTER.to_owned()));
         }
-        let options = Options { slots: 4, homes, env, ..Options::default() };
-        let (gate, network) = (Gate::alone(), Some(network));
-        let mut cluster = Cluster::start_nodes(gate, folder(), network, NODES, &options);
+        let options = Options { slots: 4, homes, env, ..Options::with_short_lease() };
+        let network = Some(network);
+        let mut cluster = Cluster::start_nodes(folder(), network, NODES, &options);
         for worker in 0..WORKERS {
             cluster.start_worker(&format!("w{worker}"), &["--slots", "4"]);
         }

@@ -15,14 +15,14 @@ use quorate_wire::encoding::percent_encode;
 use serde_json::{Value, json};
 
 use crate::harness::cluster::folder;
-use crate::harness::{Cluster, Gate, LONG_LEASE, Options, Request, Response, SOON, until};
+use crate::harness::{Cluster, Options, Request, Response, SOON, until};
 
 const START: &str = "executors/start-process-instance";
 
 fn options(version: &str) -> Options {
     let env = [("API", version), ("TIMEZONE", "Asia/Shanghai")];
     let env = env.map(|(key, value)| (format!("QUORATE_DOLPHINSCHEDULER_{key}"), value.to_owned()));
-    Options { env: env.into(), lease: LONG_LEASE, ..Options::default() }
+    Options { env: env.into(), ..Options::default() }
 }
 
 /// Returns the path of a new key file for secrets.
@@ -42,7 +42,7 @@ fn site_of(version: &str) -> (Cluster, Project, Ledger) {
     options.env.push(("QUORATE_SECRET_KEYS".to_owned(), new_keys(folder.path())));
     // The ledger is in the worker's temporary folder.
     options.env.push(("QUORATE_TRUSTED_NAMESPACES".to_owned(), "sales".to_owned()));
-    let cluster = Cluster::start_in(Gate::light(), folder, 1, &options);
+    let cluster = Cluster::start_in(folder, 1, &options);
     let project = Project::create(cluster.nodes[0].address(), "", "sales");
     let ledger = Ledger(cluster.folder().to_owned());
     (cluster, project, ledger)

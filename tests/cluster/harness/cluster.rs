@@ -8,7 +8,6 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::Gate;
 use super::client::{Client, SOON};
 use super::http::{Request, Response};
 use super::ledger::Ledger;
@@ -45,13 +44,18 @@ pub(crate) struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        let (lease, election_timeout) = ("2s", "300ms");
+        let (lease, election_timeout) = (LONG_LEASE, "300ms");
         let (homes, env) = (Vec::new(), Vec::new());
         Self { lease, election_timeout, slots: 8, workers: true, homes, env }
     }
 }
 
 impl Options {
+    /// For tests in which a worker's lease must expire.
+    pub(crate) fn with_short_lease() -> Self {
+        Self { lease: "2s", ..Self::default() }
+    }
+
     fn flags(&self) -> Vec<String> {
         let slots = self.slots.to_string();
         let mut flags = vec!["--lease", self.lease, "--election-timeout", self.election_timeout];
@@ -78,33 +82,30 @@ pub(crate) struct Cluster {
     pub(crate) network: Option<Network>,
     env: Vec<(String, String)>,
     folder: TempDir,
-    _gate: Gate,
 }
 
 impl Cluster {
     /// Starts `count` nodes on loopback and waits until all of them are voters.
     #[track_caller]
     pub(crate) fn start(count: usize, options: &Options) -> Self {
-        let gate = if count == 1 { Gate::light() } else { Gate::one() };
-        Self::start_in(gate, folder(), count, options)
+        Self::start_in(folder(), count, options)
     }
 
-    /// Like [`Self::start`], with the given gate and directory.
+    /// Like [`Self::start`], in the given directory.
     #[track_caller]
-    pub(crate) fn start_in(gate: Gate, folder: TempDir, count: usize, options: &Options) -> Self {
-        Self::start_nodes(gate, folder, None, count, options)
+    pub(crate) fn start_in(folder: TempDir, count: usize, options: &Options) -> Self {
+        Self::start_nodes(folder, None, count, options)
     }
 
     /// Starts a node on each of the first `count` hosts of a network.
     #[track_caller]
     pub(crate) fn start_on(network: Network, count: usize, options: &Options) -> Self {
-        Self::start_nodes(Gate::one(), folder(), Some(network), count, options)
+        Self::start_nodes(folder(), Some(network), count, options)
     }
 
     /// Starts a node on each of the first `count` hosts of a network, if there is one.
     #[track_caller]
     pub(crate) fn start_nodes(
-        gate: Gate,
         folder: TempDir,
         network: Option<Network>,
         count: usize,
@@ -114,8 +115,7 @@ impl Cluster {
         let client = Client::new(Vec::new(), ledger.folder().to_owned());
         let (nodes, workers) = (Vec::new(), Vec::new());
         let env = options.env.clone();
-        let mut cluster =
-            Self { nodes, workers, ledger, client, network, env, folder, _gate: gate };
+        let mut cluster = Self { nodes, workers, ledger, client, network, env, folder };
         for position in 0..count {
             let setup = cluster.setup(position, options);
             let node = Process::start(setup);

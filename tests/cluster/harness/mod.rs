@@ -19,7 +19,6 @@ pub(crate) mod wait;
 pub(crate) use client::SOON;
 pub(crate) use cluster::{Cluster, LONG_LEASE, Options};
 pub(crate) use http::{NoResponse, Request, Response};
-pub(crate) use quorate_test_support::gate::Gate;
 pub(crate) use quorate_test_support::http;
 pub(crate) use quorate_test_support::skip::{skip, skipped};
 pub(crate) use wait::{until, within};

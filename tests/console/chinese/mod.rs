@@ -12,7 +12,6 @@ use serde_json::json;
 
 use crate::accessibility::{IS_READY, NOT_PAGES};
 use crate::browser::{Browser, ENTER};
-use crate::gate::Gate;
 use crate::setup;
 use crate::user::{Running, Server, User, until};
 
@@ -155,9 +154,8 @@ fn pages(route: &str, [failed, active, queued]: &[String; 3]) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "long"]
 fn no_page_has_an_untranslated_label() {
-    let Some((_gate, browser, user, server)) = setup() else { return skipped() };
+    let Some((browser, user, server)) = setup() else { return skipped() };
     let mut reader = Reader::new(&browser, &server);
     let runs = seed(&user);
     for route in page_routes() {
@@ -191,7 +189,7 @@ fn no_page_has_an_untranslated_label() {
 
 #[test]
 fn editor_has_no_untranslated_label_for_any_task_kind() {
-    let Some((_gate, browser, _user, server)) = setup() else { return skipped() };
+    let Some((browser, _user, server)) = setup() else { return skipped() };
     let mut reader = Reader::new(&browser, &server);
     reader.visit("/new");
     let kinds = "[...document.querySelectorAll('.palette button')].map(it => it.dataset.kind)";
@@ -218,7 +216,6 @@ fn editor_has_no_untranslated_label_for_any_task_kind() {
 
 #[test]
 fn switch_works_before_and_after_sign_in_and_forms_send_the_same_values() {
-    let _gate = Gate::alone();
     let Some(browser) = Browser::start() else { return skipped() };
     let mut user = User::new();
     let (server, admin) = Server::strict(&mut user);

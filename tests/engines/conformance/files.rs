@@ -99,7 +99,6 @@ fn scripts_templates_and_spark_take_and_give_every_file() {
 }
 
 #[test]
-#[ignore = "long"]
 fn docker_takes_and_gives_every_file() {
     let Some(host) = Host::start("docker") else { return skipped() };
     assert_files_pass_through(&host.rig, vec![host.task("box", &script(&host.rig, "box"))]);

@@ -51,13 +51,11 @@ fn ssh_receives_every_value() {
 }
 
 #[test]
-#[ignore = "long"]
 fn docker_receives_every_value() {
     send_to_script("docker");
 }
 
 #[test]
-#[ignore = "long"]
 fn kubernetes_receives_every_value() {
     send_to_script("kubernetes");
 }
@@ -124,7 +122,6 @@ with open(os.environ['TO'], 'w') as receipt:
 ";
 
 #[test]
-#[ignore = "long"]
 fn spark_receives_every_value() {
     let Some(home) = standalone::spark_home() else { return skipped() };
     let (rig, all, mut found) = (Rig::with_lease("60s"), samples(), Findings::default());
@@ -154,7 +151,6 @@ fn spark_receives_every_value() {
 }
 
 #[test]
-#[ignore = "long"]
 fn real_dbt_receives_every_value() {
     let dbt = std::env::var("QUORATE_TEST_DBT").ok().filter(|path| Path::new(path).exists());
     let Some(dbt) = dbt.or_else(|| missing("dbt (QUORATE_TEST_DBT)")) else { return skipped() };

@@ -130,14 +130,12 @@ fn scripts_have_their_effects_under_ssh_with_a_banner() {
 }
 
 #[test]
-#[ignore = "long"]
 fn scripts_have_their_effects_under_docker() {
     let Some(host) = Host::start("docker") else { return skipped() };
     check_table(&host);
 }
 
 #[test]
-#[ignore = "long"]
 fn scripts_have_their_effects_under_kubernetes() {
     let Some(host) = Host::start("kubernetes") else { return skipped() };
     check_table(&host);

@@ -118,14 +118,12 @@ fn sql_receives_every_value_on_postgres() {
 }
 
 #[test]
-#[ignore = "long"]
 fn sql_receives_every_value_on_mariadb() {
     let Some(server) = MySql::start_mariadb() else { return skipped() };
     assert_on_mysql(&server);
 }
 
 #[test]
-#[ignore = "long"]
 fn sql_receives_every_value_on_mysql() {
     let Some(server) = MySql::start_mysql() else { return skipped() };
     assert_on_mysql(&server);

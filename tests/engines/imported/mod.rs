@@ -153,7 +153,6 @@ fn remote_scripts_exchange_values() {
 }
 
 #[test]
-#[ignore = "long"]
 fn containers_get_the_parameters() {
     let Some(host) = Host::start("kubernetes") else { return skipped() };
     check(&host.rig, "kubernetes", "");

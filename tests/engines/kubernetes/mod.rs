@@ -8,7 +8,6 @@ mod scenarios;
 
 use std::path::Path;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::kubernetes::control_plane::{ControlPlane, Programs};
 use quorate_test_support::kubernetes::pod_logs::PodLogs;
 use quorate_test_support::skip::{missing, skip, skipped};
@@ -54,7 +53,6 @@ fn kubernetes_jobs_follow_the_contract() {
 }
 
 #[test]
-#[ignore = "long"]
 fn kubernetes_jobs_survive_faults() {
     run_scenarios(&LONG);
 }
@@ -69,8 +67,6 @@ fn run_scenarios(scenarios: &[Scenario]) {
         return skip("QUORATE_TEST_SCENARIO names none of this test's scenarios");
     }
     let Some(programs) = Programs::find().map_or_else(missing, Some) else { return skipped() };
-    // Only one of these tests runs at a time.
-    let _gate = Gate::heavy();
     let rig = Rig::with_lease("8s");
     let plane = ControlPlane::start(&programs);
     let logs = PodLogs::serve(plane.server_tls.clone());

@@ -15,14 +15,17 @@ mod trial;
 use std::io::Write as _;
 use std::time::Instant;
 
-use quorate_test_support::gate::Gate;
 use quorate_test_support::skip::skipped;
 
 use self::strike::Strike;
 use self::table::{Cell, Fault};
 
-/// Selects cells, as [`table::select`] describes. By default, all cells run.
+/// Selects cells, as [`table::select`] describes. An empty value selects all.
 const SELECTION: &str = "QUORATE_TEST_MATRIX";
+
+/// The default selection: every variant with one fault, and a few with two more.
+const SAMPLE: &str =
+    "killed-spare run-plain,sql-postgres,ssh-plain,uses-hooks/restarted,quorum-lost";
 
 /// The most cells on one cluster. Each starts five processes a second while it waits, and with the
 /// CPUs saturated, the cells cannot all reach their phases within a lease.
@@ -34,11 +37,10 @@ fn report(line: &str) {
 }
 
 #[test]
-#[ignore = "long"]
 fn finished_work_is_not_repeated_and_cancelled_work_does_not_land() {
-    let selection = std::env::var(SELECTION).unwrap_or_default();
+    let selection = std::env::var(SELECTION).unwrap_or_else(|_| SAMPLE.to_owned());
     let cells = table::select(&selection).unwrap_or_else(|error| panic!("{SELECTION}: {error}"));
-    let (_gate, mut failed) = (Gate::alone(), 0);
+    let mut failed = 0;
     for fault in Fault::ALL {
         let cells: Vec<Cell> = cells.iter().copied().filter(|cell| cell.fault == fault).collect();
         if cells.is_empty() {

@@ -53,7 +53,6 @@ with zipfile.ZipFile(sys.argv[1] + '/team-1-py3-none-any.whl', 'w') as wheel:
 ";
 
 #[test]
-#[ignore = "long"]
 fn python_environment_comes_from_the_source_of_its_task() {
     if lacks(Need::Program("python3")) {
         return skipped();

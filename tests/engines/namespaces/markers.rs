@@ -249,7 +249,6 @@ fn ssh_reaches_no_marker() {
 }
 
 #[test]
-#[ignore = "long"]
 fn spark_reaches_no_marker() {
     let Some(home) = standalone::spark_home() else { return skipped() };
     let rig = teams();
@@ -260,7 +259,6 @@ fn spark_reaches_no_marker() {
 }
 
 #[test]
-#[ignore = "long"]
 fn docker_reaches_no_marker() {
     let Some(engine) = DockerEngine::start() else { return skipped() };
     let rig = teams();

@@ -133,8 +133,6 @@ fn java_hash(text: &str) -> i32 {
 #[test]
 fn drivers_of_a_killed_worker_are_adopted_or_cancelled() {
     let Some(home) = spark_home() else { return skipped() };
-    // Six JVMs beside another test could make the worker lose its lease.
-    let _gate = quorate_test_support::gate::Gate::alone();
     let rig = Rig::with_lease("10s");
     let spark = Spark::start(&rig, &home);
     rig.secret("PASSWORD", PASSWORD);
@@ -173,7 +171,6 @@ fn drivers_of_a_killed_worker_are_adopted_or_cancelled() {
 }
 
 #[test]
-#[ignore = "long"]
 fn drivers_succeed_fail_and_stop() {
     let Some(home) = spark_home() else { return skipped() };
     let rig = Rig::with_lease("10s");
@@ -216,7 +213,6 @@ fn drivers_succeed_fail_and_stop() {
 }
 
 #[test]
-#[ignore = "long"]
 fn example_runs_in_local_mode() {
     let Some(home) = spark_home() else { return skipped() };
     let rig = Rig::with_lease("10s");
@@ -229,7 +225,6 @@ fn example_runs_in_local_mode() {
 }
 
 #[test]
-#[ignore = "long"]
 fn driver_in_client_mode_gets_secret_properties_and_survives_a_restart() {
     let Some(home) = spark_home() else { return skipped() };
     let rig = Rig::with_lease("20s");

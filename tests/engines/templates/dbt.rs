@@ -74,7 +74,6 @@ fn write(path: &Path, text: &str) -> std::io::Result<()> {
 }
 
 #[test]
-#[ignore = "long"]
 fn retries_build_each_model_once() {
     let Some((ledger, log)) = build("model", 3) else { return skipped() };
     assert_eq!(ledger, "a mon, b mon, c mon\n", "{log}");
@@ -85,14 +84,12 @@ fn retries_build_each_model_once() {
 }
 
 #[test]
-#[ignore = "long"]
 fn failed_hook_makes_the_retry_build_everything() {
     let Some((ledger, log)) = build("hook", 2) else { return skipped() };
     assert_eq!(ledger, "a mon, b mon, c mon, a mon, b mon, c mon\n", "{log}");
 }
 
 #[test]
-#[ignore = "long"]
 fn selector_without_nodes_fails_the_task_however_quiet_dbt_is() {
     let Some(dbt) = program() else { return skipped() };
     let rig = Rig::start();

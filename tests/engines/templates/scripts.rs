@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use quorate_test_support::gate::Gate;
-
 use crate::harness::Rig;
 use crate::user::User;
 
@@ -25,7 +23,7 @@ fn with_template(user: &User, name: &str, text: &str) -> String {
 
 #[test]
 fn inputs_reach_the_script_as_data() {
-    let (_gate, user) = (Gate::one(), User::new());
+    let user = User::new();
     with_template(&user, "show", SHOW);
     let workflow = r#"
 params: {rows: "2", words: [x, y z]}
@@ -104,7 +102,7 @@ fn copy_of_a_shipped_template_needs_its_own_name_or_a_path() {
 
 #[test]
 fn example_runs() {
-    let (_gate, user) = (Gate::one(), User::new());
+    let user = User::new();
     user.run("quorate validate --strict -R examples/templates").exits(0);
     user.run("quorate run examples/templates/backup.quorate.yaml").exits(0).prints("2 files");
 }

@@ -4,8 +4,6 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use quorate_test_support::gate::Gate;
-
 use crate::user::{Ran, User};
 
 /// Prints the program's name and arguments, with the contents of scratch files in place of paths.
@@ -20,14 +18,13 @@ echo "$line"
 
 struct Tools {
     user: User,
-    _gate: Gate,
 }
 
 impl Tools {
     fn new() -> Self {
-        let (gate, user) = (Gate::one(), User::new());
+        let user = User::new();
         fs::create_dir(user.home.path().join("bin")).unwrap();
-        Self { user, _gate: gate }
+        Self { user }
     }
 
     /// Adds a project file, which the worker copies before it runs.

@@ -10,7 +10,6 @@ use std::path::Path;
 use quorate_api::encoding::to_base64;
 use serde_json::{Value, json};
 
-use crate::gate::Gate;
 use crate::site::{Site, ok};
 use crate::user::{Ran, Running, Server, User};
 
@@ -22,7 +21,6 @@ const PASSWORD: &str = " Xmarker7X @:/?#&=+%41;'\"\\`$HOME${{ 1 }}密 ";
 struct Rig {
     _server: Server,
     user: User,
-    _gate: Gate,
 }
 
 impl Rig {
@@ -31,8 +29,8 @@ impl Rig {
     }
 
     fn start_with(flags: &[&str]) -> Self {
-        let (gate, mut user) = (Gate::light(), User::new());
-        Self { _server: Server::start_with(&mut user, flags), user, _gate: gate }
+        let mut user = User::new();
+        Self { _server: Server::start_with(&mut user, flags), user }
     }
 
     fn try_to(&self, words: &str) -> Ran {
@@ -92,11 +90,11 @@ const SAVE_PASSWORD: &str = "connections: db\nrun: printf %s \"$DB_PASSWORD\" > 
 
 #[test]
 fn script_gets_exact_variables_across_a_key_rotation() {
-    let (gate, mut user) = (Gate::light(), User::new());
+    let mut user = User::new();
     let keys = format!("{}/keys", user.home.path().display());
     user.run(&format!("quorate secret new-key {keys}")).exits(0);
     let server = Server::start_with(&mut user, &["--secret-keys", &keys]);
-    let rig = Rig { _server: server, user, _gate: gate };
+    let rig = Rig { _server: server, user };
     let password = format!("{PASSWORD}\nsecond line");
     rig.with_stdin(
         "connection set db postgres://127.0.0.1/a%20b --user e@x --password-stdin",
@@ -105,13 +103,9 @@ fn script_gets_exact_variables_across_a_key_rotation() {
     rig.quorate(&format!("secret new-key {keys}"));
     rig.quorate("secret rotate");
     fs::write(&keys, rig.read("keys").lines().next().unwrap()).unwrap();
-    let Rig { _server: server, mut user, _gate: gate } = rig;
+    let Rig { _server: server, mut user } = rig;
     drop(server);
-    let rig = Rig {
-        _server: Server::start_with(&mut user, &["--secret-keys", &keys]),
-        user,
-        _gate: gate,
-    };
+    let rig = Rig { _server: Server::start_with(&mut user, &["--secret-keys", &keys]), user };
     let source = r#"
 tasks:
   - id: each

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use super::clients::{Store, output, testdata};
 use super::{attempt, command, copy};
 use crate::database::MySql;
-use crate::gate::Gate;
 use crate::sql_client::Tasks;
 use crate::sql_jdbc::jar;
 use crate::user::{Running, User};
@@ -164,7 +163,7 @@ fn rounding_needs_consent_for_its_column() {
 #[test]
 fn jdbc_driver_that_changes_values_is_caught() {
     let Some((store, jar)) = Store::embedded("h2").zip(jar("h2")) else { return skipped() };
-    let (_gate, user) = (Gate::light(), User::new());
+    let user = User::new();
     let home = user.home.path();
     output(Command::new("javac").args(["-cp", &jar, "-d"]).arg(home).arg(testdata("Lossy.java")));
     store.run("create table t (id int, note varchar(9), seen timestamp(3));");

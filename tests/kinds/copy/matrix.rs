@@ -14,7 +14,6 @@ use serde_json::json;
 use super::clients::{Store, output};
 use super::command;
 use crate::database::MySql;
-use crate::gate::Gate;
 use crate::user::{Running, User};
 
 /// A line of `testdata/types.txt`.
@@ -223,7 +222,7 @@ fn is_plausible(from: Type, to: Type) -> bool {
 }
 
 fn assert_native(one: &Store, others: &[&Store]) {
-    let (_gate, user) = (Gate::light(), User::new());
+    let user = User::new();
     assert_matrix(&user, "own", [one, one], is_plausible);
     for (at, other) in others.iter().enumerate() {
         assert_matrix(&user, &format!("a{at}"), [one, other], is_plausible);
@@ -237,7 +236,7 @@ fn assert_through_jdbc(stores: Option<(Store, Store)>) {
     let Some(((one, twin), postgres)) = stores.zip(Store::postgres(false)) else {
         return skipped();
     };
-    let (_gate, user) = (Gate::light(), user_with_quick_java());
+    let user = user_with_quick_java();
     assert_matrix(&user, "own", [&one, &twin], |from, to| from == to);
     assert_matrix(&user, "a", [&one, &postgres], |from, to| {
         let widest = ["numeric", "timestamp", "time(6)", "bytea"].contains(&to.declared);

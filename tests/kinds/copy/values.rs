@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use super::{Database, NUMBERS, attempt, copy, read};
 use crate::database::{MySql, Postgres};
-use crate::gate::Gate;
 use crate::sql_jdbc::{jar, thrift_server};
 use crate::user::User;
 
@@ -282,7 +281,7 @@ fn a_named_ca_applies_to_either_side() {
 
 /// Each task starts a JVM, so this takes a sample of the cases.
 fn assert_through_jdbc(database: &Database, broken: &str) {
-    let (_gate, user) = (Gate::heavy(), User::new());
+    let user = User::new();
     let other = sqlite(&user);
     for (from, to) in [(database, &other), (&other, database)] {
         copy(&user, &from.source("select * from given"), &to.target("got")).exits(0);
@@ -337,7 +336,7 @@ fn jdbc_h2_takes_all_rows_unchanged_or_none() {
 #[test]
 #[ignore = "long"]
 fn jdbc_spark_is_a_source_and_is_refused_as_a_target() {
-    let (_gate, user) = (Gate::heavy(), User::new());
+    let user = User::new();
     let Some((_server, url)) = thrift_server(&user) else { return skipped() };
     let (spark, other) = (Database::at(&url), sqlite(&user));
     let query = "select id, 'é' t, 1.25 d, true b, timestamp '2026-01-02 03:04:05.25' seen, \

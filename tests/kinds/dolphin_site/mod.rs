@@ -17,7 +17,6 @@ use std::path::Path;
 use std::process::Stdio;
 
 use quorate_test_support::environment::binary;
-use quorate_test_support::gate::Gate;
 use quorate_test_support::user::{Ran, Running, Server, User};
 use serde_json::{Value, json};
 use stand_in::{Dolphin, TOKEN, ZONE};
@@ -34,16 +33,15 @@ struct Rig {
     _server: Server,
     user: User,
     dolphin: Dolphin,
-    _gate: Gate,
 }
 
 impl Rig {
     fn new(workflows: &[Value]) -> Self {
-        let (gate, mut user) = (Gate::light(), User::new());
+        let mut user = User::new();
         let server = Server::start_with(&mut user, &["--trust-namespace", "*", "--group", "etl"]);
         let text = json!(workflows).to_string().replace("LEDGER", &user.file("ledger", ""));
         let dolphin = Dolphin::start(serde_json::from_str(&text).unwrap());
-        Self { _server: server, user, dolphin, _gate: gate }
+        Self { _server: server, user, dolphin }
     }
 
     /// Runs a script in the user's folder, with the variables of the runbook.

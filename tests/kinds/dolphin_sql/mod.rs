@@ -11,7 +11,6 @@ use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use crate::database::{MySql, Postgres};
-use crate::gate::Gate;
 use crate::sql_jdbc::jar;
 use crate::user::{Running, Server, User};
 use case::Case;
@@ -142,7 +141,7 @@ impl Database<'_> {
     }
 
     fn compare(&self, file: &str) {
-        let (_gate, mut user, cases) = (Gate::one(), User::new(), case::read(file, self.kind));
+        let (mut user, cases) = (User::new(), case::read(file, self.kind));
         let each = |sql: &str| -> String {
             (0..cases.len()).map(|at| sql.replace("TARGET", &format!("t{at}"))).collect()
         };

@@ -227,7 +227,6 @@ fn mariadb_outcomes_are_true() {
 }
 
 #[test]
-#[ignore = "long"]
 fn mysql_outcomes_are_true() {
     let Some(server) = MySql::start_mysql() else { return skipped() };
     assert_true_with_a_live_worker(&Rig::start(Database::mysql(server)), false);
@@ -318,7 +317,6 @@ fn postgresql_10_sessions_of_a_killed_worker_are_settled() {
 }
 
 #[test]
-#[ignore = "long"]
 fn jdbc_postgresql_outcomes_are_true() {
     let Some(rig) = Database::postgres(None).and_then(Rig::start_with_jdbc) else {
         return skipped();

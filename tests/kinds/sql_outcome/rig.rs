@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::relay::Relay;
 use crate::database::{MySql, POLL, Postgres, command, free_port, server_home};
-use crate::gate::Gate;
 use crate::user::{Ran, Running, Server, User, until};
 
 /// `stall` returns its argument once the test has called [`Database::unblock`].
@@ -133,13 +132,12 @@ pub(super) struct Rig {
     pub(super) database: Database,
     pub(super) relay: Arc<Relay>,
     pub(super) url: String,
-    _gate: Gate,
 }
 
 impl Rig {
     /// Starts a server without a worker.
     pub(super) fn start(database: Database) -> Self {
-        let (gate, mut user) = (Gate::light(), User::new());
+        let mut user = User::new();
         let relay = Relay::start(match &database {
             Database::Postgres(_, Some(pooler)) => pooler.port,
             Database::Postgres(server, None) => server.port,
@@ -149,7 +147,7 @@ impl Rig {
             database.pick(("postgres://quorate", "postgres"), ("mysql://root", "shop"));
         let url = format!("{login}@127.0.0.1:{}/{name}?sslmode=disable", relay.port);
         let server = Server::start_with(&mut user, &["--no-worker"]);
-        Self { _server: server, user, database, relay, url, _gate: gate }
+        Self { _server: server, user, database, relay, url }
     }
 
     /// Like [`Self::start`], with tasks that use the database's JDBC driver.
@@ -170,7 +168,7 @@ impl Rig {
             .user
             .command(&format!("quorate worker --slots 20 --name {name} --server {server}"));
         command.arg("--data").arg(self.user.home.path().join(name));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(self.user.log.stream());
         Running { child: command.spawn().unwrap(), streams: None }
     }
 

@@ -1,5 +1,6 @@
 //! Checks the lease protocol's invariants, and that each rule is necessary for them.
 
+use quorate_test_support::size::short_or_full;
 use stateright::Checker as _;
 
 use crate::lease::{
@@ -19,9 +20,14 @@ const RESTARTED: Bounds = Bounds { restarts: 1, ..PLAIN };
 /// The agent registers again but does not restart.
 const REGISTERED: Bounds = Bounds { registrations: 2, ..PLAIN };
 
+/// The bounds of a search that visits every state. The short form has one message in flight.
+fn sized(bounds: Bounds) -> Bounds {
+    Bounds { messages: short_or_full(1, bounds.messages), ..bounds }
+}
+
 /// Reads `QUORATE_BOUNDS=terms,attempts,registrations,restarts,messages` for a deeper search.
 fn bounds() -> Bounds {
-    let Ok(text) = std::env::var("QUORATE_BOUNDS") else { return BOUNDS };
+    let Ok(text) = std::env::var("QUORATE_BOUNDS") else { return sized(BOUNDS) };
     let numbers: Vec<u8> = text.split(',').map(|part| part.parse().expect("a number")).collect();
     let [terms, attempts, registrations, restarts, messages] = numbers[..] else {
         panic!("expected five numbers, got {text:?}");
@@ -42,7 +48,7 @@ fn with_every_rule_all_invariants_hold() {
 /// `on_master_loss: continue`.
 #[test]
 fn task_that_outlives_its_lease_starts_nowhere_else() {
-    exhaust(LeaseModel::going_on(BOUNDS, &[]));
+    exhaust(LeaseModel::going_on(sized(BOUNDS), &[]));
 }
 
 #[test]
@@ -86,8 +92,8 @@ fn lease_counted_from_the_response_outlasts_the_leaders_deadline() {
 fn lease_revived_while_ending_outlives_its_end() {
     let both = &[Rule::NeverRevive, Rule::MarkEnding];
     assert_breaks(both, PLAIN, &[(ACCOUNTED_FOR, 9), (SINGLE_EXECUTION, 13)]);
-    exhaust(LeaseModel::new(REGISTERED, &[Rule::MarkEnding]));
-    exhaust(LeaseModel::new(REGISTERED, &[Rule::NeverRevive]));
+    exhaust(LeaseModel::new(sized(REGISTERED), &[Rule::MarkEnding]));
+    exhaust(LeaseModel::new(sized(REGISTERED), &[Rule::NeverRevive]));
 }
 
 /// `NeverRevive` is still needed: a restarted agent does not know what was killed at the deadline,

@@ -15,6 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_model::FormatVersion;
 use quorate_raft::{Node, platform};
+use quorate_test_support::size::short_or_full;
 use turmoil::Sim;
 
 use crate::machines::Machines;
@@ -28,7 +29,6 @@ const SEED: &str = "QUORATE_FORMATION_SEED";
 
 /// The number of seeds to run.
 const SEEDS: &str = "QUORATE_FORMATION_SEEDS";
-const SEEDS_DEFAULT: u64 = 24;
 
 const TEST: &str = "formation::nodes_form_one_cluster_despite_faults";
 
@@ -249,6 +249,6 @@ fn nodes_form_one_cluster_despite_faults() {
         (!has_passed).then(|| format!("{SEED}={seed}: {}", String::from_utf8_lossy(&output.stderr)))
     };
     let failed: Vec<String> =
-        (1..=number(SEEDS).unwrap_or(SEEDS_DEFAULT)).filter_map(failure).collect();
+        (1..=number(SEEDS).unwrap_or_else(|| short_or_full(4, 24))).filter_map(failure).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }

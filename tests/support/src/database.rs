@@ -1,5 +1,8 @@
 //! Database servers, each private to one test. A test is skipped if its server is not installed, or
 //! fails if `QUORATE_TESTS_COMPULSORY` is set.
+//!
+//! Most tests change global settings or watch all sessions, so they cannot share a running server.
+//! They share its initialization, which takes most of the time.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -11,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::environment::repository;
 use crate::machine::is_root;
+use crate::shared::initialize;
 use crate::skip::missing;
 use crate::user::{signal, until};
 
@@ -149,18 +153,20 @@ impl Postgres {
     ) -> Self {
         let home = server_home();
         let cluster = home.path().join("data");
-        let initdb = command(&programs.join("initdb"))
-            .args([
-                "--auth=trust",
-                "--username=quorate",
-                "--no-sync",
-                "--encoding=UTF8",
-                "--pgdata",
-            ])
-            .arg(&cluster)
-            .output()
-            .unwrap();
-        assert!(initdb.status.success(), "{}", String::from_utf8_lossy(&initdb.stderr));
+        initialize(&programs, &cluster, || {
+            let initdb = command(&programs.join("initdb"))
+                .args([
+                    "--auth=trust",
+                    "--username=quorate",
+                    "--no-sync",
+                    "--encoding=UTF8",
+                    "--pgdata",
+                ])
+                .arg(&cluster)
+                .output()
+                .unwrap();
+            assert!(initdb.status.success(), "{}", String::from_utf8_lossy(&initdb.stderr));
+        });
         install_certificate(&cluster);
         let server = command(&programs.join("postgres"))
             .args(["-F", "-p", &port.to_string(), "-c", "listen_addresses="])
@@ -299,12 +305,19 @@ impl MySql {
     ) -> Self {
         let path =
             |flag: &str, name: &str| format!("--{flag}={}", home.path().join(name).display());
-        let installed = command(install)
-            .args(["--no-defaults", install_flag, &path("datadir", "data"), &path("tmpdir", "")])
-            .args(flags)
-            .output()
-            .unwrap();
-        assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
+        initialize(server, &home.path().join("data"), || {
+            let installed = command(install)
+                .args([
+                    "--no-defaults",
+                    install_flag,
+                    &path("datadir", "data"),
+                    &path("tmpdir", ""),
+                ])
+                .args(flags)
+                .output()
+                .unwrap();
+            assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
+        });
         install_certificate(home.path());
         let port = free_port();
         let server = command(server)

@@ -14,14 +14,16 @@ pub mod browser;
 pub mod database;
 pub mod docker;
 pub mod environment;
-pub mod gate;
 pub mod http;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
+pub mod log;
 pub mod machine;
 pub mod minio;
 pub mod ports;
 pub mod proxy;
+mod shared;
 pub mod site;
+pub mod size;
 pub mod skip;
 pub mod user;

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::io::Write as _;
 
 use crate::machine::Need;
+use crate::shared;
 
 /// If set, a test that cannot run fails. CI sets it.
 const COMPULSORY: &str = "QUORATE_TESTS_COMPULSORY";
@@ -22,6 +23,10 @@ pub fn skip(reason: &str) {
     assert!(!is_compulsory, "the test cannot run, and {COMPULSORY} is set: {reason}");
     HAS_REASON.set(true);
     let line = format!("skipped {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    // The runner counts this test as passed. `scripts/test` corrects its count from this list.
+    let [binary, test] = ["NEXTEST_BINARY_ID", "NEXTEST_TEST_NAME"]
+        .map(|name| std::env::var(name).unwrap_or_default());
+    shared::append("skipped", &format!("{binary} {test}\t{}", reason.replace('\n', " ")));
     // Write to stderr directly, because the test runner hides the output of passing tests.
     drop(std::io::stderr().write_all(line.as_bytes()));
 }

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::environment::{binary, isolate, repository};
+use crate::log::Log;
 use crate::ports;
 
 /// Timeout for one command. Most take milliseconds; the demo takes ten seconds.
@@ -24,6 +25,8 @@ const POLL_MAX: Duration = Duration::from_millis(150);
 pub struct User {
     pub home: tempfile::TempDir,
     pub address: String,
+    /// For the standard error of this user's servers and workers.
+    pub log: Log,
 }
 
 /// The result of a finished command.
@@ -54,7 +57,7 @@ impl User {
         for dir in ["state", "tmp"] {
             fs::create_dir(home.path().join(dir)).unwrap();
         }
-        Self { home, address: format!("http://{}", ports::closed()) }
+        Self { home, address: format!("http://{}", ports::closed()), log: Log::default() }
     }
 
     /// Runs a command line, split at spaces.
@@ -222,7 +225,8 @@ impl Server {
         let printed = user.home.path().join("server.out");
         let out = fs::File::create(&printed).unwrap();
         isolate(command, user.home.path());
-        let child = command.stdin(Stdio::null()).stdout(out).stderr(Stdio::null()).spawn().unwrap();
+        let child =
+            command.stdin(Stdio::null()).stdout(out).stderr(user.log.stream()).spawn().unwrap();
         let url = until("the server listens", || {
             let text = fs::read_to_string(&printed).ok()?;
             Some(text.strip_prefix("listening on ")?.strip_suffix('\n')?.to_owned())
@@ -242,7 +246,7 @@ impl Server {
         let printed = user.home.path().join("strict.out");
         let mut command = Command::new(binary());
         command.args(["server", "--listen", "127.0.0.1:0", "--no-worker", "--data"]);
-        command.arg(user.home.path().join("strict")).stdin(Stdio::null()).stderr(Stdio::null());
+        command.arg(user.home.path().join("strict")).stdin(Stdio::null()).stderr(user.log.stream());
         command.args(flags);
         isolate(&mut command, user.home.path());
         let child = command.stdout(fs::File::create(&printed).unwrap()).spawn().unwrap();

@@ -9,6 +9,7 @@ use quorate_model::workflow::validate::{
     EDGES_MAX, ENV_BYTES_MAX, RETRIES_MAX, TASKS_MAX, TRIGGERS_MAX,
 };
 use quorate_spec::{self as spec, Code, DEPTH_MAX, DOCUMENT_BYTES_MAX, Diagnostic, NODES_MAX};
+use quorate_test_support::size::short_or_full;
 
 fn refused(text: &str) -> Vec<Diagnostic> {
     spec::parse(text, Some("limits")).map(|parsed| parsed.warnings).unwrap_err()
@@ -416,7 +417,7 @@ fn mutated_files_never_crash_the_parser() {
         .map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap())
         .collect();
     corpus.sort();
-    for seed in 0..20_000_u64 {
+    for seed in 0..short_or_full(2_000, 20_000_u64) {
         let mut rng = Dice(seed);
         let text = mutate(&corpus, &mut rng);
         let outcome = std::panic::catch_unwind(|| match spec::parse(&text, Some("fuzz")) {

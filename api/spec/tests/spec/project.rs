@@ -62,7 +62,8 @@ fn sql_errors_name_the_file_and_the_line() {
 
 #[test]
 fn sql_files_have_a_limit_each_and_in_total() {
-    let largest = format!("select :day{}", " ".repeat(READ_BYTES_MAX - "select :day".len()));
+    let largest =
+        format!("select :day /*{}*/", "x".repeat(READ_BYTES_MAX - "select :day /**/".len()));
     assert!(compile(LOAD, &largest).is_ok());
     assert!(error(LOAD, &format!("{largest} ")).contains("larger than the limit"));
     let tasks = |count: usize| {

@@ -14,6 +14,7 @@ use axum::http::Method;
 use quorate_model::command::UpgradeCluster;
 use quorate_model::plan::Dates;
 use quorate_model::{Command, Date, DateState, DurationMs, FormatVersion, RunId, UnixMs};
+use quorate_test_support::size::short_or_full;
 use quorate_wire::time::Time;
 use serde_json::{Value, json};
 
@@ -366,7 +367,7 @@ async fn history(seed: u64, format: FormatVersion) -> Verdict<BTreeSet<&'static 
 #[tokio::test]
 async fn green_dates_equal_a_rebuild_whatever_overlaps() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let all = 0..number("QUORATE_SEEDS").unwrap_or(4);
+    let all = 0..number("QUORATE_SEEDS").unwrap_or_else(|| short_or_full(2, 4));
     let (mut seen, mut failures) = (BTreeSet::new(), Vec::new());
     for seed in number("QUORATE_SEED").map_or(all, |seed| seed..seed + 1) {
         match history(seed, FormatVersion::LATEST).await {
@@ -384,7 +385,7 @@ async fn green_dates_equal_a_rebuild_whatever_overlaps() {
 /// Shows that the judge can see a fault.
 #[tokio::test]
 async fn rules_of_format_3_break_the_same_histories() {
-    for seed in 0..3 {
+    for seed in 0..short_or_full(1, 3) {
         let broken = history(seed, FormatVersion::V3).await.expect_err("format 3 has no gate");
         println!("{broken:.200}");
     }

@@ -12,6 +12,7 @@ use quorate_model::plan::{self, Dependents};
 use quorate_model::{
     ArchivedRun, Command, DurationMs, Expiry, Json, Outcome, RunId, TaskId, UnixMs,
 };
+use quorate_test_support::size::short_or_full;
 use quorate_wire::time::Time;
 use serde_json::{Value, json};
 
@@ -300,7 +301,7 @@ fn flow_of(found: &ArchivedRun) -> Flow {
 #[tokio::test]
 async fn downstream_tasks_read_only_complete_dates_and_a_repair_equals_a_rebuild() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let all = 0..number("QUORATE_SEEDS").unwrap_or(3);
+    let all = 0..number("QUORATE_SEEDS").unwrap_or_else(|| short_or_full(1, 3));
     for seed in number("QUORATE_SEED").map_or(all, |seed| seed..seed + 1) {
         println!("QUORATE_SEED={seed}");
         let mut world = World::new(seed).await;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_test_support::size::short_or_full;
+
 /// SplitMix64, which is good enough here and needs no dependency.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
@@ -42,14 +44,16 @@ impl Rng {
 /// a single seed. A failure prints its seed.
 ///
 /// Each seed returns the outcomes that it reached. Together they must cover all of `demanded`,
-/// which keeps the test from passing vacuously.
+/// which keeps the test from passing vacuously. The short form stops after a tenth of the seeds, or
+/// as soon after that as they do.
 pub(crate) fn with_seeds(
     count: u64,
     demanded: &[&str],
     test: impl Fn(u64) -> BTreeSet<String> + std::panic::RefUnwindSafe,
 ) {
-    let mut reached = BTreeSet::new();
+    let mut reached = BTreeSet::<String>::new();
     let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
+    let least = number("QUORATE_SEEDS").unwrap_or_else(|| short_or_full(count / 10, count));
     let (only, count) = (number("QUORATE_SEED"), number("QUORATE_SEEDS").unwrap_or(count));
     let seeds = only.map_or(0..count, |seed: u64| seed..seed + 1);
     for seed in seeds {
@@ -59,6 +63,9 @@ pub(crate) fn with_seeds(
                 let message = panic.downcast_ref::<String>().cloned().unwrap_or_default();
                 panic!("failed with QUORATE_SEED={seed}: {message}");
             }
+        }
+        if seed + 1 >= least && demanded.iter().all(|what| reached.contains(*what)) {
+            break;
         }
     }
     let missed = demanded.iter().find(|what| !reached.contains(**what));

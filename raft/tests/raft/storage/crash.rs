@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use quorate_raft::sim_disk::{Image, SimDisk, random};
 use quorate_raft::store::wal::record::Position;
 use quorate_raft::store::wal::{OpenError, Wal, WalOptions};
+use quorate_test_support::size::short_or_full;
 
 use crate::storage::model::{Model, Step, steps};
 
@@ -78,7 +79,7 @@ impl History {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 48,
+        cases: short_or_full(3, 48),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

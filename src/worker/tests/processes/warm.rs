@@ -36,12 +36,18 @@ async fn assert_all_end(user: Option<u32>, fault: fn(&mut WorkerProcess)) {
 
 #[tokio::test]
 async fn fork_ends_with_the_lease_of_a_killed_or_stopped_agent() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     assert_all_end(None, WorkerProcess::kill).await;
     assert_all_end(None, |process| process.signal(libc::SIGSTOP)).await;
 }
 
 #[tokio::test]
 async fn fork_ends_with_the_lease_when_everything_is_stopped() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     for user in [None, (sys::user_and_group().0 == 0).then_some(NOBODY)] {
         assert_all_end(user, |process| stop(tree(process.child.id()))).await;
     }
@@ -49,6 +55,9 @@ async fn fork_ends_with_the_lease_when_everything_is_stopped() {
 
 #[tokio::test]
 async fn fork_ends_with_a_killed_keeper() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     assert_all_end(None, |process| {
         stop(tree(process.child.id()));
         assert!(sys::signal_process(process.keeper(), libc::SIGKILL).unwrap());
@@ -58,6 +67,9 @@ async fn fork_ends_with_a_killed_keeper() {
 
 #[tokio::test]
 async fn next_agent_adopts_a_fork() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut process = forked(None, "child.wait()\nprint('::output a=1')").await;
     process.kill();
     let (_worker, mut line) = process.next().await;
@@ -72,6 +84,9 @@ async fn next_agent_adopts_a_fork() {
 /// Neither the client nor the init can act here, so only the keeper can end the attempt.
 #[tokio::test]
 async fn cancel_kills_a_fork_whose_helpers_are_stopped() {
+    if lacks(Need::Program("python3")) {
+        return skipped();
+    }
     let mut process = forked(None, "signal.pause()").await;
     process.kill();
     let (_worker, mut line) = process.next().await;

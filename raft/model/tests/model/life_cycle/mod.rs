@@ -16,6 +16,7 @@ use quorate_model::workflow::{
 use quorate_model::{
     Command, DurationMs, ManualAction, Outcome, RunEnd, RunStatus, TaskEnd, TaskId,
 };
+use quorate_test_support::size::short_or_full;
 
 use crate::notation;
 use driver::{Driver, RUN, STEPS_MAX};
@@ -153,7 +154,11 @@ fn switch(plans: &[Plan], at: usize, takes_first: bool) -> Switch {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: short_or_full(32, 256),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn run_matches_the_reference_model(

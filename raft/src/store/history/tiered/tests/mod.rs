@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::*;
 use crate::platform::kv::{ALL, SledStore, scan};
 use crate::sim_disk::random;
+use quorate_test_support::size::short_or_full;
 use world::{Model, SMALL, Workload, World, contents, run};
 
 /// An upgraded store with `count` runs, all in segments except for the last few.
@@ -66,7 +67,7 @@ fn random_operations_match_a_model() {
 
 #[test]
 fn power_cut_at_any_step_leaves_a_prefix_with_all_synced_changes() {
-    for (seed, plain) in [(2, 0), (4, 40)] {
+    for (seed, plain) in short_or_full(vec![(4, 40)], vec![(2, 0), (4, 40)]) {
         let mut world = World::default();
         world.past = Some(Arc::default());
         let workload = Workload::new(world.open().unwrap(), &world, seed);

@@ -1,15 +1,15 @@
 //! A minimal W3C `WebDriver` client for a headless browser. Each step is one JSON request.
 
-use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+mod driver;
+
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
+use self::driver::Driver;
 use crate::skip::missing;
 use crate::user::until;
 
@@ -23,7 +23,7 @@ const PAINTED: &str = "new Promise(resolve => { \
      observe('largest-contentful-paint', all => resolve([all.at(-1).startTime, moved])) \
      })";
 
-const CONTRAST: &str = include_str!("contrast.js");
+const CONTRAST: &str = include_str!("../contrast.js");
 
 /// Timeout for a page to reach an expected state.
 const SOON: Duration = Duration::from_secs(30);
@@ -48,90 +48,40 @@ const FOCUS_VISIBLE: &str = "(at => { \
      && right > 0 && bottom > 0 && left < innerWidth && top < innerHeight \
      })(document.activeElement)";
 
-/// Headless, and without background network traffic.
-const FLAGS: [&str; 9] = [
-    "--headless=new",
-    "--no-sandbox",
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-first-run",
-    "--disable-background-networking",
-    "--disable-component-update",
-    "--disable-sync",
-    // Chromium would render parts of its own window as pages, which takes a third of a short test.
-    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,InitialWebUI,\
-     WebUIReloadButton,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
-];
-
-/// A browser with one page open. Closed when dropped.
+/// A page in a browser context of its own, which starts without cookies, storage or cache.
 #[derive(Debug)]
 pub struct Browser {
-    driver: Child,
-    port: u16,
-    session: String,
-    _home: tempfile::TempDir,
+    driver: Driver,
+    /// The blank window that keeps the browser open between tests.
+    first_window: Value,
+    context: Value,
 }
 
 impl Browser {
-    /// Starts a browser. Reports a skip and returns `None` if none is installed.
+    /// Opens a page. Reports a skip and returns `None` if no browser is installed.
     pub fn start() -> Option<Self> {
         if Command::new("chromedriver").arg("--version").output().is_err() {
             return missing("chromedriver (Debian: chromium and chromium-driver)");
         }
-        let home = tempfile::tempdir().unwrap();
-        let printed = home.path().join("driver.out");
-        let mut command = Command::new("chromedriver");
-        let out = File::create(&printed).unwrap();
-        let driver = command.arg("--port=0").stdout(out).stderr(Stdio::null()).spawn().unwrap();
-        let port = until("the driver listens", || {
-            let text = std::fs::read_to_string(&printed).ok()?;
-            let (_, rest) = text.split_once("successfully on port ")?;
-            rest.split_once('.')?.0.parse().ok()
-        });
-        let profile = format!("--user-data-dir={}", home.path().join("profile").display());
-        let mut browser = Self { driver, port, session: String::new(), _home: home };
-        let flags: Vec<&str> = FLAGS.into_iter().chain([profile.as_str()]).collect();
-        let wanted = json!({"alwaysMatch": {"goog:chromeOptions": {"args": flags}}});
-        let session = browser.request("POST", "/session", &json!({ "capabilities": wanted }));
-        session["sessionId"].as_str().unwrap().clone_into(&mut browser.session);
+        let driver = Driver::take();
+        let path = format!("/session/{}/window", driver.session);
+        let first_window = driver.request("GET", &path, &Value::Null).unwrap();
+        let context = driver.command_browser("Target.createBrowserContext", &json!({}));
+        let mut page = context.clone();
+        page["url"] = "about:blank".into();
+        let page = driver.command_browser("Target.createTarget", &page);
+        let browser = Self { driver, first_window, context };
+        browser.post("window", &json!({"handle": page["targetId"]}));
         Some(browser)
     }
 
     fn request(&self, method: &str, path: &str, body: &Value) -> Value {
-        let response = self.try_request(method, path, body);
+        let response = self.driver.request(method, path, body);
         response.unwrap_or_else(|error| panic!("{method} {path} {body}: {error}"))
     }
 
-    fn try_request(&self, method: &str, path: &str, body: &Value) -> Result<Value, Value> {
-        let body = if method == "POST" { body.to_string() } else { String::new() };
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(request.as_bytes()).unwrap();
-        // The driver ignores `Connection: close`, so read exactly the content length.
-        let (mut response, mut head) = (BufReader::new(stream), String::new());
-        while !head.ends_with("\r\n\r\n") {
-            assert_ne!(
-                response.read_line(&mut head).unwrap(),
-                0,
-                "the driver disconnected: {head}"
-            );
-        }
-        let length = head.lines().find_map(|line| {
-            let (name, value) = line.split_once(':')?;
-            name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse().unwrap())
-        });
-        let mut body = vec![0; length.unwrap()];
-        response.read_exact(&mut body).unwrap();
-        let value = serde_json::from_slice::<Value>(&body).unwrap()["value"].take();
-        if head.starts_with("HTTP/1.1 200") { Ok(value) } else { Err(value) }
-    }
-
     fn post(&self, what: &str, body: &Value) -> Value {
-        self.request("POST", &format!("/session/{}/{what}", self.session), body)
+        self.request("POST", &format!("/session/{}/{what}", self.driver.session), body)
     }
 
     /// Opens a URL and waits until the page has loaded.
@@ -141,17 +91,18 @@ impl Browser {
 
     /// The current URL.
     pub fn url(&self) -> String {
-        let url = self.request("GET", &format!("/session/{}/url", self.session), &Value::Null);
+        let url =
+            self.request("GET", &format!("/session/{}/url", self.driver.session), &Value::Null);
         url.as_str().unwrap().to_owned()
     }
 
     /// Waits for the first element that matches a selector.
     fn element(&self, css: &str) -> String {
         let body = json!({"using": "css selector", "value": css});
-        let path = format!("/session/{}/element", self.session);
+        let path = format!("/session/{}/element", self.driver.session);
         let deadline = Instant::now() + SOON;
         loop {
-            match self.try_request("POST", &path, &body) {
+            match self.driver.request("POST", &path, &body) {
                 Ok(found) => return found[ELEMENT].as_str().unwrap().to_owned(),
                 Err(error) => assert!(Instant::now() < deadline, "{css}: {error}"),
             }
@@ -208,8 +159,9 @@ impl Browser {
     /// The text of an element. Retries if the page navigates in between.
     pub fn text(&self, css: &str) -> String {
         until(css, || {
-            let path = format!("/session/{}/element/{}/text", self.session, self.element(css));
-            self.try_request("GET", &path, &Value::Null).ok()?.as_str().map(str::to_owned)
+            let path =
+                format!("/session/{}/element/{}/text", self.driver.session, self.element(css));
+            self.driver.request("GET", &path, &Value::Null).ok()?.as_str().map(str::to_owned)
         })
     }
 
@@ -256,7 +208,7 @@ impl Browser {
     /// Saves a screenshot in `CI_ARTIFACTS` if it is set.
     pub fn screenshot(&self, name: &str) {
         let Some(folder) = &std::env::var_os("CI_ARTIFACTS").map(PathBuf::from) else { return };
-        let path = format!("/session/{}/screenshot", self.session);
+        let path = format!("/session/{}/screenshot", self.driver.session);
         let picture = self.request("GET", &path, &Value::Null);
         let picture = BASE64_STANDARD.decode(picture.as_str().unwrap()).unwrap();
         std::fs::create_dir_all(folder).unwrap();
@@ -271,11 +223,14 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Close the browser, which would outlive the driver.
-        if !self.session.is_empty() {
-            drop(self.try_request("DELETE", &format!("/session/{}", self.session), &Value::Null));
+        // After a failure, the driver closes the whole browser.
+        if std::thread::panicking() {
+            return;
         }
-        drop(self.driver.kill());
-        drop(self.driver.wait());
+        // The driver would apply these to the next page too.
+        let throttle = format!("/session/{}/chromium/network_conditions", self.driver.session);
+        self.request("DELETE", &throttle, &Value::Null);
+        self.post("window", &json!({"handle": self.first_window}));
+        self.driver.command_browser("Target.disposeBrowserContext", &self.context);
     }
 }

@@ -2,12 +2,10 @@
 
 use std::fs;
 
-use crate::gate::Gate;
 use crate::user::{Server, User};
 
 #[test]
 fn cluster_is_restored_from_backup_and_recovered_from_local_data() {
-    let _gate = Gate::light();
     let mut user = User::new();
     let server = Server::start(&mut user);
     user.run("quorate submit examples/hello.quorate.yaml --wait").exits(0);
