@@ -8,6 +8,9 @@ export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 export CARGO_TERM_COLOR=never
 # A test that cannot run on this machine fails instead of being skipped.
 export QUORATE_TESTS_COMPULSORY=1
+export QUORATE_TESTS_FULL=1
+# Without released binaries, the upgrade test compiles each release.
+export QUORATE_RELEASES=${QUORATE_RELEASES:-$PWD/../shared/releases}
 # The console tests save their screenshots here.
 export CI_ARTIFACTS=${CI_ARTIFACTS:-$PWD/target/pictures}
 [ -z "${QUORATE_CI_CACHE-}" ] || CARGO_TARGET_DIR=$(realpath -m "$QUORATE_CI_CACHE/target")
@@ -15,6 +18,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR=$target
 # Type checks have a folder of their own, because a build locks its folder against `cargo test`.
 lint_target=$target/lint
+lint() { cargo "$1" --locked --keep-going --target-dir "$lint_target" "${@:2}"; }
 
 logs=$PWD/target/ci${QUORATE_CI_NAME:+-${QUORATE_CI_NAME//\//-}}
 selected=()
@@ -144,7 +148,7 @@ await_jobs() {
 # retried, because that could hide a real race. By the timeout, the output names any hung test.
 run_tests() {
     timeout "$@" 2>&1 | tee "$logs/$step.tests"
-    grep -aq '^test result: ok\. [1-9]' "$logs/$step.tests" ||
+    grep -aqE '^(test result: ok\.|tests:) [1-9]' "$logs/$step.tests" ||
         { echo "error: no test ran" >&2; return 1; }
 }
 
@@ -174,19 +178,19 @@ print_test_times() {
                 passed += word[4]
                 failed += word[6]
             }
-            if (count) printf "tests: %d passed, %d failed\n", passed, failed
+            if (count) printf "cargo test: %d passed, %d failed\n", passed, failed
         }' "$logs/tests"
 }
 
 # Prints the start of each failed test's panic message, and pytest's line for each failure.
 print_failures() {
     awk '
-        /^---- .* stdout ----$/ { is_failure = 1 }
+        /^---- .* stdout ----$|^ +FAIL \[/ { is_failure = 1 }
         /^test result: / { is_failure = 0 }
-        /^(stack backtrace:|note: run with|$)/ { left = 0 }
-        is_failure && /^thread .* panicked at / { left = 5 }
+        /^ *(stack backtrace:|note: run with|$)/ { left = 0 }
+        is_failure && /^ *thread .* panicked at / { left = 5 }
         left > 0 { print; left-- }' "$logs/tests"
-    grep -ashE '^(FAILED|ERROR) [^ ]+\.py' "$logs/pytest"
+    grep -ahE '^(FAILED|ERROR) [^ ]+\.py' "$logs/tests"
 }
 
 # People read the end of the log first, and some CI systems keep only the end. A tier can add to the
@@ -209,8 +213,9 @@ finish() {
     printf '\n== summary\n'
     cat "$logs"/*.tests >"$logs/tests" 2>/dev/null
     sed -n '/^---- .* stdout ----$/,/^failures:$/p' "$logs/tests" | cut -c1-2000 | head -n 100
-    grep -a '^test .* FAILED$' "$logs/tests"
+    grep -aE '^test .* FAILED$|^failed: ' "$logs/tests"
     print_test_times
+    (cd "$logs" && grep -asH '^tests: ' -- *.tests | sed 's/\.tests:tests//')
     record total "$code" 0
     printf '\nsteps:\n'
     cat "$logs/steps"

@@ -7,6 +7,7 @@ mod features;
 mod imports;
 mod packaging;
 mod resume;
+mod shards;
 mod skips;
 mod translations;
 
