@@ -121,6 +121,10 @@ fn setup() -> Option<(Browser, User, Server)> {
     let browser = Browser::start()?;
     let mut user = User::new();
     let server = Server::start(&mut user);
+    // A worker's id is the log index of its registration, and the tests open `/workers/2`.
+    user::until("the worker registers", || {
+        user.run("quorate ls workers").out.contains("live").then_some(())
+    });
     Some((browser, user, server))
 }
 
