@@ -26,6 +26,7 @@ pub mod remote {
 
 /// The keeper's protocol, which the simulated keeper implements.
 pub mod keeper {
+    pub use quorate_runtime::protocol::lease::GRACE_OVERRUN;
     pub use quorate_worker::attempt::{dispatch_of, report};
     pub use quorate_worker::keeper::{
         Abilities, Cause, Confinement, Exit, Invocation, KeeperEvent, KeeperRequest, Key, LASTING,

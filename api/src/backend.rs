@@ -9,8 +9,8 @@ use bytes::Bytes;
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     Answer, ArchivedRun, Attempt, AuditRecord, BundleId, Command, DurationMs, Event, KeyId,
-    LogIndex, Name, Request, RunEnd, RunId, RunOutline, RunRecord, RunSummary, Sealed, State,
-    TaskId, UnixMs, WorkerId,
+    LogIndex, Name, Namespace, Request, RunEnd, RunId, RunOutline, RunRecord, RunSummary, Sealed,
+    State, TaskId, UnixMs, WorkerId,
 };
 use quorate_wire::bundle;
 use quorate_wire::page::PAGE_LIMIT_MAX;
@@ -213,6 +213,29 @@ pub trait Backend: Send + Sync + 'static {
         Err(BundleError::Storage("this server does not store bundles".to_owned()))
     }
 
+    /// Like [`put_bundle`](Self::put_bundle), but may return `None` and store nothing if the
+    /// [`project_bytes`](Self::project_bytes) of a namespace would exceed a number.
+    async fn put_bundle_within(
+        &self,
+        id: BundleId,
+        archive: ByteStream,
+        _quota: Option<(Namespace, u64)>,
+    ) -> Result<Option<bundle::Summary>, BundleError> {
+        self.put_bundle(id, archive).await.map(Some)
+    }
+
+    /// Returns the size of a namespace's bundles, together with a stored one that is not listed
+    /// yet. By default, bundles share no bytes.
+    async fn project_bytes(
+        &self,
+        owner: &Namespace,
+        unlisted: Option<&bundle::Summary>,
+    ) -> Result<u64, BundleError> {
+        let mut bytes = unlisted.map_or(0, |it| it.bytes);
+        self.with_state(&mut |state| bytes += state.project_bytes().get(owner).unwrap_or(&0));
+        Ok(bytes)
+    }
+
     /// Opens the archive of a bundle at its start, after fetching it from a peer if necessary.
     async fn open_bundle(&self, id: BundleId) -> Result<std::fs::File, BundleError> {
         Err(BundleError::NotFound(format!("bundle {id} not found")))
@@ -331,9 +354,19 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether a worker that is connected to this node reports a stalled disk.
+    fn is_stalled(&self, _worker: WorkerId) -> bool {
+        false
+    }
+
     /// Returns the latest report of a worker that is connected to this node about its machine.
     fn machine(&self, _worker: WorkerId) -> Option<quorate_wire::view::MachineView> {
         None
+    }
+
+    /// Returns whether this node follows a leader to which it cannot connect.
+    fn is_cut_off(&self) -> bool {
+        false
     }
 
     /// Returns why this node cannot use the object store. By default, there is no store.

@@ -2,6 +2,7 @@
 #
 #   quorate run examples/templates/backup.quorate.yaml -p level=9
 edition: 2
+name: packed-backup
 params:
   level: 6
 tasks:

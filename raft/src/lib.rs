@@ -69,7 +69,10 @@ pub use node::time_travel::{CommittedEntry, ENTRIES_MAX, LogReadError};
 pub use node::upgrade::{MemberRelease, Release};
 pub use node::vitals::Vitals;
 pub use node::{Node, ask_to_join, ask_to_join_secured};
-pub use offline::restore::{LocalData, RestoredCluster, local_data, recover, restore, restore_as};
+pub use offline::restore::{
+    LocalData, RestoredCluster, finish_recovery, local_data, recover, recover_as, restore,
+    restore_as,
+};
 pub use offline::verify::{VerifyReport, verify};
 pub use options::{Options, SNAPSHOT_AFTER_DEFAULT, Start, Timing};
 pub use platform::cluster_id::ClusterId;

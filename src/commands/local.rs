@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use futures_util::StreamExt as _;
 use quorate_api::client::{Attribution, Client, RunQuery, Start, WorkflowRef};
 use quorate_api::request::UpdateNamespaceRequest;
+use quorate_api::spec::Warning;
 use quorate_api::view::{ArtifactView, RunState, RunView};
 use quorate_cli::commands::airflow::run::LocalDags;
 use quorate_cli::commands::runs::describe::plain;
@@ -240,9 +241,10 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     config.is_local_run = true;
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
-            eprint_warning(format_args!(
-                "tasks do not get {name}; LD_* and QUORATE_* are reserved"
-            ));
+            eprint_warning(
+                Warning::ReservedVariable,
+                format_args!("tasks do not get {name}; LD_* and QUORATE_* are reserved"),
+            );
         } else {
             config.task_env.insert(name.clone(), value.clone());
         }
@@ -316,7 +318,10 @@ async fn on_node(
     }
     let finish = async {
         if let Err(error) = Box::pin(local.save(client, id)).await {
-            eprint_warning(format_args!("could not save the results for later runs: {error:#}"));
+            eprint_warning(
+                Warning::UnsavedResults,
+                format_args!("could not save the results for later runs: {error:#}"),
+            );
         }
         if cancelled { Ok(()) } else { await_detached(client, shows_logs, is_dag).await }
     };
@@ -416,7 +421,10 @@ async fn collect(
         }
     }
     if let Some(dir) = dir.filter(|_| all.is_empty()) {
-        eprint_warning(format_args!("the run has no artifacts to save in {}", dir.display()));
+        eprint_warning(
+            Warning::NoArtifacts,
+            format_args!("the run has no artifacts to save in {}", dir.display()),
+        );
     }
     Ok(all)
 }

@@ -154,6 +154,7 @@ pub fn main() -> ExitCode {
     if verb.is_daemon() && pid_one::is_this_process() {
         return pid_one::supervise().unwrap_or_else(|error| exit::report(&error).into());
     }
+    quorate_cli::session::accepted::install();
     let selected = match global.target {
         Some(_) => destination::select_target(&mut global, &Cli::command(), &matches),
         None => Ok(()),

@@ -1,15 +1,15 @@
 //! `recover`: rebuilds a cluster from one node after a permanent loss of quorum.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_cli::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, RED, print_one};
 use quorate_cli::render::stdio::{eprint_line, stdout};
 use quorate_cli::session::confirm::confirm;
 use quorate_cli::session::connect;
 use quorate_cli::session::exit::Exit;
-use quorate_cli::session::options::Global;
-use quorate_raft::{LocalData, local_data};
+use quorate_cli::session::options::{Global, user};
+use quorate_raft::{LocalData, RestoredCluster, finish_recovery, local_data, recover_as};
 use serde::Serialize;
 
 use crate::daemon::cluster_key;
@@ -28,6 +28,9 @@ pub(crate) struct RecoverArgs {
     /// Create a new single-node cluster from this node's data
     #[arg(long)]
     force_new_cluster: bool,
+    /// Pause all workflows and runs, so that nothing starts until you resume them
+    #[arg(long, requires = "force_new_cluster")]
+    paused: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -81,7 +84,14 @@ impl Item for View {
 /// Fails if the directory holds no node, the node is running, its files are invalid, or the user
 /// does not confirm.
 pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Result<Exit> {
-    let RecoverArgs { data: folder, force_new_cluster, output } = args;
+    let RecoverArgs { data: folder, force_new_cluster, paused, output } = args;
+    if force_new_cluster && let Some((restored, aside, is_paused)) = finish_recovery(&folder)? {
+        eprint_line("finished a recovery that was interrupted");
+        if is_paused || !paused {
+            print_next_steps(&folder, &restored, &aside, is_paused);
+            return Ok(Exit::Done);
+        }
+    }
     let view = View::from(local_data(&folder).await?);
     let mut out = stdout();
     print_one(&mut out, &output, &view, connect::now_ms())?;
@@ -94,18 +104,25 @@ pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Resul
     }
     warn(&view);
     confirm(global, &format!("create a new cluster from node {} alone?", view.node))?;
-    let (restored, aside) = quorate_raft::recover(&folder).await?;
+    let (restored, aside) = recover_as(&folder, user(), paused).await?;
+    print_next_steps(&folder, &restored, &aside, paused);
+    Ok(Exit::Done)
+}
+
+fn print_next_steps(folder: &Path, restored: &RestoredCluster, aside: &Path, is_paused: bool) {
     eprint_line(format_args!("{BOLD}created cluster {} from this node{PLAIN}", restored.cluster));
     eprint_line(format_args!("  the node's previous data is saved in {}", aside.display()));
     eprint_line(format_args!("  start the node: quorate server --data {}", folder.display()));
-    let key = cluster_key::file_in(&folder);
+    let key = cluster_key::file_in(folder);
     let key =
         if key.exists() { format!(" --cluster-key {}", key.display()) } else { String::new() };
     eprint_line(format_args!(
         "  then add nodes with empty data directories: quorate server --listen OWN:PORT --join \
          HOST:PORT{key}"
     ));
-    Ok(Exit::Done)
+    if is_paused {
+        eprint_line("  all workflows are paused; resume them with `quorate resume --restored`");
+    }
 }
 
 /// Prints the risks of a forced recovery. This warning is the only safeguard against them.

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_cli::commands::admin::worker;
 use quorate_cli::render::stdio::{eprint_line, stdout};
@@ -23,7 +24,7 @@ use quorate_worker::{Servers, Worker, WorkerOptions, file_limit};
 use super::{shutdown, systemd};
 use crate::commands::credential_file;
 use crate::daemon::config::{
-    Config, Overrides, ServerFlags, WorkerFlags, check_drain_timeout, check_slots,
+    Config, Overrides, ServerFlags, Span, WorkerFlags, check_drain_timeout, check_slots,
 };
 use crate::daemon::{Server, StartError, cluster_key};
 
@@ -54,8 +55,20 @@ pub(crate) struct WorkerArgs {
     #[arg(long, value_name = "FILE", env = "QUORATE_WORKER_CREDENTIAL")]
     #[arg(conflicts_with = "cluster-key")]
     credential: Option<PathBuf>,
+    /// Declare that neither this process nor its disk will return, as on a spot machine
+    #[arg(long)]
+    ephemeral: bool,
+    /// Exit after this long without work; needs --ephemeral
+    #[arg(long, value_name = "DURATION", requires = "ephemeral", value_parser = idle_timeout)]
+    idle_timeout: Option<Duration>,
     #[command(flatten)]
     settings: WorkerFlags,
+}
+
+fn idle_timeout(text: &str) -> Result<Duration, String> {
+    let Span(timeout) = text.parse::<Span>().map_err(|error| error.to_string())?;
+    let at_once = "the worker would leave before its first task; use a duration such as 5m";
+    Some(timeout).filter(|it| !it.is_zero()).ok_or_else(|| at_once.to_owned())
 }
 
 /// Arguments of `quorate keeper`, passed by a worker.
@@ -213,10 +226,17 @@ pub(crate) async fn worker(global: &Global, args: WorkerArgs) -> anyhow::Result<
     let mut stops = Stops::new()?;
     let mut options = WorkerOptions::new(args.data, profile, servers);
     config.configure_worker(&mut options, hidden.cloned().collect());
+    options.is_ephemeral = args.ephemeral;
     let worker = Worker::start(options)?;
     // The worker retries its connection without limit, so readiness does not wait for a server.
     systemd::ready(&status);
-    let stop = stops.next().await;
+    let stop = tokio::select! {
+        stop = stops.next() => stop,
+        why = worker.unneeded(args.idle_timeout) => {
+            systemd::stopping(drain_timeout);
+            return shutdown::unneeded(worker, why, stops, drain_timeout).await;
+        }
+    };
     systemd::stopping(drain_timeout);
-    Ok(shutdown::worker(worker, stop, stops, drain_timeout).await)
+    shutdown::worker(worker, stop, stops, drain_timeout, args.ephemeral).await
 }

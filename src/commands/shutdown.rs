@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_cli::session::exit::{Exit, Failure};
 use quorate_cli::session::signals::{Stop, Stops};
-use quorate_worker::WorkerHandle;
+use quorate_worker::{NO_DEADLINE, Unneeded, WorkerHandle};
 
 use crate::commands::pid_one;
 use crate::daemon::{Server, ShutdownMode};
@@ -49,30 +49,55 @@ pub(super) async fn server(
 }
 
 /// Stops a standalone worker that has received `stop`.
+///
+/// # Errors
+///
+/// Fails if an ephemeral worker takes results or files with it.
 pub(super) async fn worker(
     worker: WorkerHandle,
     stop: Stop,
     mut stops: Stops,
     drain_timeout: Option<Duration>,
-) -> Exit {
-    let leave = async {
-        if stop == Stop::Interrupt {
-            return worker.stop(PATIENCE).await;
-        }
-        let is_drained = match drain_timeout {
-            Some(limit) => worker.drain_and_copy(limit).await,
-            None => false,
-        };
-        if hands_over_tasks(is_drained) {
-            worker.detach().await;
-        } else {
-            worker.stop(Duration::ZERO).await;
-        }
+    is_ephemeral: bool,
+) -> anyhow::Result<Exit> {
+    let leave = match stop {
+        Stop::Interrupt => worker.leave(Some(PATIENCE), false),
+        Stop::Terminate => worker.leave(drain_timeout, hands_over_tasks(false)),
     };
     tokio::select! {
-        () = leave => Exit::Done,
-        _ = stops.next() => Exit::Interrupted,
+        is_complete = leave => {
+            let lost = "the cluster did not take all results and files; check `quorate cluster health`";
+            anyhow::ensure!(is_complete || !is_ephemeral, Failure::new(Exit::Unreachable, lost));
+            Ok(Exit::Done)
+        }
+        _ = stops.next() => Ok(Exit::Interrupted),
     }
+}
+
+/// Ends an ephemeral worker that is not needed.
+///
+/// # Errors
+///
+/// Fails if the worker cannot reach its cluster.
+pub(super) async fn unneeded(
+    handle: WorkerHandle,
+    why: Unneeded,
+    mut stops: Stops,
+    drain_timeout: Option<Duration>,
+) -> anyhow::Result<Exit> {
+    if let Unneeded::NoCluster(absence) = why {
+        handle.stop(Duration::ZERO).await;
+        let message = format!("no leader has accepted this worker for {} s", absence.as_secs());
+        let hint = "check the warnings above, --server and `quorate cluster health`";
+        anyhow::bail!(Failure::new(Exit::Unreachable, message).hint(hint));
+    }
+    tracing::info!("leaving after the idle timeout");
+    // A task may have started just now.
+    let stop = tokio::select! {
+        _ = handle.drain(NO_DEADLINE) => Stop::Terminate,
+        stop = stops.next() => stop,
+    };
+    worker(handle, stop, stops, drain_timeout, true).await
 }
 
 /// Returns whether a next process could adopt tasks. No task outlives its container, so there it is

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
+use quorate_api::spec::Warning;
 use quorate_cli::commands::admin::raft_log;
 use quorate_cli::render::local_time;
 use quorate_cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
@@ -71,7 +72,7 @@ pub(crate) struct RestoreArgs {
     /// Data directory for the first node of the new cluster
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
-    /// Pause all workflows, so that nothing starts until you resume them
+    /// Pause all workflows and runs, so that nothing starts until you resume them
     #[arg(long)]
     paused: bool,
     #[command(flatten)]
@@ -130,12 +131,15 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> anyhow::Res
                     backup.index,
                     size(backup.bytes)
                 ));
-                eprint_warning(format_args!(
-                    "{}; its checksums are good, but its contents were not checked, so it may lack \
-                     history or project files; run `quorate snapshot inspect` with the cluster's \
-                     release",
-                    too_new(backup)
-                ));
+                eprint_warning(
+                    Warning::UncheckedBackup,
+                    format_args!(
+                        "{}; its checksums are good, but its contents were not checked, so it may \
+                         lack history or project files; run `quorate snapshot inspect` with the \
+                         cluster's release",
+                        too_new(backup)
+                    ),
+                );
             }
         },
         SnapshotVerb::Inspect(InspectArgs { file, store, output }) => {
@@ -235,7 +239,7 @@ async fn verify(file: &Path, name: &Path) -> anyhow::Result<Verified> {
 #[cfg(node)]
 async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> {
     use quorate_cli::session::options::user;
-    use quorate_raft::restore_as;
+    use quorate_raft::{holds_node, restore_as};
     use quorate_worker::isolation::make_private;
 
     use crate::daemon::cluster_key;
@@ -243,8 +247,15 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     let RestoreArgs { file, data: folder, paused, store, output } = args;
     let file = store.fetch(file, S3Settings::default()).await?;
     let backup = inspect_file(file.path(), &file.name).await?;
+    // Backups omit the cluster key, since many people may have access to them. The new one comes
+    // first, so that no interruption leaves a node without it.
+    if !holds_node(&folder) {
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("could not create {}", folder.display()))?;
+        make_private(&folder);
+        cluster_key::generate_provisional(&folder)?;
+    }
     let restored = restore_as(file.path(), &folder, user(), paused).await?;
-    make_private(&folder);
     let cluster = restored.cluster.to_string();
     let body = serde_json::json!({
         "cluster": &cluster, "knows": restored.knows, "begins": restored.begins,
@@ -252,11 +263,14 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     print_id(out, &output, "cluster", &cluster, &body)?;
     eprint_line(format_args!("{}", sentence(&backup)));
     warn_if_incomplete(&backup);
-    eprint_warning(format_args!(
-        "tokens, sessions, passwords and worker credentials are as of {}; any that were revoked or \
-         changed since then are valid again, so repeat those changes",
-        local_time::show(Time(backup.at))
-    ));
+    eprint_warning(
+        Warning::RestoredCredentials,
+        format_args!(
+            "tokens, sessions, passwords and worker credentials are as of {}; any that were \
+             revoked or changed since then are valid again, so repeat those changes",
+            local_time::show(Time(backup.at))
+        ),
+    );
     if paused {
         eprint_line("all workflows are paused; resume them with `quorate resume --restored`");
     } else {
@@ -269,10 +283,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
             "secrets are encrypted with key {key}; start nodes with --secret-keys"
         ));
     }
-    // Generate a new cluster key. Backups omit the old one, since many people may have access to
-    // them.
     let key = cluster_key::file_in(&folder);
-    cluster_key::generate_provisional(&folder)?;
     eprint_line(format_args!("start the node: quorate server --data {}", folder.display()));
     eprint_line(format_args!(
         "to add nodes, start them with your configured cluster key, or else with --cluster-key {}",
@@ -283,17 +294,23 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
 
 fn warn_if_incomplete(backup: &Backup) {
     if let Some(loss) = &backup.missing_history {
-        eprint_warning(format_args!(
-            "the backup is incomplete: it lacks {loss}; keep your older backups, and see `quorate \
-             cluster health`"
-        ));
+        eprint_warning(
+            Warning::BackupLacksHistory,
+            format_args!(
+                "the backup is incomplete: it lacks {loss}; keep your older backups, and see \
+                 `quorate cluster health`"
+            ),
+        );
     }
     let Some(first) = backup.missing_bundles.first() else { return };
-    eprint_warning(format_args!(
-        "the backup is incomplete: it lacks {} of project files, such as {first}; tasks \
-         that need those files fail until `quorate apply` uploads them again",
-        counted(backup.missing_bundles.len(), "bundle")
-    ));
+    eprint_warning(
+        Warning::BackupLacksFiles,
+        format_args!(
+            "the backup is incomplete: it lacks {} of project files, such as {first}; tasks that \
+             need those files fail until `quorate apply` uploads them again",
+            counted(backup.missing_bundles.len(), "bundle")
+        ),
+    );
 }
 
 /// Summarizes a backup in one line.

@@ -480,7 +480,7 @@ fn worker_options(
     let profile = discovery::profile(name, labels, config.slots, resources)?;
     let servers = SeedServers::secured(vec![advertised.to_owned()], node.endpoint().clone());
     let mut options = WorkerOptions::new(config.data.join("worker"), profile, Arc::new(servers));
-    options.node = Some(node.id());
+    (options.node, options.lease) = (Some(node.id()), Some(config.lease));
     config.configure_worker(&mut options, config.protected_paths());
     Ok(options)
 }

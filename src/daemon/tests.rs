@@ -2,6 +2,7 @@
 
 mod credential;
 mod jobs;
+mod logs;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,7 +59,7 @@ async fn next(session: &mut LeaderLink) -> Option<ToWorker> {
     loop {
         let message = tokio::time::timeout(TIMEOUT, session.incoming.recv()).await;
         let message = message.expect("a message arrives in time");
-        if !matches!(message, Some(ToWorker::Members(_))) {
+        if !matches!(message, Some(ToWorker::Members(_) | ToWorker::Position(_))) {
             return message;
         }
     }
@@ -243,7 +244,10 @@ async fn r2_r5_a_leader_without_a_quorum_renews_nothing_and_orders_nothing() {
     wait_until(&server, |status| !status.quorate).await;
     while let Ok(message) = session.incoming.try_recv() {
         assert!(
-            matches!(message, ToWorker::NotLeader { .. } | ToWorker::Members(_)),
+            matches!(
+                message,
+                ToWorker::NotLeader { .. } | ToWorker::Members(_) | ToWorker::Position(_)
+            ),
             "sent without a quorum: {message:?}"
         );
     }

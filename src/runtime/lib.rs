@@ -15,6 +15,7 @@
 
 pub mod authority;
 pub mod bucket;
+pub mod database_url;
 pub mod escape;
 pub mod glob;
 pub mod http;

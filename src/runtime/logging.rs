@@ -35,9 +35,14 @@ fn fields() -> impl for<'w> FormatFields<'w> + Send + Sync + 'static {
 pub fn init(default_level: &str) {
     let filter = filter(default_level);
     let ansi = AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(ansi);
+    let subscriber = builder().with_env_filter(filter).with_ansi(ansi);
     // Only the first call takes effect. Tests in one process call this repeatedly.
     drop(subscriber.fmt_fields(fields()).with_writer(std::io::stderr).try_init());
+}
+
+/// By default, a failed write is reported with `eprintln!`, which panics if stderr is on a full disk.
+fn builder() -> tracing_subscriber::fmt::SubscriberBuilder {
+    tracing_subscriber::fmt().log_internal_errors(false)
 }
 
 fn filter(default_level: &str) -> EnvFilter {
@@ -54,7 +59,7 @@ pub fn init_service(format: LogFormat) {
         return init("info");
     }
     IS_JSON.store(true, Ordering::Relaxed);
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter("info")).with_ansi(false);
+    let subscriber = builder().with_env_filter(filter("info")).with_ansi(false);
     let subscriber = subscriber.json().flatten_event(true).with_current_span(false);
     drop(subscriber.with_span_list(false).with_writer(std::io::stderr).try_init());
     std::panic::set_hook(Box::new(|panic| {
@@ -95,7 +100,7 @@ pub fn log_requests(verbosity: u8) {
         2.. => "trace",
     };
     let filter = EnvFilter::new(format!("quorate_client={level}"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    let subscriber = builder().with_env_filter(filter).with_ansi(false);
     let subscriber = subscriber.without_time().with_level(false).with_target(false);
     drop(subscriber.fmt_fields(fields()).with_writer(std::io::stderr).try_init());
 }

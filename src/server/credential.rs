@@ -66,7 +66,7 @@ impl Principal {
         let found = state.worker_credentials().get(&self.name).zip(state.workers().get(&worker));
         self.owns(state, worker)
             && found.is_some_and(|(credential, worker)| {
-                worker.labels.iter().all(|(key, value)| credential.allows_label(key, value))
+                worker.own_labels().all(|(key, value)| credential.allows_label(key, value))
             })
     }
 }

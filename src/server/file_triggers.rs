@@ -5,12 +5,13 @@
 //! again after a restart. Files that arrived while the cluster was down also start one run, because
 //! a trigger remembers the last thousand files that started runs.
 //!
-//! A file blocked by a concurrency limit or by the cap on unfinished runs is retried. The trigger
-//! records the reason for that and for any other rejection.
+//! A file that starts no run is tried again, and the trigger records the reason. A refused file
+//! holds up no other file, but goes first once the cause is fixed.
 //!
 //! Only the leader polls a bucket, because all servers would see the same objects.
 
 mod objects;
+mod refused;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -41,6 +42,7 @@ use uuid::Uuid;
 use super::caps::Caps;
 use crate::safeguard;
 pub(crate) use objects::Lister;
+use refused::Refused;
 
 /// How often to check which triggers are due.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -96,6 +98,11 @@ enum Shape {
 }
 
 impl Arrival {
+    /// Returns the value of `event` in templates.
+    fn about(&self) -> serde_json::Value {
+        json!({"path": self.file.to_string_lossy(), "size": self.size})
+    }
+
     fn on_disk((file, metadata): (PathBuf, Metadata)) -> Self {
         let (changed, size) = (change_time(&metadata), metadata.len());
         let modified = metadata.modified().map_or(changed, unix_ms);
@@ -105,6 +112,16 @@ impl Arrival {
     }
 }
 
+/// The result of offering a file to its trigger.
+enum Verdict {
+    /// The file has a run, or needs none.
+    Handled,
+    /// The run must wait for room, or for a leader.
+    Blocked,
+    /// The run cannot start until someone fixes the cause.
+    Refused(String),
+}
+
 /// The findings of a trigger's last poll.
 #[derive(Debug, Default)]
 struct LastPoll {
@@ -112,6 +129,7 @@ struct LastPoll {
     handled: BTreeSet<String>,
     /// The other events, each with the time of its file's last change.
     waiting: BTreeMap<String, UnixMs>,
+    refused: Refused,
     /// The read errors that are already in the server's log.
     unreadable: BTreeSet<String>,
     /// Since when the bucket has been unreachable.
@@ -211,58 +229,99 @@ async fn poll(
     let Some(files) = files else {
         return Duration::from_millis(every.0);
     };
-    let quiet =
-        if unchanged_for.0 == 0 { every.clamp(QUIET_MIN, QUIET_MAX) } else { unchanged_for };
-    let since = known.since.at;
-    let age_max = if known.may_have_evicted() { AGE_MAX_UNKNOWN } else { AGE_MAX };
-    let oldest = since.max(UnixMs(now.0.saturating_sub(age_max.0)));
-    let (handled, waiting) = (std::mem::take(&mut last.handled), std::mem::take(&mut last.waiting));
-    let (mut late, mut blocked_keys) = (Vec::new(), BTreeSet::new());
-    for Arrival { file, name, size, changed, shape } in files {
-        if changed < since {
-            continue;
-        }
-        if handled.contains(&name) || known.has_started_run(&name) {
-            last.handled.insert(name);
-            continue;
-        }
-        let latest = changed.max(last_change_in(&file, shape, &last.excluded).await);
-        last.waiting.insert(name.clone(), latest);
-        // A file server's clock may be behind ours. If a poll fits in the quiet period, then also
-        // require that the last poll saw the same file.
-        let is_recent =
-            now.since(latest) < quiet || every <= quiet && waiting.get(&name) != Some(&latest);
-        if is_recent && (shape != Shape::Object || unchanged_for.0 > 0) {
-            continue;
-        }
-        let about = json!({"path": file.to_string_lossy(), "size": size});
-        let is_handled = match trigger.accepts(&about) {
-            Ok(false) => true,
-            _ if changed < oldest => {
-                late.push(file);
-                true
-            }
-            Err(error) => record_refusal(node, trigger, error.to_string(), false).await,
-            Ok(true) if file.to_str().is_none() => {
-                record_refusal(node, trigger, glob::not_utf8(&file), false).await
+    last.refused.keep_only(&files, known, now);
+    let mut ready = settled(files, known, (unchanged_for, every), now, last).await;
+    drop_late(&mut ready, trigger, known, now, last);
+    let mut blocked_keys = BTreeSet::new();
+    for arrival in last.refused.turn(ready, trigger.version) {
+        let (about, at) = (arrival.about(), quorate_api::time::now());
+        let verdict = match trigger.accepts(&about) {
+            Ok(false) => Verdict::Handled,
+            Err(error) => Verdict::Refused(error.to_string()),
+            Ok(true) if arrival.file.to_str().is_none() => {
+                Verdict::Refused(glob::not_utf8(&arrival.file))
             }
             Ok(true) => {
-                let id = name.clone();
-                let at = quorate_api::time::now();
+                let id = arrival.name.clone();
                 let event = Event { about, id, logical_time: at, since: at, depth: 0 };
                 start(node, caps, trigger, event, vars, &mut blocked_keys).await
             }
         };
-        last.handled.extend(is_handled.then_some(name));
+        match verdict {
+            Verdict::Handled => last.handled.extend([arrival.name]),
+            Verdict::Blocked => last.refused.note_blocked(&arrival.name),
+            Verdict::Refused(reason) if last.refused.has_reason(&arrival.name, &reason) => {}
+            Verdict::Refused(reason) => {
+                // The recorded reason omits the file, so that many files make one record.
+                let (workflow, file) = (&trigger.workflow, &arrival.file);
+                warn!(%workflow, trigger = %trigger.name, ?file, "file trigger refused a file");
+                if record_refusal(node, trigger, reason.clone(), false).await {
+                    last.refused.note(arrival.name, reason);
+                }
+            }
+        }
+        tokio::task::yield_now().await;
     }
-    if let Some(first) = late.first() {
+    Duration::from_millis(every.0)
+}
+
+/// Returns the files that have stopped changing, and have no run yet.
+async fn settled(
+    files: Vec<Arrival>,
+    known: &TriggerState,
+    (unchanged_for, every): (DurationMs, DurationMs),
+    now: UnixMs,
+    last: &mut LastPoll,
+) -> Vec<Arrival> {
+    let quiet =
+        if unchanged_for.0 == 0 { every.clamp(QUIET_MIN, QUIET_MAX) } else { unchanged_for };
+    let (handled, waiting) = (std::mem::take(&mut last.handled), std::mem::take(&mut last.waiting));
+    let mut ready = Vec::new();
+    for arrival in files {
+        let Arrival { file, name, changed, shape, .. } = &arrival;
+        // A corrected `when` moves `since` past the files on which the old condition failed.
+        if *changed < known.since.at && !last.refused.contains(name) {
+            continue;
+        }
+        if handled.contains(name) || known.has_started_run(name) {
+            last.refused.remove(name);
+            last.handled.insert(arrival.name);
+            continue;
+        }
+        let latest = last_change_in(file, *shape, &last.excluded).await.max(*changed);
+        last.waiting.insert(name.clone(), latest);
+        // A file server's clock may be behind ours. If a poll fits in the quiet period, then also
+        // require that the last poll saw the same file.
+        let is_recent =
+            now.since(latest) < quiet || every <= quiet && waiting.get(name) != Some(&latest);
+        if !is_recent || (*shape == Shape::Object && unchanged_for.0 == 0) {
+            ready.push(arrival);
+        }
+    }
+    ready
+}
+
+/// Gives up the files that are too old, unless they are known to wait for a fix.
+fn drop_late(
+    ready: &mut Vec<Arrival>,
+    trigger: &ResolvedTrigger,
+    known: &TriggerState,
+    now: UnixMs,
+    last: &mut LastPoll,
+) {
+    let age_max = if known.may_have_evicted() { AGE_MAX_UNKNOWN } else { AGE_MAX };
+    let is_late =
+        |it: &mut Arrival| now.since(it.changed) > age_max && !last.refused.contains(&it.name);
+    let mut late: Vec<_> = ready.extract_if(.., is_late).collect();
+    last.handled.extend(late.iter().map(|it| it.name.clone()));
+    late.retain(|it| trigger.accepts(&it.about()).unwrap_or(true));
+    if let Some(Arrival { file: first, .. }) = late.first() {
         let (workflow, trigger, hours) = (&trigger.workflow, &trigger.name, age_max.0 / 3_600_000);
         warn!(
             %workflow, %trigger, files = late.len(), ?first,
             "file trigger ignored files last changed more than {hours} hours ago"
         );
     }
-    Duration::from_millis(every.0)
 }
 
 /// Returns the matches of `path`, or `None` if the search fails. Logs the read errors that are new
@@ -344,7 +403,7 @@ fn change_time(metadata: &Metadata) -> UnixMs {
     UnixMs(seconds.saturating_mul(1_000) + nanoseconds / 1_000_000)
 }
 
-/// Starts a run for an event, unless one exists. Returns `false` if it should be retried.
+/// Starts a run for an event, unless one exists.
 /// `blocked_keys` holds the concurrency keys found blocked during this poll. Only the first file
 /// per blocked key is proposed, because every proposal costs a log entry.
 async fn start(
@@ -354,43 +413,42 @@ async fn start(
     event: Event,
     vars: &Settings,
     blocked_keys: &mut BTreeSet<String>,
-) -> bool {
+) -> Verdict {
     let key = Some(event.key(trigger));
     let start = run_of_event(trigger, RunId(Uuid::now_v7()), event, vars).map_err(one_line);
     let start = match start.and_then(|it| safeguard::check_triggered(node, &it).map(|()| it)) {
         Ok(start) => start,
-        Err(reason) => return record_refusal(node, trigger, reason, false).await,
+        Err(reason) => return Verdict::Refused(reason),
     };
     let concurrency_key = start.concurrency_key.clone();
     if blocked_keys.contains(&concurrency_key) {
-        return false;
+        return Verdict::Blocked;
     }
     let request = Request { key, ..Command::StartRun(Box::new(start)).into() };
     if let Err(reason) = node.with_state(|state| caps.check(state, &request.command)) {
         blocked_keys.insert(concurrency_key);
         record_refusal(node, trigger, reason, false).await;
-        return false;
+        return Verdict::Blocked;
     }
     let rejection = match node.propose(request, DEADLINE).await {
         Ok(committed) => committed.answer.reply.err(),
         Err(error) => {
             debug!(%error, "could not start a run for a file; will retry");
-            return false;
+            blocked_keys.insert(concurrency_key);
+            return Verdict::Blocked;
         }
     };
     let Some(rejection) =
         rejection.filter(|error| !matches!(error, Rejection::EventRepeated { .. }))
     else {
-        return true;
+        return Verdict::Handled;
     };
-    let is_retryable =
-        matches!(rejection, Rejection::RunSkipped { .. } | Rejection::QueueFull { .. });
-    if is_retryable {
-        blocked_keys.insert(concurrency_key);
+    if !matches!(rejection, Rejection::RunSkipped { .. } | Rejection::QueueFull { .. }) {
+        return Verdict::Refused(rejection.to_string());
     }
-    let is_recorded =
-        record_refusal(node, trigger, rejection.to_string(), rejection.is_intended()).await;
-    is_recorded && !is_retryable
+    blocked_keys.insert(concurrency_key);
+    record_refusal(node, trigger, rejection.to_string(), rejection.is_intended()).await;
+    Verdict::Blocked
 }
 
 /// Records on the trigger why no run started, unless that reason is already recorded. Returns

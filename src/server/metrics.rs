@@ -436,7 +436,8 @@ struct StateCounts {
 
 fn count(state: &State, attendance: &BTreeMap<WorkerId, WorkerLiveness>) -> StateCounts {
     let is_lacking = |id| attendance.get(id).is_some_and(|it| it.is_lacking);
-    let barred = state.workers().iter().filter(|(id, it)| !it.is_eligible() || is_lacking(*id));
+    let listed = state.workers().iter().filter(|(_, it)| !it.has_departed());
+    let barred = listed.filter(|(id, it)| !it.is_eligible() || is_lacking(*id));
     let live = || state.workers().values().filter(|worker| worker.is_live());
     let mailboxes = || state.outboxes().values();
     StateCounts {

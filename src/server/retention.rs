@@ -15,7 +15,7 @@ use quorate_model::format::Since;
 use quorate_model::plan::{Dependents, RetentionLimits, RetentionPolicy};
 use quorate_model::workflow::{RetentionSettings, RetentionSpec};
 use quorate_model::{
-    Command, DurationMs, FormatVersion, LogIndex, NESTING_MAX, Name, Run, RunId, UnixMs,
+    Command, DurationMs, Feature, LogIndex, NESTING_MAX, Name, Run, RunId, UnixMs,
 };
 use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
 use quorate_runtime::output::replicas::ReplicaStore;
@@ -104,7 +104,7 @@ impl Retainer {
         let recorded = || self.node.with_state(|state| state.retention().get(&node).copied());
         let is_due = || {
             recorded().unwrap_or_default() != settings
-                && self.node.with_state(|state| state.cluster_version() >= FormatVersion::V2)
+                && self.node.with_state(|state| state.has(Feature::RetentionSettings))
                 && self.node.status().members.iter().any(|member| member.id == node)
         };
         loop {
@@ -132,7 +132,7 @@ impl Retainer {
         loop {
             tokio::time::sleep(self.interval()).await;
             let mut others = self.recorded().nodes().to_vec();
-            let is_old = self.node.with_state(|state| state.cluster_version() < FormatVersion::V2);
+            let is_old = self.node.with_state(|state| !state.has(Feature::RetentionSettings));
             // This node's own record may still be on its way.
             others.retain(|&(id, settings)| settings != own && (is_old || id != self.node.id()));
             if others.is_empty() || others == reported {
@@ -235,6 +235,10 @@ impl Advisor for Retainer {
         // A node that is behind the log would take a new run for a deleted one.
         if !runs.is_empty() {
             self.node.catch_up(DEADLINE).await.map_err(|error| error.to_string())?;
+        }
+        // So would one that has lost the end of its log.
+        if let Some(rollback) = self.node.with_state(|state| state.rollback().cloned()) {
+            return Err(format!("nothing is deleted, because the cluster was {rollback}"));
         }
         let retainer = self.clone();
         let judged = platform::blocking(move || retainer.judge(&runs)).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_api::view::{MachineView, NamespaceFiles, rounded_size};
 use quorate_model::command::RaiseAlert;
 use quorate_model::format::Since;
-use quorate_model::{AlertKind, Command, FormatVersion, Name, Namespace, State, Subject, WorkerId};
+use quorate_model::{AlertKind, Command, Feature, Name, Namespace, State, Subject, WorkerId};
 use quorate_raft::{DiskUsage, Node, StorageState};
 use tokio::time::Instant;
 use tracing::warn;
@@ -79,7 +79,8 @@ pub(crate) fn namespace_problems(node: &Node, machines: &Machines) -> BTreeMap<N
                 found.extend(problem.map(|text| (files.namespace.clone(), text)));
             }
         }
-        for (name, bytes) in state.project_bytes() {
+        for (name, record) in state.namespaces() {
+            let bytes = node.bundles().counted_bytes(record.created.index);
             found.extend(
                 on_servers(quota(state, name), bytes, low_disk).map(|it| (name.clone(), it)),
             );
@@ -162,7 +163,8 @@ pub(crate) async fn run(node: Node, sessions: Arc<Sessions>, uploads: UploadStat
         tokio::time::sleep(CHECK_EVERY).await;
         let (now, outage) = (Instant::now(), uploads.problem());
         store_worked = if outage.is_none() { now } else { store_worked };
-        if !node.leadership().borrow().leads || node.cluster_version() < FormatVersion::V4 {
+        if !node.leadership().borrow().leads || !node.cluster_version().has(Feature::StorageAlerts)
+        {
             open = None;
             continue;
         }

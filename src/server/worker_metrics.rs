@@ -74,7 +74,8 @@ impl WorkerMetrics {
                 let name = state.workers().get(id)?.name.to_string();
                 Some((vec![("worker", name), ("id", id.to_string())], MachineView::clone(machine)))
             });
-            let namespaces = state.project_bytes().into_iter().map(|(name, project_bytes)| {
+            let namespaces = state.namespaces().map(|(name, record)| {
+                let project_bytes = node.bundles().counted_bytes(record.created.index);
                 let worker_bytes = on_workers.get(name).copied().unwrap_or(0);
                 let has_problem = problems.contains_key(name);
                 (

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use quorate_wire::artifact_list;
 
 use super::workspace::{Workspace, remove_all};
+use crate::disk_fault::Fault;
 use crate::isolation::Protected;
 use crate::workspace::directory::AttemptDir;
 pub(crate) use crate::workspace::directory::find;
@@ -62,7 +63,7 @@ impl Origin {
 }
 
 /// The warnings for the task's log, or the reason why nothing was saved.
-pub(crate) type Saved = Result<Vec<String>, String>;
+pub(crate) type Saved = Result<Vec<String>, Fault>;
 
 /// Saves the artifacts of a successful attempt: either all of them or none.
 ///
@@ -80,7 +81,7 @@ pub(crate) fn keep(origin: &Origin, place: &AttemptDir, entries: &[String]) -> S
 /// failure is the one to report, so an error here becomes a warning.
 pub(crate) fn save_existing(origin: &Origin, place: &AttemptDir, entries: &[String]) -> Saved {
     let saved = save(origin, place, entries, Missing::Allow);
-    Ok(saved.unwrap_or_else(|reason| vec![selection::not_saved(&reason)]))
+    Ok(saved.unwrap_or_else(|fault| vec![selection::not_saved(&fault.reason)]))
 }
 
 fn save(origin: &Origin, place: &AttemptDir, entries: &[String], missing: Missing) -> Saved {
@@ -89,7 +90,7 @@ fn save(origin: &Origin, place: &AttemptDir, entries: &[String], missing: Missin
         return Ok(Vec::new());
     }
     let new = kept.with_extension("new");
-    let failed = |error| format!("cannot save artifacts: {error}");
+    let failed = |error| Fault::new("cannot save artifacts", &error);
     origin.put_back(&new, entries).map_err(failed)?;
     let selection = Selection::of(origin, entries, missing)?;
     if !selection.files.is_empty() {
@@ -123,11 +124,11 @@ fn put_back(new: &Path, work: &Path) -> io::Result<()> {
 /// Links the selected files from the working directory into `kept`, and writes their lists.
 ///
 /// No process of the task is running, so the files cannot change after they are checked.
-fn gather(origin: &Origin, kept: &Path, selection: &Selection) -> Result<(), String> {
+fn gather(origin: &Origin, kept: &Path, selection: &Selection) -> Result<(), Fault> {
     let store = |path: &str, write: &dyn Fn(&Path) -> io::Result<()>| {
         let to = kept.join(path);
         let stored = to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| write(&to));
-        stored.map_err(|error| format!("cannot save artifact {path:?}: {error}"))
+        stored.map_err(|error| Fault::new(&format!("cannot save artifact {path:?}"), &error))
     };
     // Symbolic links go first, because saving their targets may move those away.
     let files = selection.files.iter().map(|(path, real)| (Path::new(path) == real, path, real));
@@ -274,7 +275,8 @@ mod tests {
             ("a.csv/x", "does not exist"),
             ("a\0", "does not exist"),
         ] {
-            let reason = keep(&Origin::of(&workspace), &place, &[path.to_owned()]).unwrap_err();
+            let reason =
+                keep(&Origin::of(&workspace), &place, &[path.to_owned()]).unwrap_err().reason;
             assert!(reason.contains(word), "{path:?}: {reason}");
             assert!(!place.artifacts().exists());
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_model::workflow::Resources;
-use quorate_model::{FormatVersion, Name};
+use quorate_model::{Feature, Name};
 use quorate_raft::codec::{self, Credentials, Endpoint, FrameError, Service};
 use quorate_raft::{ClusterId, platform};
 use quorate_runtime::output::replicas::FileConnection;
@@ -28,7 +28,7 @@ pub(super) async fn dial_any<T, E: From<FrameError>, F: Future<Output = Result<T
     dial: impl Fn(String) -> F,
     is_outage: impl Fn(&E) -> bool,
 ) -> Result<T, E> {
-    let addresses = platform::resolve(name).await.map_err(FrameError::Io)?;
+    let addresses = platform::resolve_or_recall(name).await.map_err(FrameError::Io)?;
     let attempts: Vec<F> = addresses.into_iter().map(dial).collect();
     first_success(attempts, NEXT_ADDRESS_AFTER).await.map_err(|errors| {
         errors.into_iter().min_by_key(is_outage).unwrap_or_else(|| FrameError::Left.into())
@@ -107,12 +107,12 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
             fit_report(report, format);
         }
         if let FromWorker::Register { kinds, .. } | FromWorker::Renew { kinds, .. } = message
-            && format < FormatVersion::V2
+            && !format.has(Feature::RemoteJobs)
         {
             *kinds = Default::default();
         }
-        if matches!(message, FromWorker::FindUnusedJobs { .. }) && format < FormatVersion::V2
-            || matches!(message, FromWorker::Restarting(())) && format < FormatVersion::V3
+        if matches!(message, FromWorker::FindUnusedJobs { .. }) && !format.has(Feature::RemoteJobs)
+            || matches!(message, FromWorker::Restarting(())) && !format.has(Feature::RestartLease)
         {
             // The leader is of an older release, during an upgrade or in another cluster. The
             // question cannot be encoded, and a leader ignores the answer to a read it never made.
@@ -120,7 +120,7 @@ pub(super) fn session_link(connection: FileConnection) -> Link {
             *message = FromWorker::ReadDone { request: u64::MAX, result };
         }
         if let FromWorker::Renew { isolation, version, .. } = message
-            && format < FormatVersion::V2
+            && !format.has(Feature::WorkerDetails)
         {
             (isolation.0, version.0) = (None, None);
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_model::plan::INHERITED_VARIABLES;
 use quorate_model::{Dispatch, Name};
 use quorate_runtime::http::Proxies;
 
@@ -17,9 +18,6 @@ const ENV_BYTES_MAX: usize = 64 * 1024;
 /// The default `PATH`, used if the worker has none.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The variables that tasks inherit from the worker.
-const PASSED_ON: [&str; 5] = ["PATH", "HOME", "LANG", "TZ", "TMPDIR"];
-
 /// The base environment of every task. It may contain secrets, so it does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct BaseEnv(BTreeMap<String, String>);
@@ -31,7 +29,7 @@ pub(crate) struct Env(BTreeMap<String, String>);
 impl BaseEnv {
     /// Reads the inherited variables from this process.
     pub(crate) fn of_this_process() -> Self {
-        let passed_on = PASSED_ON.into_iter();
+        let passed_on = INHERITED_VARIABLES.into_iter();
         let set = passed_on.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?)));
         let Self(mut env) = Self::portable();
         env.extend(set);

@@ -1,28 +1,44 @@
 //! The handle of a running worker, and the ways to shut it down.
 
-mod drain;
+mod idle;
+mod sequence;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::protocol::status::WorkerProbe;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::agent::AgentCommand;
-use crate::remote::{Chore, JanitorHandle, Submissions};
+use crate::remote::{JanitorHandle, Submissions};
+use crate::starts::Starts;
 use crate::status::Probe;
+use sequence::Tasks;
 
-/// How long a stopping worker waits for its last reports, if no leader renews the lease.
-const REPORTS_MAX: Duration = Duration::from_secs(2);
+pub use idle::Unneeded;
 
-/// How long a stopping worker waits until its finished jobs are removed from their engines.
-const REMOVALS_MAX: Duration = Duration::from_secs(10);
+/// A drain without a time limit.
+pub const NO_DEADLINE: Duration = Duration::from_hours(365 * 24);
 
-/// How long a stopping worker waits for the session to release the lease.
-const RELEASE_MAX: Duration = Duration::from_secs(2);
+/// How long a worker whose disk comes back waits for its last files to reach another node.
+const COPIES_BRIEF: Duration = Duration::from_secs(3);
 
-/// A running worker. Dropping the handle kills its tasks. [`stop`](Self::stop) shuts down
-/// gracefully, and `detach` leaves the tasks running.
+/// The least time that a stopping worker has for that. Kubernetes allows 30 s by default.
+const COPIES_MIN: Duration = Duration::from_secs(20);
+
+/// How long an ephemeral worker waits for the cluster to take its results and files.
+const ABSENCE_MAX: Duration = Duration::from_secs(300);
+
+/// How long an idle agent may take to confirm that it is idle.
+const IDLE_DRAIN: Duration = Duration::from_secs(1);
+
+/// How long after the worker its tasks may end, if one signal went to all of them.
+const SIGNAL_SPREAD: Duration = Duration::from_millis(250);
+
+/// A running worker. Dropping the handle kills its tasks. Every other way to end it takes the same
+/// [steps](sequence).
 #[derive(Debug)]
 pub struct WorkerHandle {
     pub(crate) commands: mpsc::Sender<AgentCommand>,
@@ -34,65 +50,78 @@ pub struct WorkerHandle {
     pub(crate) submissions: Submissions,
     pub(crate) agent: Option<oneshot::Receiver<()>>,
     pub(crate) probe: Probe,
+    pub(crate) starts: Arc<Starts>,
     pub(crate) kill_after: Duration,
+    pub(crate) is_ephemeral: bool,
 }
 
 impl WorkerHandle {
     /// Leaves running tasks to the next worker in this directory. That worker adopts them if it
     /// starts before the lease expires. It adopts `on_master_loss: continue` tasks at any time.
-    pub async fn detach(mut self) {
-        self.submissions.close().await;
-        if self.probe.counters.running() > 0 {
-            self.probe.lease_handle.request_extension().await;
-        }
-        let _ = self.commands.send(AgentCommand::Detach).await;
-        let Some(agent) = self.agent.take() else { return };
-        // Resolves when the agent thread exits.
-        let _ = agent.await;
+    pub async fn detach(self) {
+        self.shut_down(Tasks::Leave, Duration::ZERO).await;
     }
 
-    /// Shuts down gracefully: lets tasks run for `patience`, stops the remaining ones, reports
-    /// their results and releases the lease. Returns when no task process remains.
-    pub async fn stop(mut self, patience: Duration) {
-        // Notify the leader first, so that it assigns as few new tasks as possible.
-        self.leaving.send_replace(true);
-        let (done, drained) = oneshot::channel();
-        let _ = self.commands.send(AgentCommand::Drain { patience, done }).await;
-        let late = async {
-            tokio::time::sleep(patience).await;
-            self.submissions.finished().await;
-            // Killing can take slightly longer than the grace period.
-            tokio::time::sleep(2 * self.kill_after).await;
+    /// Lets tasks run for `patience`, stops the remaining ones, reports their results and releases
+    /// the lease. Returns when no task process remains.
+    pub async fn stop(self, patience: Duration) {
+        self.shut_down(Tasks::Stop(patience), Duration::ZERO).await;
+    }
+
+    /// Ends a worker whose disk belongs to no node, and so first copies its files. Its tasks may
+    /// finish within `drain`. The rest are stopped, unless `has_successor` leaves them running.
+    /// Returns whether the cluster has every result and file.
+    pub async fn leave(self, drain: Option<Duration>, has_successor: bool) -> bool {
+        let end = Instant::now() + drain.unwrap_or_default();
+        let is_drained = match drain {
+            Some(limit) => self.await_tasks(limit).await,
+            None => self.becomes_idle().await && self.await_tasks(IDLE_DRAIN).await,
         };
-        let is_drained = tokio::select! {
-            biased;
-            drained = drained => drained.is_ok(),
-            () = late => false,
-        };
-        if !is_drained {
-            tracing::error!("some tasks did not exit; shutting down without releasing the lease");
+        let rest = end.saturating_duration_since(Instant::now());
+        if self.is_ephemeral {
+            self.shut_down(Tasks::Stop(Duration::ZERO), ABSENCE_MAX).await
+        } else if has_successor && !is_drained {
+            self.shut_down(Tasks::Leave, COPIES_BRIEF).await
         } else {
-            let recorded = self.probe.outbox.emptied();
-            if !self.probe.lease_handle.await_commit(REPORTS_MAX, recorded).await {
-                tracing::warn!(
-                    reports = self.probe.outbox.len(),
-                    "shutting down with uncommitted reports"
-                );
-            } else {
-                let (done, removed) = oneshot::channel();
-                let _ = self.janitor.try_send(Chore::Flush(done));
-                // A later worker removes the rest.
-                let _ = tokio::time::timeout(REMOVALS_MAX, removed).await;
-            }
-            self.release.send_replace(true);
-            if tokio::time::timeout(RELEASE_MAX, &mut self.session).await.is_err() {
-                tracing::warn!("the leader is not responding; shutting down without notifying it");
-            }
+            self.shut_down(Tasks::Stop(Duration::ZERO), rest.max(COPIES_MIN)).await
         }
-        let Some(agent) = self.agent.take() else { return };
-        drop(self);
-        // Resolves when the agent thread exits.
-        let _ = agent.await;
+    }
+
+    /// Takes no new tasks and waits up to `limit` for the running ones, while the lease is still
+    /// renewed. Returns whether they all finished. Call [`stop`](Self::stop) or
+    /// [`detach`](Self::detach) next.
+    pub async fn drain(&self, limit: Duration) -> bool {
+        let is_drained = self.await_tasks(limit).await;
+        // The disk of a container may not come back.
+        let uncopied = self.probe.logs.uncopied.len();
+        if is_drained && uncopied > 0 {
+            self.copy_files(Tasks::Stop(limit), COPIES_BRIEF).await;
+        }
+        is_drained
+    }
+
+    /// Tasks that got the same signal as the worker end a moment later, and need no successor.
+    async fn becomes_idle(&self) -> bool {
+        let idle = async {
+            while !self.starts.is_empty() {
+                sleep(SIGNAL_SPREAD / 10).await;
+            }
+        };
+        timeout(SIGNAL_SPREAD, idle).await.is_ok() && self.probe.lease_handle.is_answered()
+    }
+
+    async fn await_tasks(&self, limit: Duration) -> bool {
+        // The caller decides about the tasks that remain.
+        let drained = self.begin_drain(NO_DEADLINE).await;
+        let running = self.probe.counters.running();
+        if running > 0 {
+            tracing::info!(running, timeout = ?limit, "draining; signal again to stop at once");
+        }
+        let is_drained = matches!(timeout(limit, drained).await, Ok(Ok(())));
+        if !is_drained {
+            tracing::warn!(running = self.probe.counters.running(), "the drain timed out");
+        }
+        is_drained
     }
 
     /// Returns a handle for reading the worker's status.

@@ -39,6 +39,8 @@ pub struct Profile {
 ///
 /// No other worker may therefore present it. The file records its own inode number. In a copied
 /// directory, for example on a second machine, the inode differs and the worker registers as new.
+/// A disk image keeps its inodes, so the file also records the boot and the folder that got the
+/// registration. If those differ, the leader first waits to see whether the original is alive.
 ///
 /// A worker that loses the file in a power failure also registers as new. That costs one lease
 /// period, and if the old worker had `continue` tasks, an operator must confirm that it is gone.
@@ -50,6 +52,10 @@ pub(crate) struct Identity {
     /// identifies the retry, even after a worker restart. It includes the boot id, so that another
     /// machine with a copy of this disk cannot use it.
     question: String,
+    /// The [`place_of`] the folder now.
+    here: String,
+    /// The same for the registration, or for the key if there is none.
+    place: String,
 }
 
 impl Identity {
@@ -77,10 +83,14 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let (known, question) = found.unwrap_or_default();
+        let (known, question, place) = found.unwrap_or_default();
+        let (here, is_this_boot) = (place_of(dir)?, question.ends_with(&boot_id()));
+        // A release before 0.5.0 records only the boot.
+        let place = place.unwrap_or_else(|| if is_this_boot { &here } else { UNKNOWN }.to_owned());
         let warning = "cannot save the registration; a restart will register a new worker";
-        let mut identity = Self { file: StateFile::new(path, warning), known, question };
-        if identity.question.is_empty() || !identity.question.ends_with(&boot_id()) {
+        let mut identity =
+            Self { file: StateFile::new(path, warning), known, question, here, place };
+        if identity.question.is_empty() || identity.place != identity.here {
             identity.rotate_key();
         }
         Ok(identity)
@@ -89,6 +99,11 @@ impl Identity {
     /// The registration, if there is one.
     pub(crate) fn known(&self) -> Option<Registration> {
         self.known
+    }
+
+    /// Whether the registration was granted in another boot, or to another folder.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.place != self.here
     }
 
     /// Returns the idempotency key for the next registration request.
@@ -101,18 +116,23 @@ impl Identity {
     pub(crate) fn rotate_key(&mut self) {
         let question = new_question();
         self.question.clone_from(&question);
+        if self.known.is_none() {
+            self.place.clone_from(&self.here);
+        }
+        let place = self.place.clone();
         let known = match self.known {
             Some(Registration { worker, epoch }) => format!("{worker} {epoch}"),
             None => format!("{UNKNOWN} {UNKNOWN}"),
         };
-        self.file.replace(move |inode| format!("{known} {inode} {question}\n"));
+        self.file.replace(move |inode| format!("{known} {inode} {question} {place}\n"));
     }
 
     /// Stores the registration that the cluster granted.
     pub(crate) fn store(&mut self, given: Registration) {
-        if self.known == Some(given) {
+        if self.known == Some(given) && !self.has_moved() {
             return self.persist();
         }
+        self.place.clone_from(&self.here);
         self.known = Some(given);
         self.rotate_key();
     }
@@ -129,13 +149,20 @@ impl Identity {
     }
 }
 
+/// Identifies a folder in this boot of this machine.
+fn place_of(dir: &Path) -> io::Result<String> {
+    let boot = platform::simulated().map_or_else(boot_id, |machine| machine.boot().to_string());
+    let folder = dir.metadata()?;
+    Ok(format!("{boot}/{}/{}", folder.dev(), folder.ino()))
+}
+
 fn new_question() -> String {
     format!("registration-{:016x}-{}", platform::random(), boot_id())
 }
 
 /// Parses the file if it is complete and was written to `inode`. Completeness matters because a
 /// truncated number still parses, as a different number.
-fn whole(bytes: &[u8], inode: u64) -> Option<(Option<Registration>, String)> {
+fn whole(bytes: &[u8], inode: u64) -> Option<(Option<Registration>, String, Option<String>)> {
     let line = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
     let mut words = line.split(' ');
     let (worker, epoch, written) = (words.next()?, words.next()?, words.next()?);
@@ -144,7 +171,7 @@ fn whole(bytes: &[u8], inode: u64) -> Option<(Option<Registration>, String)> {
         UNKNOWN => None,
         _ => Some(Registration { worker: worker.parse().ok()?, epoch: epoch.parse().ok()? }),
     };
-    Some((known, words.next()?.to_owned()))
+    Some((known, words.next()?.to_owned(), words.next().map(str::to_owned)))
 }
 
 #[cfg(test)]
@@ -190,6 +217,21 @@ mod tests {
         fs::copy(dir.path().join(FILE), copy.path().join(FILE)).unwrap();
         assert_eq!(Identity::open(copy.path()).unwrap().known(), None);
         assert_eq!(Identity::open(dir.path()).unwrap().known(), Some(given));
+    }
+
+    #[test]
+    fn image_with_the_same_inode_has_moved_until_it_is_registered() {
+        let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let given = Registration { worker: WorkerId(17), epoch: Epoch(20) };
+        Identity::open(dir.path()).unwrap().store(given);
+        fs::hard_link(dir.path().join(FILE), image.path().join(FILE)).unwrap();
+        let found =
+            |dir: &Path| Identity::open(dir).map(|it| (it.known(), it.has_moved())).unwrap();
+        assert_eq!([found(image.path()), found(image.path())], [(Some(given), true); 2]);
+        assert_eq!(found(dir.path()), (Some(given), false));
+        let next = Registration { epoch: Epoch(21), ..given };
+        Identity::open(image.path()).unwrap().store(next);
+        assert_eq!(found(image.path()), (Some(next), false));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::{fs, io};
 
 use async_trait::async_trait;
 use quorate_raft::ClusterId;
+use quorate_raft::platform::{self, ADDRESSES_FILE};
 use quorate_runtime::output::replicas::FileConnection;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -100,6 +101,24 @@ impl KnownServers {
         let warning = "cannot save the members; a restart will need a server from --server";
         let file = path.map(|path| StateFile::new(path, warning));
         Self { given, file, inner: Mutex::new(inner.unwrap_or_default()) }
+    }
+
+    /// Recalls the addresses that the last process saved in `dir` for the servers' names, and keeps
+    /// them current for as long as the list exists.
+    pub(crate) fn keep_addresses(self: &Arc<Self>, dir: &Path) {
+        let path = dir.join(ADDRESSES_FILE);
+        // A missing or damaged file only means that the first lookups must succeed.
+        let saved = fs::read_to_string(&path).unwrap_or_default();
+        platform::recall_addresses(&saved);
+        let file =
+            StateFile::new(path, "cannot save the servers' addresses; a restart will need DNS");
+        let save = move |text: String| {
+            file.replace(move |_| text.clone());
+            std::future::ready(())
+        };
+        let servers = Arc::downgrade(self);
+        let names = move || Some(servers.upgrade()?.addresses());
+        platform::spawn(platform::keep_addresses(saved, names, save));
     }
 
     pub(crate) fn is_given(&self, address: &str) -> bool {

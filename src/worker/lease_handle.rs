@@ -108,13 +108,17 @@ impl LeaseHandle {
         self.is_answered.store(is_answered, Ordering::Relaxed);
     }
 
+    pub(crate) fn is_answered(&self) -> bool {
+        self.is_answered.load(Ordering::Relaxed)
+    }
+
     /// Returns whether `commit` completes in time. The wait exceeds `least` only while a leader
     /// renews the lease, so a slow disk on the servers gets its time at no cost to the lease.
     pub(crate) async fn await_commit(&self, least: Duration, commit: impl Future) -> bool {
         let late = async {
             let end = Instant::now() + COMMIT_MAX;
             tokio::time::sleep(least).await;
-            while self.is_answered.load(Ordering::Relaxed) && Instant::now() < end {
+            while self.is_answered() && Instant::now() < end {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };

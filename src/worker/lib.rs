@@ -34,6 +34,7 @@ pub mod attempt;
 pub mod capacity;
 pub mod credential;
 pub mod discovery;
+mod disk_fault;
 mod env;
 mod error;
 pub mod file_limit;
@@ -45,6 +46,7 @@ pub mod keeper;
 mod known_servers;
 pub(crate) mod lease;
 mod lease_handle;
+mod lifecycle;
 mod local_format;
 mod logs;
 pub mod outbox;
@@ -56,6 +58,7 @@ mod replicator;
 mod retention;
 mod servers;
 mod session;
+mod starts;
 mod state_file;
 mod status;
 mod steward;
@@ -92,7 +95,8 @@ use project::Stager;
 use remote::{Engine, Requests};
 use replicator::{DurableCopier, Replicator};
 use retention::{ServerAdvisor, prune_logs};
-use session::{MachineLink, Session};
+use session::{MachineLink, SeenPosition, Session};
+use starts::Starts;
 use status::Probe;
 use steward::{Steward, Sweeper};
 use workspace::Workspaces;
@@ -106,10 +110,12 @@ pub(crate) use task::Settings;
 pub use task::run_child;
 
 pub use error::StartError;
-pub use handle::WorkerHandle;
+pub use handle::{NO_DEADLINE, Unneeded, WorkerHandle};
 pub use identity::Profile;
 use quorate_runtime::output::retention::Advisor;
 pub use servers::{Link, Servers};
+
+const AGENT_THREAD: &str = "quorate-agent";
 
 /// How often to try the directory's lock, which a collector takes for a moment.
 const LOCK_TRIES: u32 = 50;
@@ -152,6 +158,10 @@ pub struct WorkerOptions {
     pub engines: Option<Vec<Arc<dyn Engine>>>,
     /// The node in this process, if any. Logs and artifacts are not replicated to it.
     pub node: Option<u64>,
+    /// The lease duration that this node grants.
+    pub lease: Option<Duration>,
+    /// Whether neither this process nor its disk will return.
+    pub is_ephemeral: bool,
     /// Extra variables for every task. A workflow's `env` overrides them.
     pub task_env: BTreeMap<String, String>,
     /// The command that runs `quorate task`, which builds virtual environments.
@@ -177,6 +187,8 @@ impl WorkerOptions {
             remote: remote::Settings::default(),
             engines: None,
             node: None,
+            lease: None,
+            is_ephemeral: false,
             task_env: BTreeMap::new(),
             task_command: task::task_command(),
             isolation: Policy::default(),
@@ -249,7 +261,8 @@ impl Worker {
         let (engines, requests) = (options.engines(&host), Arc::<Requests>::default());
         let kinds = remote::advertised(&engines, &options.remote);
         let job_env = BaseEnv::portable().with(&options.task_env);
-        let wait = options.remote.engine_timeout;
+        let (wait, is_ephemeral) = (options.remote.engine_timeout, options.is_ephemeral);
+        let lease = options.lease.and_then(|it| it.as_millis().try_into().ok()).map(DurationMs);
         let WorkerOptions { dir, profile, servers, keeper, kill_after, retention, node, .. } =
             options;
         let lock = lock(&dir)?;
@@ -260,19 +273,18 @@ impl Worker {
         let (logs, isolator) = (Arc::clone(&host.logs), Arc::clone(&host.isolator));
         let (commands, command_receiver) =
             mpsc::channel(COMMANDS_MAX + 2 * kinds.remote_slots as usize);
-        let (ready, containment) = watch::channel(None);
-        let retention = retention.unwrap_or_else(|| ServerAdvisor::shared(&servers, &dir));
+        let ((ready, containment), starts) = (watch::channel(None), Arc::<Starts>::default());
+        let retention =
+            retention.unwrap_or_else(|| ServerAdvisor::shared(&servers, &dir, &lease_handle));
         platform::spawn(prune_logs(Arc::downgrade(&logs), retention, containment.clone()));
-        let (leaving, is_leaving) = watch::channel(false);
-        let (release, is_released) = watch::channel(false);
-        let (shortage_sender, shortage) = watch::channel(None);
-        let (failures, failed_starts) = mpsc::channel(1);
-        platform::spawn(pressure::watch(dir.clone(), failed_starts, shortage_sender));
+        let [(leaving, is_leaving), (release, is_released)] = [false; 2].map(watch::channel);
+        let (failures, shortage) = pressure::start(&dir, &starts);
         let probe = Probe { lease_handle, outbox, counters, slots: profile.slots, shortage, logs };
         let machine = start_steward(&dir, node, &host, probe.clone());
         let Probe { lease_handle, outbox, counters, shortage, logs, .. } = probe.clone();
         let setup = Setup {
             slots: profile.slots as usize,
+            lease,
             keepers: Keepers::new(keeper, dir.clone()),
             kill_after,
             host,
@@ -283,30 +295,33 @@ impl Worker {
             shortage: shortage.clone(),
             failures,
             counters,
+            starts: Arc::clone(&starts),
         };
         let jobs = Jobs::new(&setup, dir.clone(), engines, Arc::clone(&requests), job_env, wait);
         let (janitor, submissions) = (jobs.janitor(), jobs.services().submissions.clone());
         let agent = run_agent(Agent::new(setup, jobs), command_receiver, lock).map_err(failed)?;
         #[rustfmt::skip]
         let replicator = Replicator {
-            logs: Arc::clone(&logs), servers, node, containment: containment.clone(),
+            logs: Arc::clone(&logs), servers, node, is_ephemeral, containment: containment.clone(),
         };
         #[rustfmt::skip]
         let session = Session {
             servers: known, profile, identity, requests, kinds, containment, isolator, machine,
-            lease_handle, outbox, logs, shortage,
+            lease_handle, outbox, logs, shortage, is_ephemeral,
+            starts: Arc::clone(&starts),
+            position: SeenPosition::open(&dir, node.is_none()),
             commands: commands.clone(),
             leaving: is_leaving,
             release: is_released,
             is_early_report_refused: false,
         };
-        let (session, replicator) =
-            (platform::spawn(session.run()), platform::spawn(replicator.run()));
+        let session = platform::spawn(session.run());
+        let replicator = platform::spawn(replicator.run());
         let (agent, kill_after) = (Some(agent), Duration::from_millis(kill_after.0));
         #[rustfmt::skip]
         let handle = WorkerHandle {
             commands, leaving, release, session, replicator, janitor, agent, probe, kill_after,
-            submissions,
+            submissions, starts, is_ephemeral,
         };
         Ok(handle)
     }
@@ -331,6 +346,7 @@ fn learn_servers(options: &mut WorkerOptions) -> Arc<KnownServers> {
     // An embedded worker always starts with its own node, and need not save the members.
     let saved_in = options.node.is_none().then_some(&*options.dir);
     let known = Arc::new(KnownServers::open(Arc::clone(&options.servers), saved_in));
+    saved_in.into_iter().for_each(|dir| known.keep_addresses(dir));
     options.servers = Arc::<KnownServers>::clone(&known);
     known
 }
@@ -371,14 +387,14 @@ fn run_agent(
     let (ended, end) = oneshot::channel();
     if platform::simulated().is_some() {
         // The simulation is single-threaded.
-        platform::spawn(async move {
+        platform::spawn_as_thread(AGENT_THREAD, async move {
             agent.run(commands).await;
             drop((lock, ended));
         });
         return Ok(end);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    thread::Builder::new().name("quorate-agent".to_owned()).spawn(move || {
+    thread::Builder::new().name(AGENT_THREAD.to_owned()).spawn(move || {
         runtime.block_on(agent.run(commands));
         drop(lock);
         // The receiver may have been dropped.

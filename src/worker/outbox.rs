@@ -14,8 +14,8 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_model::Dispatch;
 use quorate_model::command::ReportTask;
+use quorate_model::{Dispatch, Outcome};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -30,6 +30,18 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub(crate) fn reported_dispatch(report: &ReportTask) -> Dispatch {
     let &ReportTask { task, attempt, token, worker, epoch, .. } = report;
     Dispatch { task, attempt, token, worker, epoch }
+}
+
+/// Whether a report must be on disk before it is sent.
+///
+/// A result need not wait, because its keeper still has the attempt. But if the attempt may not
+/// have started, only the disk stops the next agent from starting it while the report frees its task.
+pub(crate) fn is_saved_first(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Returned | Outcome::Stopped | Outcome::Lost | Outcome::Broken { .. })
+}
+
+fn is_of(report: &ReportTask, dispatch: &Dispatch) -> bool {
+    (report.task, report.attempt, report.token) == (dispatch.task, dispatch.attempt, dispatch.token)
 }
 
 /// The reports, shared by the agent that adds to them and the session that sends them.
@@ -84,7 +96,7 @@ impl Outbox {
     }
 
     /// Returns the sequence number of the next report. Only the agent's thread adds reports.
-    fn next_sequence(&self) -> u64 {
+    pub(crate) fn next_sequence(&self) -> u64 {
         self.lock().next
     }
 
@@ -141,14 +153,15 @@ impl Outbox {
         self.news.notify_one();
     }
 
+    /// Returns whether the report of an attempt is pending.
+    pub(crate) fn has(&self, dispatch: &Dispatch) -> bool {
+        self.lock().pending.values().any(|waiting| is_of(&waiting.report, dispatch))
+    }
+
     /// Requeues the report of an attempt. Returns `false` if there is none.
     pub(crate) fn send_again(&self, dispatch: &Dispatch) -> bool {
         let mut inner = self.lock();
-        let is_of = |report: &ReportTask| {
-            (report.task, report.attempt, report.token)
-                == (dispatch.task, dispatch.attempt, dispatch.token)
-        };
-        let found = inner.pending.iter().find(|(_, waiting)| is_of(&waiting.report));
+        let found = inner.pending.iter().find(|(_, waiting)| is_of(&waiting.report, dispatch));
         let Some(sequence) = found.map(|(&sequence, _)| sequence) else { return false };
         if !inner.queue.contains(&sequence) {
             inner.queue.push_back(sequence);

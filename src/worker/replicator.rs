@@ -53,6 +53,8 @@ pub(crate) struct Replicator {
     pub(crate) servers: Arc<dyn Servers>,
     /// The node in this process, if any. It shares this disk, so it receives no copies.
     pub(crate) node: Option<u64>,
+    /// Whether the copies will be the only ones, so that they must be complete and fsynced.
+    pub(crate) is_ephemeral: bool,
     /// Set once the keeper has listed its tasks. Until then, it is unknown which files are
     /// complete.
     pub(crate) containment: watch::Receiver<Option<Containment>>,
@@ -71,12 +73,14 @@ impl Replicator {
         let mut pause = PAUSE_MIN;
         loop {
             self.logs.uncopied.more().await;
-            tokio::time::sleep(GATHER).await;
+            let hurry = &self.logs.uncopied.hurry;
+            hurry.run_until_cancelled(tokio::time::sleep(GATHER)).await;
             match self.round().await {
                 Ok(()) => pause = PAUSE_MIN,
                 Err(reason) => {
                     tracing::debug!(reason, "cannot replicate task output; will retry");
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(GATHER).await;
+                    hurry.run_until_cancelled(tokio::time::sleep(pause)).await;
                     pause = (2 * pause).min(PAUSE_MAX);
                 }
             }
@@ -89,22 +93,26 @@ impl Replicator {
         if others.nodes.is_empty() {
             return Err("there is no other node".to_owned());
         }
+        others.is_durable = self.is_ephemeral;
         let waiting = &self.logs.uncopied;
+        waiting.lock().is_scanning = true;
         self.scan_disk().await;
+        waiting.lock().is_scanning = false;
         loop {
             let next = waiting.lock().left.front().copied();
             let Some((task, attempt)) = next else { break };
             self.copy(&mut others, task, attempt).await?;
             waiting.lock().left.pop_front();
         }
-        while let Some((run, attempts)) = waiting.take_nothing() {
-            let request = FileRequest::KeepNothing { run, attempts: attempts.clone() };
-            if let Err(reason) = others.send_to_first(run, &request).await {
-                let back = attempts.into_iter();
-                let back = back.map(|(index, attempt)| (TaskId { run, index }, attempt));
-                waiting.lock().nothing.extend(back);
-                return Err(reason);
+        while let Some((run, attempts)) = waiting.next_nothing() {
+            let count = attempts.len();
+            // One foreign attempt makes the nodes refuse the whole list.
+            if !others.send_nothing(run, attempts.clone()).await? && count > 1 {
+                for attempt in attempts {
+                    others.send_nothing(run, vec![attempt]).await?;
+                }
             }
+            waiting.remove_nothing(run, count);
         }
         Ok(())
     }
@@ -310,8 +318,14 @@ impl<'a> PeerSet<'a> {
         }
     }
 
-    /// Sends a request to each node in turn until one accepts it.
-    async fn send_to_first(&mut self, run: RunId, request: &FileRequest) -> Result<(), String> {
+    /// Sends the attempts without files to the first node that accepts them. Returns `false` if one
+    /// belongs to another credential.
+    async fn send_nothing(
+        &mut self,
+        run: RunId,
+        attempts: Vec<(u32, Attempt)>,
+    ) -> Result<bool, String> {
+        let request = &FileRequest::KeepNothing { run, attempts };
         let (mut left, mut refusal) = (self.ranked(run), None);
         loop {
             let to = match self.connect(&mut left).await {
@@ -319,7 +333,8 @@ impl<'a> PeerSet<'a> {
                 Err(reason) => return Err(refusal.unwrap_or(reason)),
             };
             match self.send_request(&to, request).await {
-                Ok(()) => return Ok(()),
+                Ok(()) => return Ok(true),
+                Err(ReplicationError::Foreign) => return Ok(false),
                 Err(error) => refusal = Some(error.to_string()),
             }
         }
@@ -456,7 +471,7 @@ mod tests {
         let (_, containment) = watch::channel(None);
         let logs = Arc::new(Logs::new(dir.join("attempts"), crate::LOG_BYTES_DEFAULT));
         fs::create_dir_all(dir.join("attempts")).unwrap();
-        Replicator { logs, servers: nodes.clone(), node: Some(1), containment }
+        Replicator { logs, servers: nodes.clone(), node: Some(1), containment, is_ephemeral: false }
     }
 
     fn task(index: u32) -> TaskId {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use quorate_model::{Containment, FormatVersion, RunId};
+use quorate_model::{Containment, Feature, RunId};
 use quorate_raft::{ClusterId, platform};
 use quorate_runtime::output::replicas::{FileRequest, ask};
 use quorate_runtime::output::retention::{
@@ -15,6 +15,7 @@ use quorate_runtime::output::retention::{
 };
 use tokio::sync::watch;
 
+use super::lease_handle::LeaseHandle;
 use super::logs::Logs;
 use crate::servers::Servers;
 
@@ -25,22 +26,30 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// the id is followed by the time of the change, in Unix milliseconds.
 const CLUSTER_FILE: &str = "retention-cluster";
 
+const SESSION_LOOK_EVERY: Duration = Duration::from_millis(250);
+
 /// Asks the first server that answers.
 pub(super) struct ServerAdvisor {
     servers: Arc<dyn Servers>,
     cluster_file: PathBuf,
+    lease: Arc<LeaseHandle>,
 }
 
 impl ServerAdvisor {
     /// Creates the advisor of the worker in `dir`.
-    pub(super) fn shared(servers: &Arc<dyn Servers>, dir: &Path) -> Arc<dyn Advisor> {
-        Arc::new(Self { servers: Arc::clone(servers), cluster_file: dir.join(CLUSTER_FILE) })
+    pub(super) fn shared(
+        servers: &Arc<dyn Servers>,
+        dir: &Path,
+        lease: &Arc<LeaseHandle>,
+    ) -> Arc<dyn Advisor> {
+        let (servers, lease) = (Arc::clone(servers), Arc::clone(lease));
+        Arc::new(Self { servers, cluster_file: dir.join(CLUSTER_FILE), lease })
     }
 
     /// Returns `None` if the server is too old for the request.
     async fn ask_one(&self, address: &str, runs: &[RunId]) -> Result<Option<Verdicts>, String> {
         let mut connection = self.servers.files(address).await.map_err(|it| it.to_string())?;
-        if connection.format() < FormatVersion::V2 {
+        if !connection.format().has(Feature::RetentionSettings) {
             return Ok(None);
         }
         let request = FileRequest::Retention(runs.to_vec());
@@ -103,6 +112,10 @@ fn last_change(file: &Path, cluster: ClusterId, now: Duration) -> io::Result<Opt
 #[async_trait]
 impl Advisor for ServerAdvisor {
     async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String> {
+        // A cluster learns that it was rolled back only when this worker asks for a session.
+        while !self.lease.is_answered() {
+            tokio::time::sleep(SESSION_LOOK_EVERY).await;
+        }
         let (mut reason, mut is_old) = ("no server address is known".to_owned(), false);
         for address in self.servers.addresses() {
             match self.ask_one(&address, &runs).await {

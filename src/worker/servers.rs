@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use quorate_model::FormatVersion;
+use quorate_model::{Feature, FormatVersion};
 use quorate_raft::ClusterId;
 use quorate_runtime::output::replicas::FileConnection;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
@@ -94,7 +94,7 @@ pub(crate) async fn any_server<T, F: Future<Output = io::Result<T>>>(
 pub(crate) fn complete_order(message: &mut ToWorker, format: FormatVersion) {
     // A leader of 0.2.0 knows only edition 1. Under 0.3.0, a script keeps that release's order.
     if let ToWorker::Start(start) = message
-        && let Some(project) = start.project.0.as_mut().filter(|_| format < FormatVersion::V3)
+        && let Some(project) = start.project.0.as_mut().filter(|_| !format.has(Feature::Editions))
     {
         project.prefers_installed.0 = project.may_have_modules();
     }

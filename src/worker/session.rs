@@ -16,6 +16,7 @@ mod dial;
 mod handshake;
 mod machine;
 mod members;
+mod position;
 mod renewals;
 
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use std::time::Duration;
 
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
-use quorate_model::{Containment, FormatVersion, Outcome, WorkerKinds};
+use quorate_model::{Containment, Feature, FormatVersion, Outcome, WorkerKinds};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use quorate_wire::read::{Read, ReadError};
@@ -42,10 +43,12 @@ use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::remote::Requests;
 use super::servers::{Link, complete_order};
+use super::starts::Starts;
 use super::sys;
 use crate::sys::BootNs;
 use dial::Dial;
 pub(crate) use machine::MachineLink;
+pub(crate) use position::SeenPosition;
 use renewals::Renewals;
 
 /// The timeout of a registration. It needs a log entry, which may wait for an election and for
@@ -86,6 +89,8 @@ pub(crate) struct Session {
     pub(crate) servers: Arc<KnownServers>,
     /// The name, labels and capacity to register with.
     pub(crate) profile: Profile,
+    /// Whether neither this process nor its disk will return.
+    pub(crate) is_ephemeral: bool,
     /// The id of this worker.
     pub(crate) identity: Identity,
     /// The registration and its lease.
@@ -106,6 +111,10 @@ pub(crate) struct Session {
     pub(crate) isolator: Arc<Isolator>,
     /// The resource shortage that blocks new tasks, if any.
     pub(crate) shortage: watch::Receiver<Option<Shortage>>,
+    /// The attempts that have no result yet.
+    pub(crate) starts: Arc<Starts>,
+    /// The last log position that a leader has sent.
+    pub(crate) position: SeenPosition,
     /// The connection to the steward.
     pub(crate) machine: MachineLink,
     /// Set when the worker is stopping and accepts no new tasks.
@@ -138,7 +147,10 @@ impl Session {
                 () = expiry(lease) => continue,
                 connected = dial.next() => connected,
             };
-            if lease.is_none() && link.format < FormatVersion::V4 && !self.servers.has_members() {
+            if lease.is_none()
+                && !link.format.has(Feature::MemberLists)
+                && !self.servers.has_members()
+            {
                 // No task should start while the worker depends on one server.
                 members::ask_for(&self.servers, &address).await;
             }
@@ -222,7 +234,7 @@ impl Session {
         let mut following = Box::pin(members::follow(&self.servers, address, format));
         let mut reporting = Box::pin(self.machine.send_reports(to_leader.clone(), format));
         let (mut release, mut shortage) = (self.release.clone(), self.shortage.clone());
-        let mut leaving = self.leaving.clone();
+        let (mut leaving, mut containment) = (self.leaving.clone(), self.containment.clone());
         // The queue of a new session has space for these messages.
         if shortage.borrow_and_update().is_some() {
             let _ = to_leader.try_send(FromWorker::Lacking(true));
@@ -254,6 +266,7 @@ impl Session {
                     self.requests.send_late_ones_again();
                     // A full queue means that the connection is stalled, and the session times out.
                     let _ = to_leader.try_send(self.next_renewal(&mut renewals));
+                    self.report_stall(&to_leader, format);
                 },
                 Ok(()) = shortage.changed() => {
                     let is_lacking = shortage.borrow_and_update().is_some();
@@ -262,10 +275,13 @@ impl Session {
                     }
                     // A stalled connection is dropped soon, and the next session sends this again.
                     let _ = to_leader.try_send(FromWorker::Lacking(is_lacking));
+                    self.report_stall(&to_leader, format);
                 },
                 Ok(()) = leaving.changed() => {
                     let _ = to_leader.try_send(FromWorker::Leaving);
                 },
+                // The next handshake presents it.
+                Ok(()) = containment.changed() => return End::NotLeader(Some(address.to_owned())),
                 () = self.lease_handle.restarting.notified() => {
                     let _ = to_leader.try_send(FromWorker::Restarting(()));
                 },
@@ -277,10 +293,19 @@ impl Session {
                 () = sleep_until(lease.deadline) => {}
                 () = wait_until_set(&mut release) => {
                     drop((sending, reporting));
-                    self.leave(to_leader, from_leader).await;
+                    self.leave(to_leader, from_leader, format).await;
                     return End::Stopped;
                 }
             }
+        }
+    }
+
+    /// Gives up the attempts that have not begun, if the disk is stalled.
+    fn report_stall(&self, to_leader: &mpsc::Sender<FromWorker>, format: FormatVersion) {
+        let is_stalled = *self.shortage.borrow() == Some(Shortage::Stalled);
+        if is_stalled && format.has(Feature::StalledWorkers) {
+            // If no leader hears of it, the agent returns the attempts when it continues.
+            let _ = to_leader.try_send(FromWorker::Stalled(self.starts.withdraw()));
         }
     }
 
@@ -298,6 +323,7 @@ impl Session {
                 self.lease_handle.renew(BootNs(sent_at));
                 self.lease_handle.set_answered(true);
             }
+            ToWorker::Position(position) => self.position.note(position),
             ToWorker::Members(members) => self.servers.learn(members),
             ToWorker::Allowances(all) => drop(self.machine.allow.send_replace(Some(all))),
             ToWorker::Extended(sent_at) => self.lease_handle.extend(BootNs(sent_at)),
@@ -311,6 +337,10 @@ impl Session {
                 self.logs.begin(start.dispatch.task, start.dispatch.attempt);
                 let (run, owner) = (start.dispatch.task.run, start.workflow.namespace());
                 self.logs.owners.send_modify(|all| drop(all.insert(run, owner)));
+                let dispatch = start.dispatch;
+                if self.lease_handle.admits(&dispatch).is_ok() {
+                    self.starts.offer(dispatch, || self.outbox.has(&dispatch));
+                }
                 self.send_command(AgentCommand::Start(start))?;
             }
             ToWorker::Stop { dispatch, reason } => {
@@ -330,7 +360,7 @@ impl Session {
                 tracing::warn!(reason, "refused");
                 return Err(End::Refused { forget_id });
             }
-            ToWorker::Registered { .. } | ToWorker::Known { .. } => {
+            ToWorker::Registered { .. } | ToWorker::Known { .. } | ToWorker::Unlisted(_) => {
                 tracing::warn!("registered twice");
             }
         }
@@ -412,13 +442,16 @@ impl Session {
         &self,
         to_leader: mpsc::Sender<FromWorker>,
         mut from_leader: mpsc::Receiver<ToWorker>,
+        format: FormatVersion,
     ) {
+        let has_reported_all = format.has(Feature::WorkerLifeCycle) && self.outbox.len() == 0;
         // Revoke first, so that the next agent cannot resume a released registration.
         if let Err(error) = self.lease_handle.revoke() {
             tracing::warn!(%error, "lease not released: could not reach the keeper");
             return;
         }
-        let _ = to_leader.send(FromWorker::Release).await;
+        let last = if has_reported_all { FromWorker::Departed(()) } else { FromWorker::Release };
+        let _ = to_leader.send(last).await;
         drop(to_leader);
         let heard = async { while from_leader.recv().await.is_some() {} };
         if tokio::time::timeout(RELEASE_MAX, heard).await.is_err() {

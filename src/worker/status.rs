@@ -54,7 +54,7 @@ impl Counters {
         self.running.load(Ordering::Relaxed)
     }
 
-    fn started_total(&self) -> u64 {
+    pub(super) fn started_total(&self) -> u64 {
         self.started.load(Ordering::Relaxed)
     }
 }

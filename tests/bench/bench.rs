@@ -10,6 +10,7 @@ mod capacity;
 mod compare;
 mod copy;
 mod dates;
+mod demand;
 mod distant;
 mod fleet;
 mod growth;
@@ -184,6 +185,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "H1" => home::home_page(scale).await,
         "H2" => dates::dates(scale).await,
         "H3" => large_pages::large_pages(scale).await,
+        "H4" => demand::demand(scale).await,
         "Q1" => namespaces::behind_backlog(scale).await,
         "C1" => capacity::connected_workers(scale).await,
         "L1" => capacity::saturation(scale).await,

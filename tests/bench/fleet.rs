@@ -242,7 +242,7 @@ impl Worker {
                         self.shared.window.add_permits(1);
                     }
                 }
-                Some(ToWorker::Members(_)) => {}
+                Some(ToWorker::Members(_) | ToWorker::Position(_)) => {}
                 Some(other) => return self.rejected(other),
             }
         }

@@ -37,7 +37,7 @@ async fn measure(binary: &'static Path, scale: Scale) -> Result<Vec<Figure>> {
     ])
 }
 
-async fn with_waiting(binary: &'static Path, runs: u64) -> Result<Servers> {
+pub(crate) async fn with_waiting(binary: &'static Path, runs: u64) -> Result<Servers> {
     let servers = Servers::launch(Launch::of(binary), 1, &["--no-worker"]).await?;
     load::put_workflows(&servers, SHELL).await?;
     add_waiting(&servers, runs).await?;

@@ -125,6 +125,8 @@ impl FakeWorker {
             | ToWorker::AbandonJob { .. }
             | ToWorker::Members(_)
             | ToWorker::Allowances(_)
+            | ToWorker::Position(_)
+            | ToWorker::Unlisted(_)
             | ToWorker::Extended(_) => {}
             other @ (ToWorker::NotLeader { .. }
             | ToWorker::Refused { .. }

@@ -34,6 +34,8 @@ struct Reader {
     started: Vec<Running>,
     /// The documented commands that have been run.
     followed: BTreeSet<String>,
+    /// Whether a command may print a warning or a note, as those of the runbooks do.
+    may_warn: bool,
 }
 
 impl Reader {
@@ -43,7 +45,7 @@ impl Reader {
         let mut user = User::new();
         user.address = format!("http://{network}{LOCALHOST}:8780");
         let (exports, started, followed) = Default::default();
-        let reader = Self { user, network, exports, started, followed };
+        let reader = Self { user, network, exports, started, followed, may_warn: false };
         fs::create_dir(reader.folder()).unwrap();
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
         std::os::unix::fs::symlink(examples, reader.folder().join("examples")).unwrap();
@@ -73,7 +75,9 @@ impl Reader {
     }
 
     fn run(&self, line: &str) -> Ran {
-        Running::of(&mut self.shell(line)).ends()
+        let ran = Running::of(&mut self.shell(line)).ends();
+        // The test waits with this command, which also reports a busy disk.
+        if self.may_warn || line == "quorate cluster health" { ran } else { ran.has_no_remark() }
     }
 
     /// Starts a worker or a server in the background, and waits until a server listens.
@@ -216,6 +220,7 @@ fn the_documented_commands_work_from_the_first_run_to_a_restore() {
     reader.follows_the_readme();
     reader.uses_one_server();
     reader.runs_three_local_nodes_and_kills_the_leader();
+    reader.may_warn = true;
     reader.runs_on_three_hosts_and_restarts_a_node();
     reader.restores_a_backup();
     let documented = [README, TUTORIAL].into_iter().flat_map(|page| fenced(page, "sh"));

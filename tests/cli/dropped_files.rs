@@ -37,7 +37,7 @@ fn local_run_saves_the_artifacts_of_every_item() {
 fn validate_warns_about_an_input_that_leaves_out_hidden_files() {
     let user = User::new();
     let text = "tasks:\n- {id: a, run: x, artifacts: out}\n\
-                - {id: b, needs: a, run: x, inputs: {task: a, path: out/*}}\n";
+                - {id: b, needs: a, run: x, inputs: {task: a, path: out/**/*}}\n";
     let ran = user.run(&format!("quorate validate {}", user.file("w.yaml", text))).exits(0);
     assert!(format!("{}{}", ran.out, ran.err).contains("use `path: out`"), "{}", ran.err);
 }
@@ -68,7 +68,8 @@ fn committed_file_that_gitignore_matches_is_named() {
         let file = user.file("repo/etl/w.yaml", &format!("files: [{files}]\nrun: 'true'\n"));
         let ran = user.run(&format!("quorate validate {file}")).exits(0);
         let mut lines = ran.out.lines().chain(ran.err.lines());
-        assert_eq!(lines.find_map(|line| line.split(".gitignore matches: ").nth(1)), named);
+        let listed = lines.find_map(|line| line.split(".gitignore matches: ").nth(1));
+        assert_eq!(listed, named.map(|it| format!("{it} [ignored-committed-file]")).as_deref());
     }
 }
 

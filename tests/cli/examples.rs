@@ -11,7 +11,7 @@ use super::user::{Server, User, until};
 /// Submits an example and checks the exit code and the final `task state` pairs, in order.
 #[track_caller]
 fn ends(user: &User, line: &str, code: i32, expected: &str) {
-    user.run(&format!("quorate submit examples/{line} --wait")).exits(code);
+    user.run(&format!("quorate submit examples/{line} --wait")).exits(code).has_no_remark();
     let listed = user.run("quorate ls tasks @last -o json").exits(0).out;
     let listed: Value = serde_json::from_str(&listed).unwrap();
     let tasks = listed["items"].as_array().or(listed.as_array()).expect("a list of tasks");
@@ -21,6 +21,11 @@ fn ends(user: &User, line: &str, code: i32, expected: &str) {
         .map(|task| format!("{} {}", word(&task["id"]), word(&task["state"])))
         .collect();
     assert_eq!(found.join(", "), expected, "{line}");
+}
+
+#[test]
+fn examples_validate_together_without_a_remark() {
+    User::new().run("quorate validate -R --strict examples").exits(0).has_no_remark();
 }
 
 #[test]
@@ -139,7 +144,7 @@ fn an_approval_is_approved_or_rejected() {
         until("the approval is requested", || question(user).contains("\"asking\"").then_some(()));
         assert!(question(user).contains("Print the report on sales?"), "{}", question(user));
     };
-    user.run("quorate submit examples/approval.quorate.yaml").exits(0);
+    user.run("quorate submit examples/approval.quorate.yaml").exits(0).has_no_remark();
     await_approval(&user);
     let asking = |user: &User| user.run("quorate ls --asking -q").exits(0).out.lines().count();
     assert_eq!(asking(&user), 1);
@@ -151,7 +156,7 @@ fn an_approval_is_approved_or_rejected() {
     user.run("quorate logs @last print").exits(0).prints("2 copies, none");
     user.run("quorate approve @last sign_off").exits(7);
 
-    user.run("quorate submit examples/approval.quorate.yaml").exits(0);
+    user.run("quorate submit examples/approval.quorate.yaml").exits(0).has_no_remark();
     await_approval(&user);
     user.run("quorate reject @last sign_off -m later").exits(0);
     user.run("quorate wait @last").exits(3);
@@ -251,7 +256,7 @@ fn tasks_share_a_pool_and_report_why_they_wait() {
         .exits(1)
         .prints_stderr("quorate pool set");
     user.run("quorate pool set reports 0").exits(0);
-    user.run("quorate submit examples/pools.quorate.yaml --priority -5").exits(0);
+    user.run("quorate submit examples/pools.quorate.yaml --priority -5").exits(0).has_no_remark();
     user.run("quorate ls tasks @last").exits(0).prints("pool reports, which is closed");
     user.run("quorate pool set reports 2").exits(0);
     user.run("quorate wait @last").exits(0);
@@ -259,7 +264,7 @@ fn tasks_share_a_pool_and_report_why_they_wait() {
     user.run("quorate pool get reports -o json").exits(0).prints("\"taken\": 0");
     user.run("quorate pool rm reports").exits(0);
     user.run("quorate pool get reports").exits(6);
-    user.run("quorate run examples/pools.quorate.yaml").exits(0);
+    user.run("quorate run examples/pools.quorate.yaml").exits(0).has_no_remark();
 }
 
 #[test]
@@ -281,7 +286,7 @@ fn for_each_and_sub_workflows_run() {
     let part = user.run("quorate ls --of @last -q").exits(0).word();
     user.run(&format!("quorate ls tasks {part}")).exits(0).prints(missing);
 
-    user.run("quorate apply -f examples/etl.quorate.yaml").exits(0);
+    user.run("quorate apply -f examples/etl.quorate.yaml").exits(0).has_no_remark();
     ends(&user, "sub-workflow.quorate.yaml", 0, "day succeeded, sum succeeded");
     user.run("quorate logs @last sum").exits(0).prints("revenue of 2 days: 435.20");
     user.run("quorate logs @last day").exits(0).prints("day.1/check | orders: 217.60");
@@ -313,7 +318,7 @@ fn sensors_continue_once_their_condition_holds() {
     });
     user.run(&format!("quorate cancel {unsatisfiable}")).exits(0);
 
-    user.run("quorate apply -f examples/etl.quorate.yaml").exits(0);
+    user.run("quorate apply -f examples/etl.quorate.yaml").exits(0).has_no_remark();
     let waiting = user.run(&submit).exits(0).word();
     let tasks = || user.run(&format!("quorate ls tasks {waiting}")).exits(0).out;
     until("the sensor has polled", || tasks().contains("next poll at").then_some(()));
@@ -343,7 +348,7 @@ fn each_trigger_event_starts_one_run() {
     user.run("quorate describe workflow/triggers").exits(0).prints("signed with ORDERS_HOOK");
 
     // Three triggers: a finished run, a file, and a webhook request that is sent twice.
-    user.run("quorate submit examples/etl.quorate.yaml --wait").exits(0);
+    user.run("quorate submit examples/etl.quorate.yaml --wait").exits(0).has_no_remark();
     std::fs::write(inbox.join("a.csv"), "1").unwrap();
     user.run_with_stdin("quorate secret set ORDERS_HOOK", "correct horse\n").exits(0);
     let send = |signature: &str| {

@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn file(&self, run: &str, path: &str) -> Response {
+    pub(crate) fn file(&self, run: &str, path: &str) -> Response {
         self.client.request(&Request::get(format!("/v1/runs/{run}/{path}")))
     }
 

@@ -62,7 +62,17 @@ pub(crate) fn setup(dir: &Path, position: usize, listen: SocketAddr) -> Setup {
     ];
     let env = env.map(|(name, value)| (name.to_owned(), value)).into();
     let flags = ["server", "--config", &config].map(str::to_owned).into();
-    Setup { name, role: Role::RawArgs, folder, home, namespace: None, flags, env, listen }
+    Setup {
+        name,
+        role: Role::RawArgs,
+        folder,
+        home,
+        namespace: None,
+        mounts: Vec::new(),
+        flags,
+        env,
+        listen,
+    }
 }
 
 /// A cluster without nodes. It kills the nodes that a test adds, and shows their logs on failure.

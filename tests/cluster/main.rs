@@ -5,6 +5,7 @@
 //! than a plain machine offers is skipped with a reason, or fails if `QUORATE_TESTS_COMPULSORY` is
 //! set.
 
+mod accidents;
 mod alerts;
 mod bad_data;
 mod bad_input;
@@ -56,5 +57,6 @@ mod traces;
 mod verdict;
 mod verify;
 mod worker_credentials;
+mod worker_life;
 
 use quorate_test_support::{book, site};

@@ -28,21 +28,10 @@ fn logs_and_artifacts_are_readable_from_every_node_after_worker_dies() {
     let run = cluster.client.submit(TASKS);
     assert_eq!(cluster.client.await_end(&run), "succeeded");
     let copies = |node: usize| cluster.nodes[node].setup.home.join("copies").join(&run);
-    let is_copied = || {
-        // A copy has a hidden name until it is complete.
-        let is_complete =
-            |file: &std::fs::DirEntry| !file.file_name().to_string_lossy().starts_with('.');
-        let files = |node| {
-            std::fs::read_dir(copies(node))
-                .into_iter()
-                .flatten()
-                .flatten()
-                .filter(is_complete)
-                .count()
-        };
-        // The first task's copy, and the marker that the second task has no output.
-        (0..3).any(|node| files(node) == 2).then_some(())
-    };
+    let marker = cluster.workers[0].setup.home.join("attempts").join(&run).join("0-1/copied");
+    // A node's pack proves too little, because a repair may have fetched only the artifacts.
+    let is_copied =
+        || (marker.exists() && (0..3).any(|it| copies(it).join("nothing").exists())).then_some(());
     until(SOON, "another node has a copy", is_copied);
     cluster.workers[0].power_off();
     let expected: String = (1..=50_000).map(|number| format!("{number}\n")).collect();

@@ -48,6 +48,7 @@ fn setup_from_command(line: &str, name: &str, folder: &Path, options: &Options) 
         folder: folder.to_owned(),
         home: folder.join("data"),
         namespace: None,
+        mounts: Vec::new(),
         flags: line.split_whitespace().skip(1).map(str::to_owned).collect(),
         env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         listen: (Ipv4Addr::LOCALHOST, 0).into(),

@@ -59,7 +59,7 @@ async fn repairs_a_date_in_a_namespace() -> Result<(), Error> {
     let repair = client.repair(&orders, &request, &Attribution::default()).await?;
     let finished = async {
         while client.get_backfill(repair.id).await?.succeeded == 0 {
-            tokio::time::sleep(DEADLINE / 1_000).await;
+            tokio::time::sleep(DEADLINE / 5_000).await;
         }
         Ok::<_, Error>(())
     };

@@ -18,8 +18,9 @@ use quorate_test_support::machine::Need;
 use quorate_test_support::size::short_or_full;
 use serde_json::Value;
 
-/// Timeout for anything a test waits for. The usual wait is under a second.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+/// Timeout for anything a test waits for. The usual wait is under a second, but a workflow that
+/// imports Airflow for each task takes half a minute on an idle machine.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 
 /// Runs a test for all releases at once, so that their waits overlap. The thread's name shows the
 /// release in a panic message.

@@ -77,14 +77,17 @@ fn finished_run(sandbox: &Sandbox) -> String {
     sandbox.run("ls -l batch=first -q").trim().to_owned()
 }
 
-/// Writes the copy's inode number into the registration, so that the worker folder counts as the
-/// original. A worker in a copied folder registers as a new worker.
+/// Writes the copy's inode number and this boot into the registration, so that the worker counts
+/// as restarted in place. A worker in a copied folder registers as a new worker, and one from
+/// another boot waits for its old lease, which is long in the fixtures.
 pub(crate) fn keep_registration(sandbox: &Sandbox) {
     let path = sandbox.path("worker/registration");
     let inode = fs::metadata(&path).expect("a registration").ino().to_string();
     let text = fs::read_to_string(&path).expect("a registration");
     let mut words: Vec<&str> = text.split(' ').collect();
-    words[2] = &inode;
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("a boot id");
+    let key = format!("{}{boot}", &words[3][..words[3].len() - boot.len()]);
+    (words[2], words[3]) = (&inode, &key);
     fs::write(&path, words.join(" ")).expect("the copy is writable");
 }
 

@@ -37,6 +37,7 @@ REFUSED = [
     ("server.config.listen=x", "remove server.config.listen"),
     ("ingress.enabled=true", "set ingress.host"),
     ("image.repository=", "set image.repository"),
+    ("workers.autoscaling.max=0", "max"),
     ("jobs.namespaces={default}", "remove the release's own namespace"),
 ]
 

@@ -39,6 +39,8 @@ pub(super) enum HostFault {
     Removed,
     /// The process freezes after this many steps.
     Paused(u64),
+    /// The worker reaches no server. It is then restarted at once, with a slow agent thread.
+    CutOff,
     /// The keepers and their tasks freeze.
     KeepersPaused,
     /// Syncs take this much longer.
@@ -97,8 +99,12 @@ impl LinkFault {
 }
 
 impl HostFault {
-    fn begin(self, host: &str, Cluster { machines, keepers, .. }: &Cluster) {
+    fn begin(self, host: &str, cluster: &Cluster) {
+        let Cluster { machines, keepers, servers, .. } = cluster;
         match self {
+            Self::CutOff => {
+                servers.names.iter().for_each(|it| LinkFault::Cut.begin(host, it, cluster))
+            }
             Self::Down | Self::Removed => {}
             Self::Paused(steps) => machines.cpu(host).stop_after(steps),
             Self::KeepersPaused => keepers.set_stopped(host, true),
@@ -112,6 +118,12 @@ impl HostFault {
         match self {
             Self::Down => cluster.start(host),
             Self::Removed => cluster.replace(host),
+            Self::CutOff => {
+                cluster.crash(host, false);
+                cluster.servers.names.iter().for_each(|it| LinkFault::Cut.end(host, it, cluster));
+                cluster.start(host);
+                cluster.slow_down_agent(host);
+            }
             Self::Paused(_) => cluster.machines.cpu(host).resume(rng),
             Self::KeepersPaused => cluster.keepers.set_stopped(host, false),
             Self::SlowDisk(_) => Self::SlowDisk(Duration::ZERO).begin(host, cluster),

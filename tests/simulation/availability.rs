@@ -18,7 +18,7 @@ use crate::trace::Trace;
 pub(super) const LEASE: Duration = Duration::from_secs(10);
 
 /// The longest time without a commit on fast machines. A schedule commits once a second.
-const STALL_MAX: Duration = Duration::from_secs(2);
+pub(super) const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The round trip at which a confirmation of the quorum takes longer than a short stall.
 const DISTANT: Duration = Duration::from_millis(200);
@@ -30,13 +30,14 @@ const LOST_AFTER: Duration = Duration::from_millis(12_100);
 const TIME_ERROR_MAX: Duration = Duration::from_secs(2);
 
 /// How long the cluster may take to form.
-const FORMATION_MAX: Duration = Duration::from_secs(120);
+pub(super) const FORMATION_MAX: Duration = Duration::from_secs(120);
 
 /// The ticks between two checks. The fault phase checks the invariants at every tick.
 const STEPS_PER_CHECK: u32 = 10;
 
 /// The events that show a task, or an idle worker's lease, ending early.
-const LOSSES: [&str; 4] = ["lease kills", "leases outlived", "expiries", "registrations"];
+pub(super) const LOSSES: [&str; 4] =
+    ["lease kills", "leases outlived", "expiries", "registrations"];
 
 /// Runs the cluster through the loss of two servers, one after the other.
 pub(super) fn check(
@@ -94,7 +95,7 @@ pub(super) fn check(
 }
 
 /// Whether every server votes, every worker has a lease, and the schedule exists.
-fn is_formed(cluster: &Cluster) -> bool {
+pub(super) fn is_formed(cluster: &Cluster) -> bool {
     let leader = cluster.servers.leader().and_then(|name| cluster.servers.nodes().remove(&name));
     cluster.servers.are_all_voters()
         && leader.is_some_and(|node| {

@@ -1,6 +1,6 @@
 //! The simulated cluster: its hosts, and the operations that crash and restart them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -24,6 +24,9 @@ use crate::server::{PORT, Servers};
 /// run time, so only some seeds use short ones.
 const TICK_MS: [u64; 4] = [2, 5, 5, 10];
 
+/// Possible numbers of servers.
+pub(super) const SIZES: [u64; 5] = [1, 3, 3, 3, 5];
+
 /// How much the latency of a healthy network varies.
 const JITTER: Duration = Duration::from_millis(4);
 
@@ -39,6 +42,11 @@ const DRIFT_PPM_MAX: u64 = 50_000;
 
 /// How long a draining worker lets its tasks run.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long an agent thread is slow. Meanwhile, each of its turns spans the longest tick.
+const SLOW_AGENT: Duration = Duration::from_secs(3);
+const TURN_EVERY_MS: u128 = 400;
+const TURN_MS: u128 = 10;
 
 /// How often a worker checks for a shutdown request.
 const SHUTDOWN_POLL_EVERY: Duration = Duration::from_millis(50);
@@ -56,37 +64,50 @@ pub(super) struct Cluster {
     /// The longest latency of a healthy link.
     pub(super) latency: Duration,
     pauses: Pauses,
+    /// The workers whose agent thread rarely runs, and until when.
+    slow_agents: BTreeMap<String, Duration>,
 }
 
-/// Workers that were asked to shut down gracefully and release their leases. Clones share the set.
+/// How a worker shuts down.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Departure {
+    /// It stops its tasks and releases its lease, as after SIGINT.
+    Stop,
+    /// It leaves its tasks to its next process, as after SIGTERM.
+    Restart,
+}
+
+/// The workers that were asked to shut down. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Departures(Arc<Mutex<BTreeSet<String>>>);
+pub(super) struct Departures(Arc<Mutex<BTreeMap<String, Departure>>>);
 
 impl Departures {
     /// Asks a worker to shut down soon, if it is running.
-    pub(super) fn ask(&self, worker: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(worker.to_owned());
+    pub(super) fn ask(&self, worker: &str, how: Departure) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(worker.to_owned(), how);
     }
 
-    /// Returns whether a shutdown was requested. Also removes the request if `clear` is set.
-    fn is_asked(&self, worker: &str, clear: bool) -> bool {
-        let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if clear { asked.remove(worker) } else { asked.contains(worker) }
+    fn get(&self, worker: &str) -> Option<Departure> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(worker).copied()
+    }
+
+    /// Removes a request, and returns whether there was one.
+    fn clear(&self, worker: &str) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(worker).is_some()
     }
 }
 
 impl Cluster {
-    /// Sets up a random number of servers and workers. `faulty_percent` of the workers have a
-    /// clock that drifts too much.
+    /// Sets up one of `sizes` servers, and a random number of workers. `faulty_percent` of the
+    /// workers have a clock that drifts too much.
     pub(super) fn new(
         machines: Machines,
         hardware: &Hardware,
-        lease: Duration,
+        (sizes, lease): (&[u64], Duration),
         faulty_percent: u64,
         rng: &mut Rng,
     ) -> Self {
-        let server_names: Vec<String> =
-            (1..=rng.pick(&[1, 3, 3, 3, 5])).map(|n| format!("m{n}")).collect();
+        let server_names: Vec<String> = (1..=rng.pick(sizes)).map(|n| format!("m{n}")).collect();
         let worker_names: Vec<String> = (1..=rng.within(1..=5)).map(|n| format!("w{n}")).collect();
         let latency = hardware.round_trip / 2 + JITTER;
         let mut sim = turmoil::Builder::new()
@@ -134,10 +155,7 @@ impl Cluster {
                 departures: departures.clone(),
                 engine: servers.engine.clone(),
             };
-            let machines = machines.clone();
-            sim.host(name.clone(), move || {
-                machines.clone().run(worker.name.clone(), worker.clone().run())
-            });
+            worker.install(&mut sim, machines.clone());
         }
         Self {
             sim,
@@ -150,7 +168,23 @@ impl Cluster {
             keepers,
             latency,
             pauses,
+            slow_agents: BTreeMap::new(),
         }
+    }
+
+    /// Boots a new machine from an image of a worker's disk. An image keeps its inode numbers.
+    pub(super) fn clone_worker(&mut self, original: &str) {
+        let name = format!("{original}-copy");
+        std::fs::create_dir(&name).unwrap();
+        for file in ["registration", "position", "members.json"] {
+            std::fs::hard_link(format!("{original}/{file}"), format!("{name}/{file}")).unwrap();
+        }
+        self.machines.add(&name, 0);
+        self.worker_names.push(name.clone());
+        let seed = format!("{}:{PORT}", self.servers.names[0]);
+        let (departures, engine) = (self.departures.clone(), self.servers.engine.clone());
+        Host { name, slots: 2, seed, departures, engine }
+            .install(&mut self.sim, self.machines.clone());
     }
 
     /// Returns the names of all hosts.
@@ -167,14 +201,26 @@ impl Cluster {
         self.machines.set_elapsed(self.sim.elapsed());
         self.keepers.step(self.sim.elapsed(), |host| self.machines.boottime(host));
         self.servers.engine.step(self.sim.elapsed());
-        self.pauses.step(&self.machines, self.sim.elapsed());
+        let now = self.sim.elapsed();
+        self.pauses.step(&self.machines, now);
+        self.slow_agents.retain(|host, until| {
+            let (is_slow, has_turn) = (now < *until, now.as_millis() % TURN_EVERY_MS < TURN_MS);
+            self.machines.cpu(host).set_thread_paused(is_slow && !has_turn);
+            is_slow
+        });
+    }
+
+    /// Lets a worker's agent thread run only now and then, while its session runs freely.
+    pub(super) fn slow_down_agent(&mut self, host: &str) {
+        tracing::info!(host, "an agent thread is slow");
+        self.slow_agents.insert(host.to_owned(), self.sim.elapsed() + SLOW_AGENT);
     }
 
     /// Kills a host's process. With `power`, also simulates a power failure.
     pub(super) fn crash(&mut self, host: &str, power: bool) {
         tracing::info!(host, power, "crash");
         self.servers.forget(host);
-        self.departures.is_asked(host, true);
+        self.departures.clear(host);
         self.sim.crash(host);
         if power {
             self.keepers.kill(host, &[false, true]);
@@ -218,7 +264,7 @@ impl Cluster {
 
     /// Starts a host that was stopped or has exited.
     pub(super) fn start(&mut self, host: &str) {
-        if self.departures.is_asked(host, true) && self.sim.is_host_running(host) {
+        if self.departures.clear(host) && self.sim.is_host_running(host) {
             // It is about to exit, and nothing would restart it afterwards.
             self.crash(host, false);
         }
@@ -246,6 +292,11 @@ struct Host {
 }
 
 impl Host {
+    fn install(self, sim: &mut Sim<'static>, machines: Machines) {
+        let name = self.name.clone();
+        sim.host(name, move || machines.clone().run(self.name.clone(), self.clone().run()));
+    }
+
     async fn run(self) -> turmoil::Result {
         let name = self.name.parse().expect("the name is valid");
         let (labels, resources) = (BTreeMap::new(), Resources::default());
@@ -255,11 +306,14 @@ impl Host {
         options.keeper.connector = Some(keeper::connect);
         options.engines = Some(vec![Arc::new(self.engine)]);
         let worker = Worker::start(options)?;
-        while !self.departures.is_asked(&self.name, false) {
-            tokio::time::sleep(SHUTDOWN_POLL_EVERY).await;
+        loop {
+            match self.departures.get(&self.name) {
+                Some(Departure::Stop) => break worker.stop(DRAIN_TIMEOUT).await,
+                Some(Departure::Restart) => break worker.detach().await,
+                None => tokio::time::sleep(SHUTDOWN_POLL_EVERY).await,
+            }
         }
-        worker.stop(DRAIN_TIMEOUT).await;
-        self.departures.is_asked(&self.name, true);
+        self.departures.clear(&self.name);
         Ok(())
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Clocks keep running during a pause, and incoming messages queue up. When the process resumes,
 //! all its timers and messages are ready at once, in random order.
+//!
+//! A worker's agent has its own thread, which can also pause while the rest of the process runs.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -20,6 +22,10 @@ struct Inner {
     stops_in: Option<u64>,
     /// Tasks that became runnable during the pause.
     waiting: Vec<Waker>,
+    /// The tasks of the second thread that became runnable, while that thread is paused.
+    thread_waiting: Option<Vec<Waker>>,
+    /// Whether the task that runs now belongs to the second thread.
+    is_in_thread: bool,
 }
 
 impl Cpu {
@@ -44,14 +50,30 @@ impl Cpu {
         }
     }
 
-    /// Returns the gate that a new task passes before each poll.
-    pub(super) fn turns(&self) -> Turns {
-        let cpu = self.clone();
-        Box::new(move |context| cpu.poll_turn(context))
+    /// Pauses or resumes the second thread.
+    pub(super) fn set_thread_paused(&self, is_paused: bool) {
+        let mut inner = self.lock();
+        if is_paused {
+            inner.thread_waiting.get_or_insert_default();
+        } else {
+            inner.thread_waiting.take().into_iter().flatten().for_each(Waker::wake);
+        }
     }
 
-    fn poll_turn(&self, context: &Context<'_>) -> Poll<()> {
+    /// Returns the gate that a new task passes before each poll. The task belongs to the thread
+    /// that spawns it, unless it `is_thread` itself.
+    pub(super) fn turns(&self, is_thread: bool) -> Turns {
+        let (cpu, is_in_thread) = (self.clone(), is_thread || self.lock().is_in_thread);
+        Box::new(move |context| cpu.poll_turn(context, is_in_thread))
+    }
+
+    fn poll_turn(&self, context: &Context<'_>, is_in_thread: bool) -> Poll<()> {
         let mut inner = self.lock();
+        if let Some(waiting) = inner.thread_waiting.as_mut().filter(|_| is_in_thread) {
+            waiting.push(context.waker().clone());
+            return Poll::Pending;
+        }
+        inner.is_in_thread = is_in_thread;
         match &mut inner.stops_in {
             None => {}
             Some(0) => {

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::active_fault::{ActiveFault, HostFault, LinkFault};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Departure};
 use crate::damage::Damage;
 use crate::rng::Rng;
 use crate::server::OperatorAction;
@@ -15,6 +15,9 @@ const PAUSE_MS: RangeInclusive<u64> = 200..=3_000;
 
 /// Possible fault durations in milliseconds. The longest exceeds any lease.
 const LASTS_MS: [u64; 6] = [100, 400, 1_000, 2_500, 5_000, 12_000];
+
+/// How long a worker is cut off before a restart. Most leases outlast it.
+const CUT_OFF_MAX: Duration = Duration::from_millis(1_500);
 
 /// The on and off durations of an intermittent fault, in milliseconds.
 type DutyCycle = [RangeInclusive<u64>; 2];
@@ -118,11 +121,14 @@ enum WorkerFault {
     Crash,
     /// Kills the agent of a worker that runs a task, for longer than its lease.
     KillBusyAgent,
+    /// Restarts the worker whose task ends next, just after it has failed to report that.
+    RestartWithResult,
     KillKeepers,
+    SlowAgent,
     PauseAgent,
     PauseKeepers,
     Starve,
-    Leave,
+    Leave(Departure),
     FullDisk,
 }
 
@@ -164,7 +170,12 @@ const MENU: &[(Kind, Option<DutyCycle>)] = &[
     (Kind::Worker(WorkerFault::PauseAgent), None),
     (Kind::Worker(WorkerFault::Starve), Some(QUOTA)),
     (Kind::Worker(WorkerFault::PauseKeepers), None),
-    (Kind::Worker(WorkerFault::Leave), None),
+    (Kind::Worker(WorkerFault::Leave(Departure::Stop)), None),
+    (Kind::Worker(WorkerFault::Leave(Departure::Restart)), None),
+    (Kind::Worker(WorkerFault::SlowAgent), None),
+    (Kind::Worker(WorkerFault::RestartWithResult), None),
+    (Kind::Worker(WorkerFault::RestartWithResult), None),
+    (Kind::Worker(WorkerFault::RestartWithResult), None),
     (Kind::Worker(WorkerFault::FullDisk), None),
 ];
 
@@ -290,13 +301,15 @@ impl Nemesis {
         let (kind, rhythm) = self.menu[self.rng.index(self.menu.len())].clone();
         let is_long = matches!(kind, Kind::Worker(WorkerFault::KillBusyAgent));
         let lasts = if is_long { LASTS_MS[LASTS_MS.len() - 1] } else { self.rng.pick(&LASTS_MS) };
-        let until = now + Duration::from_millis(lasts);
+        let mut until = now + Duration::from_millis(lasts);
         let active_faults = match kind {
             Kind::Network(shape, link_fault) => {
                 vec![ActiveFault::Links(self.links(shape, cluster), link_fault)]
             }
             Kind::Server(fault) => self.inject_server_fault(fault, cluster, until),
-            Kind::Worker(fault) => self.inject_worker_fault(fault, cluster).into_iter().collect(),
+            Kind::Worker(fault) => {
+                self.inject_worker_fault(fault, cluster, &mut until).into_iter().collect()
+            }
         };
         tracing::info!(?kind, ?rhythm, ?active_faults, until = until.as_secs_f64(), "fault");
         for active_fault in active_faults {
@@ -378,6 +391,7 @@ impl Nemesis {
         &mut self,
         fault: WorkerFault,
         cluster: &mut Cluster,
+        until: &mut Duration,
     ) -> Option<ActiveFault> {
         let mut worker = self.one_of(&cluster.worker_names);
         let mut host_fault = HostFault::Down;
@@ -396,7 +410,16 @@ impl Nemesis {
                 }
                 cluster.crash(&worker, false);
             }
-            WorkerFault::Leave => cluster.departures.ask(&worker),
+            WorkerFault::RestartWithResult => {
+                let (exit, host) = cluster.keepers.next_exit()?;
+                *until = (exit + self.rng.ms(0..=100)).min(cluster.sim.elapsed() + CUT_OFF_MAX);
+                (worker, host_fault) = (host, HostFault::CutOff);
+            }
+            WorkerFault::SlowAgent => {
+                cluster.slow_down_agent(&worker);
+                return None;
+            }
+            WorkerFault::Leave(how) => cluster.departures.ask(&worker, how),
             // An agent takes far fewer steps than a node.
             WorkerFault::PauseAgent => host_fault = HostFault::Paused(self.rng.within(STEPS) / 10),
             WorkerFault::PauseKeepers => host_fault = HostFault::KeepersPaused,

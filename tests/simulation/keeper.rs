@@ -13,13 +13,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate::internal::keeper::{
-    BootNs, Cause, Exit, KeeperEvent, KeeperRequest, Key, LASTING, LEAD, LOCK, LeaseGrant,
-    MESSAGE_BYTES_MAX, Memo, SavedResults, Spawn, Status, VERSION, decode, dispatch_of, encode,
-    report,
+    BootNs, Cause, Exit, GRACE_OVERRUN, KeeperEvent, KeeperRequest, Key, LASTING, LEAD, LOCK,
+    LeaseGrant, MESSAGE_BYTES_MAX, Memo, SavedResults, Spawn, Status, VERSION, decode, dispatch_of,
+    encode, report,
 };
 use quorate::internal::sys;
 use quorate_model::format::Since;
-use quorate_model::{Containment, Dispatch, DurationMs, Outcome, Usage};
+use quorate_model::{Containment, Dispatch, DurationMs, Outcome, Usage, WorkerId};
 
 use crate::processes::{Processes, Running};
 use crate::results::Successes;
@@ -81,6 +81,26 @@ struct Task {
     end: (Status, Cause),
     /// Whether the task exits immediately on SIGTERM.
     is_polite: bool,
+    grace: Option<Grace>,
+}
+
+/// A task's `disconnect_grace`, which counts from its worker's last renewal.
+#[derive(Clone, Copy, Debug)]
+struct Grace {
+    worker: WorkerId,
+    span: DurationMs,
+    ends_at: BootNs,
+}
+
+impl Grace {
+    fn new(span: DurationMs, term: &LeaseGrant) -> Self {
+        Self { worker: term.worker, span, ends_at: term.deadline.before(term.span).after(span) }
+    }
+
+    /// When the kernel timer fires.
+    fn deadline(self) -> BootNs {
+        self.ends_at.after(GRACE_OVERRUN)
+    }
 }
 
 /// Connects to the keeper of the worker in `dir`.
@@ -123,6 +143,15 @@ impl Keepers {
         self.0.borrow().successes.clone()
     }
 
+    /// Returns when the next task exits, and on which machine.
+    pub(crate) fn next_exit(&self) -> Option<(Duration, String)> {
+        let inner = self.0.borrow();
+        let first = |keeper: &Keeper| {
+            Some((keeper.tasks().map(|it| it.ends_at).min()?, keeper.host.clone()))
+        };
+        inner.keepers.values().filter_map(first).min()
+    }
+
     /// Kills a machine's keepers and their tasks. `which` lists the `is_lasting` values to kill.
     pub(crate) fn kill(&self, host: &str, which: &[bool]) {
         let is_spared =
@@ -161,10 +190,15 @@ impl Keepers {
 }
 
 impl Keeper {
+    fn tasks(&self) -> impl Iterator<Item = &Task> {
+        self.held.values().filter_map(|held| held.task.as_ref())
+    }
+
     /// R8: the kernel timer works even while the keeper is suspended.
     fn is_killed_by_its_timer(&self, now: BootNs) -> bool {
         let is_due = self.term.is_some_and(|(term, is_over)| !is_over && term.deadline <= now);
-        let is_killed = is_due && !self.is_lasting;
+        let is_overrun = self.tasks().filter_map(|it| it.grace).any(|it| it.deadline() <= now);
+        let is_killed = is_due && !self.is_lasting || is_overrun;
         if is_killed {
             tracing::info!(host = self.host, "the kernel kills a keeper");
             self.lose_results();
@@ -244,6 +278,11 @@ impl Keeper {
     ) {
         match request {
             KeeperRequest::Lease(new) if self.is_lasting => {
+                let graces =
+                    self.held.values_mut().filter_map(|it| it.task.as_mut()?.grace.as_mut());
+                for grace in graces.filter(|it| it.worker == new.worker) {
+                    grace.ends_at = grace.ends_at.max(Grace::new(grace.span, &new).ends_at);
+                }
                 if over_at(&new) > now {
                     self.term = Some((new, false));
                 }
@@ -295,7 +334,7 @@ impl Keeper {
         elapsed: Duration,
         now: BootNs,
     ) {
-        let Spawn { key, epoch, program, memo, forget, .. } = spawn;
+        let Spawn { key, epoch, program, memo, forget, grace, .. } = spawn;
         forget.iter().for_each(|key| drop(self.held.remove(key)));
         let holds = |(term, is_over): (LeaseGrant, bool)| {
             term.epoch == epoch && !is_over && now < over_at(&term)
@@ -319,6 +358,7 @@ impl Keeper {
             ends_at: elapsed + Duration::from_millis(number("MS")),
             end: (Status::Code(code), Cause::Itself),
             is_polite: number("POLITE") == 1,
+            grace: grace.0.zip(self.term).map(|(span, (term, _))| Grace::new(span, &term)),
         };
         self.held.insert(key, Held { memo, pipes, task: Some(task), exit: None, is_saved: false });
     }
@@ -333,6 +373,14 @@ impl Keeper {
                 self.kill_all(elapsed);
             } else if self.held.values().any(|held| held.task.is_some()) {
                 tracing::info!(host = self.host, "goes on: the lease is over");
+            }
+        }
+        for task in self.held.values_mut().filter_map(|held| held.task.as_mut()) {
+            // This is later than a real keeper kills, and so leaves the leader less room.
+            if task.grace.is_some_and(|grace| grace.deadline().before(LEAD) <= now) {
+                tracing::info!(host = self.host, "killed: the grace is over");
+                (task.ends_at, task.end) =
+                    (elapsed, (Status::Signal(libc::SIGKILL), Cause::LeaseOver));
             }
         }
         let is_due = |held: &Held| held.task.as_ref().is_some_and(|task| task.ends_at <= elapsed);

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_raft::platform::disk::Disk;
-use quorate_raft::platform::{self, Connecting, Machine, Stream, Turns};
+use quorate_raft::platform::{self, AddressBook, Connecting, Machine, Stream, Turns};
 use quorate_raft::{DiskUsage, Store};
 use tokio::runtime::{Handle, Id};
 
@@ -56,7 +56,14 @@ struct Hardware {
     sync_time: Duration,
     /// The free disk space.
     bytes_free: u64,
+    /// The number of power failures so far.
+    boot: u64,
+    lookup_time: Duration,
+    /// Whether the machine drops every attempt to connect to it. It can still connect to others.
+    is_port_closed: bool,
     cpu: Cpu,
+    /// The names that the current process has looked up.
+    book: Arc<AddressBook>,
     disks: BTreeMap<String, SimDisk>,
     stores: BTreeMap<String, SimStore>,
 }
@@ -77,7 +84,7 @@ impl Machines {
         let mut inner = self.lock();
         let boottime = inner.rng.ms(1_000..=100_000_000);
         let rate = 1_000_000_000_u64.saturating_add_signed(ppm * 1_000);
-        let (cpu, disks, stores) = Default::default();
+        let (cpu, book, disks, stores) = Default::default();
         let hardware = Hardware {
             boottime,
             rate,
@@ -86,7 +93,11 @@ impl Machines {
             follows_past: false,
             sync_time: Duration::ZERO,
             bytes_free: DISK_BYTES,
+            boot: 0,
+            lookup_time: Duration::ZERO,
+            is_port_closed: false,
             cpu,
+            book,
             disks,
             stores,
         };
@@ -95,7 +106,7 @@ impl Machines {
 
     /// Runs `main` as a new process on a machine. All tasks in this runtime belong to that process.
     pub(super) async fn run<T>(self, host: String, main: impl Future<Output = T>) -> T {
-        self.with(&host, |hardware| hardware.cpu = Cpu::default());
+        self.with(&host, |hardware| (hardware.cpu, hardware.book) = Default::default());
         self.lock().runtimes.insert(Handle::current().id(), host);
         platform::task(main).await
     }
@@ -158,6 +169,22 @@ impl Machines {
         self.with(host, |hardware| hardware.bytes_free = bytes_free.unwrap_or(DISK_BYTES));
     }
 
+    pub(super) fn set_lookup_time(&self, host: &str, lookup_time: Duration) {
+        self.with(host, |hardware| hardware.lookup_time = lookup_time);
+    }
+
+    pub(super) fn close_port(&self, host: &str) {
+        self.with(host, |hardware| hardware.is_port_closed = true);
+    }
+
+    /// Moves the only disk of a machine, as a rename of its folder would.
+    pub(super) fn move_disk(&self, host: &str, to: &Path) {
+        self.with(host, |hardware| {
+            let (_, disk) = hardware.disks.pop_first().expect("the machine has a disk");
+            hardware.disks.insert(to.to_string_lossy().into_owned(), disk);
+        });
+    }
+
     /// The disks of a machine.
     pub(super) fn disks(&self, host: &str) -> Vec<SimDisk> {
         self.lock().hosts[host].disks.values().cloned().collect()
@@ -167,7 +194,8 @@ impl Machines {
     pub(super) fn cut_power(&self, host: &str) {
         let mut inner = self.lock();
         let Inner { rng, hosts, .. } = &mut *inner;
-        let hardware = &hosts[host];
+        let hardware = hosts.get_mut(host).expect("the machine was added");
+        hardware.boot += 1;
         hardware.disks.values().for_each(SimDisk::cut_power);
         hardware.stores.values().for_each(|store| store.cut_power(rng));
     }
@@ -229,7 +257,11 @@ impl Machine for Machines {
     }
 
     fn turns(&self) -> Turns {
-        self.cpu(&self.here()).turns()
+        self.cpu(&self.here()).turns(false)
+    }
+
+    fn thread_turns(&self, _name: &str) -> Turns {
+        self.cpu(&self.here()).turns(true)
     }
 
     fn connect(&self, address: &str) -> Connecting {
@@ -237,9 +269,24 @@ impl Machine for Machines {
         Box::pin(async move {
             let (host, port) = address.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
             let port: u16 = port.parse().map_err(io::Error::other)?;
+            if this.lock().hosts.get(host).is_some_and(|hardware| hardware.is_port_closed) {
+                std::future::pending::<()>().await;
+            }
             let stream = turmoil::net::TcpStream::connect((host, port)).await?;
             Ok(Box::new(this.wire(&this.here(), host).carry(stream)) as Box<dyn Stream>)
         })
+    }
+
+    fn lookup_time(&self) -> Duration {
+        self.on_this(|hardware| hardware.lookup_time)
+    }
+
+    fn address_book(&self) -> Arc<AddressBook> {
+        self.on_this(|hardware| Arc::clone(&hardware.book))
+    }
+
+    fn boot(&self) -> u64 {
+        self.on_this(|hardware| hardware.boot)
     }
 
     fn disk(&self, dir: &Path) -> io::Result<Arc<dyn Disk>> {

@@ -6,12 +6,14 @@
 //! healed, except for permanent ones that a cluster must tolerate, and every acknowledged run must
 //! finish.
 //!
-//! Each seed draws its [hardware], and first checks the [availability] of a cluster on it.
+//! Each seed draws its [hardware], and first checks the [availability] of a cluster on it. A last
+//! cluster has one of the [accidents].
 //!
 //! Each seed runs in its own process, because some counters are process-wide.
 
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod accidents;
 mod active_fault;
 mod availability;
 mod background;

@@ -300,6 +300,7 @@ fn task(index: u32, rng: &mut Rng) -> TaskDefinition {
         retry: Retry { limit, delay: DurationMs(rng.within(0..=2_000)), ..Retry::default() },
         on_lost: rng.pick(&[OnLost::Retry, OnLost::Retry, OnLost::Fail, OnLost::Hold]),
         on_master_loss: if rng.percent(20) { OnMasterLoss::Continue } else { OnMasterLoss::Stop },
+        disconnect_grace: Since(rng.percent(20).then(|| DurationMs(rng.within(1..=8_000)))),
         timeout: rng.percent(10).then(|| DurationMs(rng.within(500..=8_000))),
         ..TaskDefinition::new(id, action)
     }

@@ -20,6 +20,7 @@ struct Inner {
     /// Tasks that have started, and tasks that have started more than once.
     seen: BTreeSet<TaskId>,
     again: BTreeSet<TaskId>,
+    attempts: BTreeSet<Dispatch>,
     violations: Vec<String>,
 }
 
@@ -40,9 +41,12 @@ impl Processes {
     /// Starts a process.
     pub(crate) fn begin(&self, host: &str, dispatch: Dispatch) -> Running {
         let mut inner = self.lock();
-        let Inner { alive, begun, seen, again, violations } = &mut *inner;
+        let Inner { alive, begun, seen, again, attempts, violations } = &mut *inner;
         for (elsewhere, other) in alive.values().filter(|(_, other)| other.task == dispatch.task) {
             violations.push(format!("{dispatch} begins on {host}, {other} runs on {elsewhere}"));
+        }
+        if !attempts.insert(dispatch) {
+            violations.push(format!("{dispatch} begins on {host} for the second time"));
         }
         if !seen.insert(dispatch.task) {
             again.insert(dispatch.task);

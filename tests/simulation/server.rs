@@ -33,6 +33,9 @@ const SUBMIT_DEADLINE: Duration = Duration::from_secs(3);
 /// How long an operator waits for the worker of a pinned job to return.
 const ORPHAN_MAX: DurationMs = DurationMs(15_000);
 
+/// The file that [`OperatorAction::BackUp`] writes.
+pub(super) const BACKUP: &str = "backup";
+
 /// Timeout of a join request.
 const JOIN_DEADLINE: Duration = Duration::from_secs(2);
 
@@ -110,6 +113,9 @@ pub(super) enum OperatorAction {
     Remove(String),
     /// Shuts the node down gracefully.
     Shutdown,
+    /// Writes a backup to [`BACKUP`]. The first server restores it if it starts without data.
+    BackUp,
+    Propose(Box<Request>),
 }
 
 impl Servers {
@@ -326,6 +332,10 @@ impl Servers {
         let (dir, address) = (PathBuf::from(name), format!("{name}:{PORT}"));
         let start = if quorate_raft::holds_node(&dir) {
             Start::Resume
+        } else if name == self.names[0] && std::fs::exists(BACKUP).unwrap() {
+            quorate_raft::restore(BACKUP.as_ref(), &dir, None).await?;
+            self.machines.move_disk(name, &dir.join("wal"));
+            Start::Resume
         } else if name == self.names[0] && !self.lock().is_founded {
             self.lock().is_founded = true;
             Start::Bootstrap
@@ -369,6 +379,10 @@ impl Servers {
                 }
                 OperatorAction::Remove(other) => self.remove(&node, other).await,
                 OperatorAction::Shutdown => node.shutdown().await,
+                OperatorAction::BackUp => back_up(&node).await,
+                OperatorAction::Propose(request) => {
+                    drop(node.propose(*request, OPERATE_DEADLINE).await);
+                }
             }
             self.lock().operating.remove(&name);
         }
@@ -486,6 +500,15 @@ impl Servers {
             submission.answered(answer);
         }
     }
+}
+
+async fn back_up(node: &Node) {
+    let Ok(mut chunks) = node.backup(None, OPERATE_DEADLINE).await else { return };
+    let mut bytes = Vec::new();
+    while let Some(chunk) = chunks.recv().await {
+        bytes.extend(chunk.unwrap());
+    }
+    std::fs::write(BACKUP, bytes).unwrap();
 }
 
 fn decide(task: TaskId, verdict: ManualAction) -> Request {

@@ -22,7 +22,12 @@ const FIRST: &str = "QUORATE_SIMULATION_FIRST";
 const SEEDS_FULL: u64 = 60;
 
 /// Events that must each occur at least once in a full run. Otherwise the run proves too little.
-const REQUIRED_EVENTS: [&str; 43] = [
+const REQUIRED_EVENTS: [&str; 51] = [
+    "slow lookups",
+    "closed ports",
+    "endless fsyncs",
+    "restores",
+    "clones",
     "leaders",
     "expiries",
     "releases",
@@ -37,6 +42,9 @@ const REQUIRED_EVENTS: [&str; 43] = [
     "storage failures",
     "lease kills",
     "leases outlived",
+    "graces ended",
+    "slow agents",
+    "hand-overs",
     "tasks disowned",
     "workers forgotten",
     "tasks taken over",

@@ -16,7 +16,7 @@ use crate::machines::Machines;
 const SHOW: &str = "QUORATE_SIMULATION_SHOW";
 
 /// The events to count for coverage: a name, and a substring of the log line that reports it.
-const COUNTED: [(&str, &str); 36] = [
+const COUNTED: [(&str, &str); 39] = [
     ("leaders", "became leader"),
     ("expiries", "cause=Expired"),
     ("releases", "cause=Released"),
@@ -33,6 +33,9 @@ const COUNTED: [(&str, &str); 36] = [
     ("storage failures", "its storage failed"),
     ("lease kills", "killed: the lease is over"),
     ("leases outlived", "goes on: the lease is over"),
+    ("graces ended", "disconnect grace ended"),
+    ("slow agents", "an agent thread is slow"),
+    ("hand-overs", "leaving tasks to the next agent"),
     ("tasks disowned", "and is not here"),
     ("retries", "not the first attempt"),
     ("saved results found", "found the saved result"),

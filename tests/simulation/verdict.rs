@@ -10,7 +10,8 @@ use quorate_raft::platform;
 use serde_json::Value;
 use tracing::subscriber::DefaultGuard;
 
-use crate::cluster::Cluster;
+use crate::accidents::Accident;
+use crate::cluster::{Cluster, SIZES};
 use crate::faults::Nemesis;
 use crate::hardware::Hardware;
 use crate::invariants::Invariants;
@@ -60,10 +61,17 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
     if steady.violation.is_some() {
         return steady;
     }
+    // Consecutive seeds have different accidents, so that a few seeds cover them all.
+    let accident = Accident::ALL[usize::try_from(seed).unwrap() % Accident::ALL.len()];
+    let unlucky = judge_accident(accident, &hardware, &dir.join("accident"), &mut Rng::new(!seed));
+    if unlucky.violation.is_some() {
+        return unlucky;
+    }
     let (machines, trace, _guard) = start(&dir.join("faults"), &mut rng);
     // A short lease makes faults end more leases, but it must outlast a commit.
     let lease = (rng.ms(1_500..=6_000) + hardware.slowness()).min(availability::LEASE);
-    let mut cluster = Cluster::new(machines, &hardware, lease, FAULTY_CLOCKS_PERCENT, &mut rng);
+    let mut cluster =
+        Cluster::new(machines, &hardware, (&SIZES, lease), FAULTY_CLOCKS_PERCENT, &mut rng);
     let slowness = hardware.slowness();
     let mut run = Run { invariants: Invariants::default(), nemesis: None, slowness };
     let outcome = run.go(&mut cluster, &mut rng);
@@ -71,6 +79,7 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
     let mut counts = trace.counts();
     let submissions = cluster.oracle.counts();
     counts.extend(cluster.servers.steered());
+    counts.insert(accident.name(), 1);
     counts.extend([
         ("terms", run.invariants.terms() as u64),
         ("instants decided", run.invariants.instants()),
@@ -84,19 +93,39 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
     ]);
     Verdict {
         violation: outcome.err().map(|what| describe(&what, &cluster, &hardware)),
-        hash: hash ^ steady.hash,
-        lines: lines + steady.lines,
-        simulated: cluster.sim.elapsed() + steady.simulated,
+        hash: hash ^ steady.hash ^ unlucky.hash,
+        lines: lines + steady.lines + unlucky.lines,
+        simulated: cluster.sim.elapsed() + steady.simulated + unlucky.simulated,
         took: begun.elapsed(),
         counts,
     }
 }
 
 fn judge_availability(hardware: &Hardware, dir: &Path, rng: &mut Rng) -> Verdict {
+    judge_with_defaults(hardware, &SIZES, dir, rng, |cluster, trace, rng| {
+        availability::check(cluster, hardware, trace, rng)
+    })
+}
+
+fn judge_accident(accident: Accident, hardware: &Hardware, dir: &Path, rng: &mut Rng) -> Verdict {
+    judge_with_defaults(hardware, accident.sizes(), dir, rng, |cluster, trace, rng| {
+        let outcome = accident.check(cluster, hardware, trace, rng);
+        outcome.map_err(|what| format!("{}: {what}", accident.name()))
+    })
+}
+
+/// Runs `check` on a cluster with the default settings.
+fn judge_with_defaults(
+    hardware: &Hardware,
+    sizes: &[u64],
+    dir: &Path,
+    rng: &mut Rng,
+    check: impl FnOnce(&mut Cluster, &Trace, &mut Rng) -> Result<(), String>,
+) -> Verdict {
     let begun = Instant::now();
     let (machines, trace, _guard) = start(dir, rng);
-    let mut cluster = Cluster::new(machines, hardware, availability::LEASE, 0, rng);
-    let outcome = availability::check(&mut cluster, hardware, &trace, rng);
+    let mut cluster = Cluster::new(machines, hardware, (sizes, availability::LEASE), 0, rng);
+    let outcome = check(&mut cluster, &trace, rng);
     let (hash, lines) = trace.hash();
     Verdict {
         violation: outcome.err().map(|what| describe(&what, &cluster, hardware)),

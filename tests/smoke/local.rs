@@ -150,3 +150,24 @@ fn reads_a_workflow_from_standard_input() {
     let user = User::new();
     user.run_with_stdin("quorate validate -", "run: echo hi\n").exits(0).prints("1 task");
 }
+
+#[test]
+fn env_and_loop_items_are_text_only_if_the_file_determines_them() {
+    let user = User::new();
+    let text = r#"
+params: {ten: {type: string, default: "10"}}
+vars: {ten: "10"}
+env: {TEN: "${{ SOURCE.ten }}"}
+tasks:
+  - {id: a, for_each: ["${{ SOURCE.ten }}"], env: {V: "${{ NAME < '9' }}"}, run: echo "is $V"}
+"#;
+    for name in ["env['TEN']", "item"] {
+        let run = |source| {
+            let file =
+                user.file("text.yaml", &text.replace("SOURCE", source).replace("NAME", name));
+            user.run(&format!("quorate run {file}"))
+        };
+        run("params").exits(0).prints("is true");
+        run("vars").exits(3).prints_stderr("a.0 failed");
+    }
+}

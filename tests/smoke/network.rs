@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::thread;
 
 #[derive(Default)]
@@ -15,6 +15,21 @@ pub(crate) struct Network {
     changed: Condvar,
 }
 
+/// A connection to the relay of a node.
+struct Link {
+    ends: [SocketAddr; 2],
+    node: usize,
+    /// Found only during a partition. The search is slow, and an election opens many connections.
+    caller: OnceLock<Caller>,
+}
+
+enum Caller {
+    Node(usize),
+    Client,
+    /// It has closed the connection.
+    Unknown,
+}
+
 impl Network {
     /// Starts the relay of a node, and returns the address to advertise.
     pub(crate) fn relay(self: &Arc<Self>, node: usize, target: SocketAddr) -> SocketAddr {
@@ -22,11 +37,11 @@ impl Network {
         let (address, network) = (listener.local_addr().unwrap(), Arc::clone(self));
         thread::spawn(move || {
             for near in listener.incoming().flatten() {
-                let Some(socket) = peer_socket(&near) else { continue };
                 let Ok(far) = TcpStream::connect(target) else { continue };
-                let ends = network.owner(&socket).map(|caller| [caller, node]);
-                network.forward(ends, near.try_clone().unwrap(), far.try_clone().unwrap());
-                network.forward(ends, far, near);
+                let Ok(from) = near.peer_addr() else { continue };
+                let link = Arc::new(Link { ends: [from, address], node, caller: OnceLock::new() });
+                network.forward(&link, near.try_clone().unwrap(), far.try_clone().unwrap());
+                network.forward(&link, far, near);
             }
         });
         address
@@ -51,22 +66,31 @@ impl Network {
                 fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
             open.any(|file| fs::read_link(file.path()).is_ok_and(|it| it.as_os_str() == socket))
         };
-        let processes = self.processes.lock().unwrap();
+        let processes = self.processes.lock().unwrap().clone();
         processes.iter().find_map(|(&node, &process)| has_socket(process).then_some(node))
     }
 
-    /// Copies one direction of a connection. Held bytes arrive after the partition, as with TCP.
-    fn forward(self: &Arc<Self>, ends: Option<[usize; 2]>, mut from: TcpStream, mut to: TcpStream) {
-        let network = Arc::clone(self);
-        let is_cut = move |isolated: &mut Option<usize>| {
-            ends.zip(*isolated).is_some_and(|([one, other], node)| (one == node) != (other == node))
+    fn await_passage(&self, link: &Link) {
+        let Some(isolated) = *self.isolated.lock().unwrap() else { return };
+        let named = |socket: String| self.owner(&socket).map_or(Caller::Client, Caller::Node);
+        let find = || peer_socket(link.ends).map_or(Caller::Unknown, named);
+        let is_cut = match *link.caller.get_or_init(find) {
+            Caller::Node(caller) => (caller == isolated) != (link.node == isolated),
+            Caller::Client => false,
+            Caller::Unknown => true,
         };
+        drop(self.changed.wait_while(self.isolated.lock().unwrap(), |it| is_cut && it.is_some()));
+    }
+
+    /// Copies one direction of a connection. Held bytes arrive after the partition, as with TCP.
+    fn forward(self: &Arc<Self>, link: &Arc<Link>, mut from: TcpStream, mut to: TcpStream) {
+        let (network, link) = (Arc::clone(self), Arc::clone(link));
         drop(to.set_nodelay(true));
         thread::spawn(move || {
             let mut buffer = [0; 8192];
             loop {
                 let length = from.read(&mut buffer).unwrap_or(0);
-                drop(network.changed.wait_while(network.isolated.lock().unwrap(), is_cut));
+                network.await_passage(&link);
                 if length == 0 || to.write_all(&buffer[..length]).is_err() {
                     return drop(to.shutdown(Shutdown::Both));
                 }
@@ -76,9 +100,8 @@ impl Network {
 }
 
 /// Names the other end of a local connection as `/proc/PID/fd` does, unless it is closed.
-fn peer_socket(stream: &TcpStream) -> Option<String> {
-    let ports = [stream.peer_addr().ok()?, stream.local_addr().ok()?];
-    let [from, to] = ports.map(|address| format!(":{:04X}", address.port()));
+fn peer_socket(ends: [SocketAddr; 2]) -> Option<String> {
+    let [from, to] = ends.map(|address| format!(":{:04X}", address.port()));
     // The kernel may leave out a row while other sockets come and go.
     (0..3).find_map(|_| {
         fs::read_to_string("/proc/net/tcp").unwrap().lines().find_map(|row| {

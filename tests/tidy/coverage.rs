@@ -148,3 +148,13 @@ fn every_cli_command_is_in_a_test() {
     let untested = verbs.filter(|verb| verb != "keeper" && !is_tested(verb));
     assert_none(untested.map(|verb| format!("quorate {verb}: no test runs it")));
 }
+
+#[test]
+fn commands_print_warnings_only_through_the_catalog() {
+    let printers =
+        sources().into_iter().filter(|it| it.is_in("src/cli") || it.is_in("src/commands"));
+    let has_label =
+        |it: &Source| ["\"warning: ", "\"note: "].iter().any(|label| it.code().contains(label));
+    let unnamed = printers.filter(|it| it.stem() != "stdio" && has_label(it));
+    assert_none(unnamed.map(|it| format!("{}: print the warning with `eprint_warning`", it.path)));
+}

@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "src/runtime/",
         &[
-            &["authority", "escape", "log_filter", "text_file"],
+            &["authority", "database_url", "escape", "log_filter", "text_file"],
             &["glob", "logging", "http", "protocol"],
             &["bucket", "output"],
         ],
@@ -48,13 +48,13 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "src/worker/",
         &[
             // System calls, and the types that several layers share.
-            &["sys", "error", "local_format", "servers", "state_file"],
+            &["sys", "disk_fault", "error", "local_format", "servers", "starts", "state_file"],
             &["known_servers"],
             &["keepalive", "priority"],
             &["file_limit", "lease", "outbox", "pressure"],
             // The keeper.
             &["keeper"],
-            &["capacity", "identity", "lease_handle"],
+            &["capacity", "identity", "lease_handle", "lifecycle"],
             // Workspaces, their isolation, and the files that enter and leave them.
             &["workspace"],
             &["isolation"],

@@ -4,6 +4,7 @@
 mod coverage;
 mod docs;
 mod features;
+mod formats;
 mod imports;
 mod packaging;
 mod resume;

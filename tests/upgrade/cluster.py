@@ -211,9 +211,10 @@ class Cluster:
         self.processes.append(server)
         return server
 
-    def add_server(self, name: str, binary: Binary) -> Server:
+    def add_server(self, name: str, binary: Binary, *options: str) -> Server:
         """Starts a server and waits until it is a voter."""
         server = self.new_server(name, binary)
+        server.args += options
         server.start(binary)
         self.wait(
             f"{server} to listen",

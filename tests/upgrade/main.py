@@ -29,8 +29,9 @@ from cluster import (
     expect,
     require,
 )
-from imports import Imports
+from imports import SHIPPED_FIRST, Imports
 from namespaces import Team
+from predictions import Predictions
 from versions import OldVersions
 from workload import Workload
 
@@ -45,8 +46,9 @@ FINALIZE_POLL = 5
 # Nodes compare state digests at multiples of this log index.
 DIGEST_EVERY = 4096
 
-# A panic, or diverged states. The log target of the latter differs between releases.
-TROUBLE = "panicked at|ERROR quorate_raft::(agreement|node::tasks::divergence)"
+# A panic, a message that its receiver's format cannot hold, or diverged states. The log target of
+# the last differs between releases.
+TROUBLE = "panicked at|cannot hold a value|ERROR quorate_raft::(agreement|node::tasks::divergence)"
 
 
 class Scenario:
@@ -80,6 +82,7 @@ class Scenario:
 
         self.step("use the new CLI against the old cluster, and hold the upgrade")
         self.check_cli(new, first)
+        self.check_forecast()
         self.check_versions(held=False)
         self.upgrade_command("hold", held=True)
         self.check_versions(held=True)
@@ -123,6 +126,7 @@ class Scenario:
         self.load.check_progress(self.worker)
         self.load.check_reasons(self.worker)
         self.check_cli(old, third)
+        self.check_forecast()
 
         self.step("check that old servers are refused")
         self.check_rollback_refused(third)
@@ -150,7 +154,24 @@ class Scenario:
         if old.has_projects:
             self.step("upgrade a node with many workflow versions")
             OldVersions(cluster.root / "versions", old).run(new)
+
+        self.step("compare `cluster upgrade check` with the effects of an upgrade")
+        Predictions(cluster.root / "predictions", old).run(new)
         return summary
+
+    def check_forecast(self) -> None:
+        """Runs `cluster upgrade check` while at least the worker is old."""
+
+        def check() -> None:
+            done = self.cluster.try_cli(self.new, "cluster", "upgrade", "check", "-o", "json")
+            expect(done.stdout, f"it failed: {done.stderr}")
+            report = json.loads(done.stdout)
+            expect(report["complete"], f"it could not read {report['unread']}")
+            expected = {"imports"} if self.old.supported_version == SHIPPED_FIRST else set()
+            found = report["from"], {it["name"] for it in report["findings"]}
+            require(found == (self.old.version, expected), f"the check reports {report}")
+
+        self.cluster.wait("`cluster upgrade check`", check)
 
     def use_namespace(self) -> None:
         self.team.start(self.worker)

@@ -24,6 +24,7 @@ use uuid::Uuid;
 use crate::address::{urls, with_path};
 use crate::error::Error;
 use crate::members::{Discovery, Search};
+use crate::names::{LOOKUP_MAX, Names};
 use crate::tls::{TlsFailure, Trust};
 use crate::upload::Upload;
 
@@ -50,6 +51,7 @@ const UPLOAD_ROUNDS: usize = 2;
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoints {
     http: reqwest::Client,
+    names: Names,
     pub(crate) addresses: Vec<String>,
     pub(crate) urls: Vec<Url>,
     pub(crate) discovery: Discovery,
@@ -246,10 +248,12 @@ impl Endpoints {
             // A task pins the cluster's CA, so it asks for the certificate that other nodes get.
             tls.alpn_protocols = vec![b"quorate-node/1".to_vec(), b"http/1.1".to_vec()];
         }
+        let names = Names::default();
         // Connect to nodes directly: a proxy could not reach a loopback address.
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_TIMEOUT)
+            .dns_resolver(names.clone())
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .build()
@@ -258,7 +262,11 @@ impl Endpoints {
                 reason: error.to_string(),
             })?;
         let (discovery, preferred, selection) = Default::default();
-        Ok(Arc::new(Self { http, addresses, urls, discovery, bearer, trust, preferred, selection }))
+        #[rustfmt::skip]
+        let endpoints = Self {
+            http, names, addresses, urls, discovery, bearer, trust, preferred, selection,
+        };
+        Ok(Arc::new(endpoints))
     }
 
     /// Returns a copy with another selection, which shares the connections.
@@ -342,11 +350,11 @@ impl Endpoints {
         let (mut worst, mut refusal, mut unverified) = (None, Duration::ZERO, 0);
         let mut search = Search::new(&self.discovery, &self.http, &self.urls);
         loop {
-            let now = Instant::now();
-            let time =
-                (TRY_TIMEOUT + request.long_poll).min(deadline.saturating_duration_since(now));
             let detour = self.discovery.detour();
             let url = detour.as_ref().unwrap_or(&self.urls[at]);
+            let now = self.look_up(url, tries, &mut deadline).await;
+            let time =
+                (TRY_TIMEOUT + request.long_poll).min(deadline.saturating_duration_since(now));
             let node = detour
                 .as_ref()
                 .map_or(&*self.addresses[at], |url| url.as_str().trim_end_matches('/'));
@@ -405,6 +413,18 @@ impl Endpoints {
         }
     }
 
+    /// Resolves the name in `url`, and returns the time. The first round does not count against the
+    /// deadline.
+    async fn look_up(&self, url: &Url, tries: usize, deadline: &mut Instant) -> Instant {
+        let (began, is_first) = (Instant::now(), tries < self.urls.len());
+        let left = deadline.saturating_duration_since(began);
+        self.names.prepare(url, if is_first { LOOKUP_MAX } else { left }).await;
+        if is_first {
+            *deadline += began.elapsed();
+        }
+        Instant::now()
+    }
+
     fn connection_error(&self, in_doubt: bool, reason: String) -> Error {
         if in_doubt {
             return Error::Unknown { reason };
@@ -434,7 +454,7 @@ impl Endpoints {
 
     async fn try_once(&self, ask: &Request, url: &Url, take: ReadMode) -> TryOutcome {
         let url = with_path(url, &ask.path);
-        let mut request = self.http.request(ask.method.clone(), url).query(&ask.query);
+        let mut request = self.http.request(ask.method.clone(), url.clone()).query(&ask.query);
         if let Some(bearer) = &self.bearer {
             request = request.header(AUTHORIZATION, bearer.clone());
         }
@@ -459,6 +479,7 @@ impl Endpoints {
             Ok(response) => response,
             Err(error) if error.is_builder() => return TryOutcome::Odd(root_cause(&error)),
             Err(error) if error.is_connect() => {
+                self.names.forget(&url);
                 let reason = TlsFailure::describe(&error).unwrap_or_else(|| root_cause(&error));
                 return TryOutcome::Unheard(reason);
             }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use quorate_model::FormatVersion;
+use quorate_model::{Feature, FormatVersion};
 use tower::ServiceExt as _;
 
 pub use options::{Options, ROOT};
@@ -52,7 +52,7 @@ async fn serve(
         return node.oneshot(request).await.into_response();
     };
     // A run would get no serial number.
-    if version() < FormatVersion::V3 {
+    if !version().has(Feature::SerialNumbers) {
         let why = "this API needs cluster version 3; see `quorate cluster upgrade`";
         return failure::Failure::internal(why).into_response();
     }

@@ -12,12 +12,14 @@ import sys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any
 
 RESULT = "_result"
 INPUTS = "_inputs"
 VALUE = "value.json"
 DEPTH_MAX = 64
+DISK_WAIT_SECONDS = 60
 NO_RESULT = "task {} has no result, because it did not succeed"
 
 # Importing the workflow file or calling the function may change the directory.
@@ -257,8 +259,51 @@ def run(name: str, read: Any, returns: Any = None, **storage: Any) -> None:
         sys.exit(f"error: {error}")
 
 
+def patiently(write: Callable[[], object], undo: Callable[[], object] = tuple) -> None:
+    """Wait out a brief disk error, so that it does not fail finished work."""
+    for _ in range(DISK_WAIT_SECONDS):
+        try:
+            write()
+            return
+        except OSError as error:
+            import errno
+            import time
+
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO):
+                raise
+            time.sleep(1)
+            undo()
+    write()
+
+
 def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: Any = ()) -> None:
     """Write the output `result` unless it exceeds `limit`, and with `file` the artifact."""
+    outputs = []
+
+    def remove_files() -> None:
+        import shutil
+
+        shutil.rmtree(f"{START}/{RESULT}", ignore_errors=True)
+
+    patiently(lambda: outputs.append(_save(value, kind, file, limit, secrets)), remove_files)
+    if outputs[0]:
+        _append(os.environ["QUORATE_OUTPUT"], dumps(outputs[0]))
+
+
+def _append(path: str, data: bytes) -> None:
+    rest = memoryview(data)
+
+    def write() -> None:
+        nonlocal rest
+        with open(path, "ab", buffering=0) as out:
+            while rest:
+                rest = rest[out.write(rest) :]
+
+    patiently(write)
+
+
+def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any) -> dict[str, Any]:
+    """Write the files of a result, and return its outputs."""
     form, data, shown = "plain", value, value
     task, _, item = os.environ["QUORATE_TASK"].rpartition(".")
     if not (task and item.isdigit()):
@@ -283,6 +328,4 @@ def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: An
             outputs = {}
         if type(value) in (list, tuple) and not item:
             outputs["length"] = len(value)
-    if outputs:
-        with open(os.environ["QUORATE_OUTPUT"], "ab") as out:
-            out.write(dumps(outputs))
+    return outputs

@@ -546,6 +546,7 @@ WorkflowKeys = TypedDict("WorkflowKeys", {
     "params": Mapping[str, str | float | bool | Sequence[Any] | DeclaredParam],
     "vars": Mapping[str, str | float | bool | Sequence[Any]],
     "allow_overrides": str | Sequence[str],
+    "accept_warnings": str | Sequence[str],
     "files": str | Sequence[str],
     "python": Python,
     "workdir": str,

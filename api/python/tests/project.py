@@ -10,6 +10,7 @@ from pathlib import Path
 from textwrap import dedent
 from typing import Any
 
+import pytest
 from cluster import BINARY
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -26,6 +27,13 @@ def note(*values):
     with open(HOME + "/ledger", "a") as file:
         file.write(" ".join(map(ascii, values)) + "\\n")
 """
+
+
+def tool(variable: str) -> str:
+    if variable not in os.environ:
+        assert "QUORATE_TESTS_COMPULSORY" not in os.environ, f"{variable} is not set"
+        pytest.skip(f"{variable} is not set; see .ci/env.sh")
+    return os.environ[variable]
 
 
 class Project:

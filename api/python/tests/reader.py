@@ -101,6 +101,7 @@ class Terminal:
         # The text to replace in every file and command: host names, ports and folders.
         self.places: dict[str, str] = {}
         self.output = ""
+        self.may_warn = True
 
     def localize(self, text: str) -> str:
         pattern = "|".join(map(re.escape, sorted(self.places, key=len, reverse=True)))
@@ -125,6 +126,8 @@ class Terminal:
         code = re.search(r"# exits with (\d+)", command)
         expected = int(code[1]) if code else 0
         assert done.returncode == expected, f"{command}\n{done.stdout}{done.stderr}"
+        remark = re.search(r"(?m)^(.* )?(warning|note): .*", done.stdout + done.stderr)
+        assert self.may_warn or not remark, f"{command}\n{done.stdout}{done.stderr}"
         if changes_shell:
             self.env = dict(entry.split("=", 1) for entry in done.stdout.split("\0")[:-1])
             self.folder = Path(self.env["PWD"])

@@ -89,6 +89,7 @@ def test_a_package_reaches_prod_and_its_failed_date_is_repaired(laptop: Terminal
     page = Page("start/python-project.md")
     laptop.follow(*page.take("Create the package"), *page.take("Write the workflow"))
 
+    laptop.may_warn = False
     laptop.follow(*page.take("Run it locally"))
     assert reports(laptop, "dev") == {"2026-01-05": "25.00"}
     assert "1 passed" in laptop.follow(*page.take("Test it"))
@@ -125,5 +126,6 @@ def test_the_python_workflow_of_the_readme_runs(tmp_path: Path) -> None:
     [source] = [it.text for it in Page("../README.md").unread if it.language == "python"]
     with ExitStack() as stack:
         terminal = Terminal(tmp_path, stack)
+        terminal.may_warn = False
         (tmp_path / "count-rows.quorate.py").write_text(source)
         assert "got 7 rows" in terminal.run("quorate run count-rows.quorate.py -p rows=7")

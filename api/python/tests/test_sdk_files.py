@@ -53,7 +53,7 @@ MISTAKES = {
     "take(1)\nrows()": "outside the @workflow function",
     "take(1)\nimport not_installed": "ModuleNotFoundError",
     "take(1)\n@workflow(name='flow')  # here\ndef other(): take(1)": "two workflows named flow",
-    "if type(top) is int: take(1)": "cannot branch",
+    "if type(top) is int: take(1)": "cannot test the type",
     "if None is top: take(1)": "cannot use `is`",
     "try: take(1)  # here\n    except Exception: pass": "cannot catch the error of task take",
     "try: take(1)\n    finally: rows()": "would not wait for `try`",

@@ -6,12 +6,11 @@ import os
 import pty
 import subprocess
 import sys
-import zipfile
 from pathlib import Path
 
 import pytest
 from cluster import BINARY
-from project import FILE, Project
+from project import FILE, Project, tool
 
 from quorate import testing
 
@@ -19,13 +18,6 @@ from quorate import testing
 @pytest.fixture
 def project(tmp_path: Path) -> Project:
     return Project(tmp_path)
-
-
-def tool(variable: str) -> str:
-    if variable not in os.environ:
-        assert "QUORATE_TESTS_COMPULSORY" not in os.environ, f"{variable} is not set"
-        pytest.skip(f"{variable} is not set; see .ci/env.sh")
-    return os.environ[variable]
 
 
 def findings(project: Project, code: int) -> list[list[tuple[str, str]]]:
@@ -81,7 +73,7 @@ def test_nothing_of_this_machine_is_stored_by_accident(project: Project) -> None
         "random.choice('ab')": clock,
         "os.getenv('API_TOKEN')[:4]": secret,
         "dict(os.environ)['DB']": secret,
-        "os.environ.get('OTHER_TOKEN', '')": secret,
+        "os.environ.get('OTHER_TOKEN', '')": ("note", "tasks get an empty value"),
         "os.environ['REGION']": ("note", "variable REGION"),
         "at_deploy(far.DAY) + at_deploy(os.environ['API_TOKEN'])": None,
         "str(time.time() > 0 and 'API_TOKEN' in os.environ)": None,
@@ -316,27 +308,3 @@ def test_values_of_data_libraries_arrive_equal(project: Project) -> None:
         def flow(): check(frame(), total(), summary().rows, others()), compare(frames())
     """)
     assert project.notes() == ["[['a'], []] 3 3 True"]
-
-
-def test_uv_takes_packages_from_the_index_that_pip_was_given(project: Project) -> None:
-    for index in ("named", "default"):
-        (folder := project.folder / index / "acme").mkdir(parents=True)
-        (folder / "index.html").write_text('<a href="acme-1-py3-none-any.whl">acme</a>')
-        with zipfile.ZipFile(folder / "acme-1-py3-none-any.whl", "w") as wheel:
-            wheel.writestr("acme.py", f"print('from', {index!r})")
-            wheel.writestr(
-                "acme-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: acme\nVersion: 1"
-            )
-            wheel.writestr("acme-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
-            wheel.writestr("acme-1.dist-info/RECORD", "")
-    # This stands for the public index.
-    project.add(".config/uv/uv.toml", f'index-url = "file://{project.folder}/default"')
-    project.add("requirements.txt", "acme")
-    project.env["PATH"] += f":{Path(tool('QUORATE_TEST_UV')).parent}"
-    source = f"""
-        env: {{PIP_INDEX_URL: "file://{project.folder}/named"}}
-        python: {{requirements: requirements.txt}}
-        run: python -c "import acme"
-    """
-    project.add("w.yaml", source)
-    assert "from named" in project.cli("run", "w.yaml")

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 from project import FILE, Project
+
+from quorate import _runtime
 
 
 @pytest.fixture
@@ -298,3 +301,15 @@ def test_plain_data_needs_no_slow_imports(project: Project) -> None:
         def flow(n: int = 1): grow(grow([], n), n)
     """)
     assert project.notes() == ["False", "set()", "set()"]
+
+
+def test_result_is_stored_once_a_full_disk_has_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    output = tmp_path / "output"
+    output.symlink_to("/dev/full")
+    monkeypatch.setenv("QUORATE_TASK", "count")
+    monkeypatch.setenv("QUORATE_OUTPUT", str(output))
+    monkeypatch.setattr("time.sleep", lambda _: output.unlink())
+    _runtime.store(7, "int")
+    assert json.loads(output.read_text()) == {"result": 7}

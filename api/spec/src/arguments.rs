@@ -11,7 +11,7 @@ use quorate_model::workflow::{Definition, Param, ParamKind};
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value, json};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::usage::{Subject, Usages};
 use crate::value::{broken, kind_name, of_kind, of_text, spelled_number};
 use crate::{default, name, number};
@@ -45,9 +45,8 @@ pub fn given_to_run(
     let about = json!({"name": name, "namespace": namespace, "labels": definition.labels});
     context.set("workflow", &about);
     let params = with_task_fuel(|| resolve_params(definition, given, context.clone()))?;
-    let concurrency_key = concurrency_key(definition, &params, context).map_err(|error| {
-        vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
-    })?;
+    let concurrency_key = concurrency_key(definition, &params, context)
+        .map_err(|error| vec![Diagnostic::error(Code::BadValue, error.to_string())])?;
     Ok(ResolvedParams { params, concurrency_key })
 }
 
@@ -95,7 +94,7 @@ pub fn resolve_params(
         let bytes = params.as_str().len();
         let message =
             format!("the parameters total {bytes} bytes; the limit is {PARAMS_BYTES_MAX}");
-        found.push(Diagnostic::new(Severity::Error, Code::Limit, message));
+        found.push(Diagnostic::error(Code::Limit, message));
     }
     if found.is_empty() { Ok(params) } else { Err(found) }
 }
@@ -268,7 +267,7 @@ fn unknown(definition: &Definition, key: &str) -> Diagnostic {
 }
 
 fn about(code: Code, key: &str, message: String) -> Diagnostic {
-    let mut found = Diagnostic::new(Severity::Error, code, message);
+    let mut found = Diagnostic::error(code, message);
     found.pointer = format!("/params/{}", key.replace('~', "~0").replace('/', "~1"));
     found
 }

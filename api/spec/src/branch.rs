@@ -4,7 +4,7 @@ use quorate_expression::words::{self, Word};
 use quorate_model::workflow::validate::{ARMS_MAX, CONDITION_BYTES_MAX};
 use quorate_model::workflow::{Action, Arm, Switch, TaskDefinition, TriggerRule};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::needs::{self, Positions};
 use crate::report::Path;
 use crate::section::{Item, Reader};
@@ -151,7 +151,7 @@ pub(crate) fn resolve(
                         "`{}` is a branch of `{}`, so its trigger rule cannot be `always`",
                         name.id, draft.id
                     );
-                    let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
+                    let found = Diagnostic::error(Code::Conflict, message);
                     reader.report.add(found.at(name.place.span, name.pointer.clone()));
                 }
             }

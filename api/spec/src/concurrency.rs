@@ -4,12 +4,13 @@ use quorate_model::workflow::{
     CatchUpMode, Concurrency, Definition, LIMIT_MAX, OnConflict, TaskDefinition,
 };
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::edition;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, keys, shape};
 use crate::template::Role;
+use crate::warning::Warning;
 
 pub(crate) static CONCURRENCY: Schema = Schema {
     what: "`concurrency`",
@@ -109,7 +110,7 @@ fn on_conflict<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> OnConflict {
     };
     if canonical != text {
         let message = format!("`{text}` is treated as `{canonical}`");
-        let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+        let found = Diagnostic::remark(Warning::OtherValueSpelling, message);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     choice

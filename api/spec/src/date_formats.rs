@@ -2,9 +2,10 @@
 
 use quorate_expression::{Zone, claims_utc, review_format};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::section::Reader;
 use crate::template::Template;
+use crate::warning::Warning;
 
 /// A format in a template.
 #[derive(Debug)]
@@ -30,16 +31,22 @@ pub(crate) fn check(
             Ok(None) if has_offset && !format.has_zone && claims_utc(format.text) => {
                 let message = "this date format marks a time in the workflow's zone as UTC";
                 let help = "add `zone='UTC'` after the format";
-                Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
+                Diagnostic::remark(Warning::LocalTimeAsUtc, message).with_help(help)
             }
             Ok(None) => continue,
+            // One directive, such as `%G`, is a part that the author combines elsewhere.
+            Ok(Some(_)) if matches!(format.text.as_bytes(), [b'%', _]) => continue,
             Ok(Some(mistake)) => {
-                let severity = if mistake.is_certain { Severity::Warning } else { Severity::Note };
+                let name = if mistake.is_certain {
+                    Warning::WrongDateFormat
+                } else {
+                    Warning::UnusualDateFormat
+                };
                 let message = format!("this date format {}", mistake.problem);
                 let help = mistake.suggestion.map(|format| format!("use {format:?}"));
-                Diagnostic { help, ..Diagnostic::new(severity, Code::BadValue, message) }
+                Diagnostic { help, ..Diagnostic::remark(name, message) }
             }
-            Err(reason) => Diagnostic::new(Severity::Error, Code::TemplateSyntax, reason),
+            Err(reason) => Diagnostic::error(Code::TemplateSyntax, reason),
         };
         template.report(reader, found, format.text);
     }

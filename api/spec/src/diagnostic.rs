@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::warning::Warning;
+
 /// A problem found in a workflow file or in the parameters of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnostic {
@@ -11,6 +13,9 @@ pub struct Diagnostic {
     pub severity: Severity,
     /// Machine-readable error code.
     pub code: Code,
+    /// The name of a warning or a note. It stays when `--strict` makes the warning an error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Warning>,
     /// Human-readable message, in lower case and without a final full stop.
     pub message: String,
     /// Position in the source text, or `None` if the problem has no position.
@@ -37,12 +42,33 @@ pub struct Label {
 }
 
 impl Diagnostic {
-    /// Creates a diagnostic without a position.
+    /// Creates a diagnostic without a position or a name. Prefer [`Self::error`] and
+    /// [`Self::remark`].
     #[must_use]
     pub fn new(severity: Severity, code: Code, message: impl Into<String>) -> Self {
-        let message = message.into();
+        Self { severity, ..Self::error(code, message) }
+    }
+
+    /// Creates a warning or a note without a position. The catalog gives its severity and code.
+    #[must_use]
+    pub fn remark(name: Warning, message: impl Into<String>) -> Self {
+        let code = name.code().unwrap_or(Code::BadValue);
+        Self { severity: name.severity(), name: Some(name), ..Self::error(code, message) }
+    }
+
+    /// Creates an error without a position.
+    #[must_use]
+    pub fn error(code: Code, message: impl Into<String>) -> Self {
+        let (severity, message) = (Severity::Error, message.into());
         let (pointer, labels) = (String::new(), Vec::new());
-        Self { severity, code, message, span: None, pointer, labels, help: None }
+        Self { severity, code, name: None, message, span: None, pointer, labels, help: None }
+    }
+
+    /// The message, followed by the name of a warning or a note in brackets.
+    #[must_use]
+    pub fn named_message(&self) -> String {
+        let message = &self.message;
+        self.name.map_or_else(|| message.clone(), |name| format!("{message} [{name}]"))
     }
 
     /// Adds a related position.

@@ -11,7 +11,7 @@ use serde_saphyr::granit_parser::{
     self as yaml, ErrorKind, Event, Parser, ScalarStyle, ScanError, Tag,
 };
 
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::number;
 
 /// Maximum document size in bytes. It equals the API's limit for a request body.
@@ -198,7 +198,7 @@ fn malformed(text: &str, error: &ScanError) -> Diagnostic {
 }
 
 fn error_at(code: Code, message: impl Into<String>, span: Span) -> Diagnostic {
-    let found = Diagnostic::new(Severity::Error, code, message);
+    let found = Diagnostic::error(code, message);
     if span == Span::default() { found } else { found.at(span, "") }
 }
 

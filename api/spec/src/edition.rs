@@ -5,9 +5,10 @@
 //! call [`Reader::has`] only where the file's meaning depends on it. The import order of Python has
 //! no field, so the leader calls [`prefers_shipped_modules`].
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{self, Node, Value};
 use crate::section::{Item, Reader};
+use crate::warning::Warning;
 
 /// The edition that new files should declare.
 pub const EDITION_LATEST: u32 = 2;
@@ -109,11 +110,8 @@ impl<'n> Reader<'n> {
         let Difference { edition, before, after } = difference;
         if self.edition.declared.is_none() && !self.edition.noted.contains(&difference) {
             self.edition.noted.push(difference);
-            let note = Diagnostic::new(
-                Severity::Note,
-                Code::Edition,
-                format!("without `edition`, {before}"),
-            );
+            let note =
+                Diagnostic::remark(Warning::MissingEdition, format!("without `edition`, {before}"));
             let help = format!(
                 "with `edition: {edition}`, {after}; `edition: 1` keeps the current meaning"
             );

@@ -11,7 +11,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::arguments::{coerce_passed, given_to_run};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 
 /// Parts of header names that indicate a credential or a signature.
 const SECRET_HEADER_PARTS: [&str; 15] = [
@@ -83,9 +83,9 @@ pub fn run_of_event(
 ) -> Result<StartRun, Vec<Diagnostic>> {
     let ResolvedTrigger { workflow, version, definition, name } = found;
     let Event { id, about, logical_time, since, depth } = event;
-    let params = found.params(&about).map_err(|error| {
-        vec![Diagnostic::new(Severity::Error, Code::BadValue, error.to_string())]
-    })?;
+    let params = found
+        .params(&about)
+        .map_err(|error| vec![Diagnostic::error(Code::BadValue, error.to_string())])?;
     let mut given = params.as_object().cloned().unwrap_or_default();
     coerce_passed(definition, &mut given);
     let trigger = Trigger::Event { trigger: name.clone(), event: id, since, depth };

@@ -1,11 +1,12 @@
 //! Detects template syntax of other tools, such as `{{ ds }}` and `$[yyyyMMdd]`. Quorate does not
 //! evaluate it, so without a warning the mistake would show up late or never.
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Node, Value};
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::template::{AIRFLOW_WORDS, ROOTS};
+use crate::warning::Warning;
 
 /// Airflow names and what to write instead.
 const AIRFLOW: [(&str, &str); 14] = [
@@ -118,7 +119,7 @@ pub(crate) fn check<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, text: &'n s
     found.extend(outputs.map(|(mark, help)| (*mark, (*help).to_owned())));
     for (whole, help) in found {
         let message = format!("`{whole}` is another tool's syntax and will not be evaluated");
-        let found = Diagnostic::new(Severity::Warning, Code::TemplateSyntax, message);
+        let found = Diagnostic::remark(Warning::ForeignSyntax, message);
         let span = reader.report.locate(item.node.place, whole);
         reader.report.add(found.with_help(help).at(span, item.path.to_string()));
     }
@@ -159,6 +160,10 @@ fn braces(text: &str) -> Vec<(&str, String)> {
         let inner = inner.trim();
         let length = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let (root, rest) = inner.split_at(length.unwrap_or(inner.len()));
+        // Airflow's values cannot be called, but dbt has a function `var`.
+        if rest.starts_with('(') {
+            return None;
+        }
         if let Some((_, help)) = AIRFLOW.iter().find(|(name, _)| *name == root) {
             return Some((whole, format!("{help}, inside `${{{{` and `}}}}`")));
         }

@@ -14,7 +14,7 @@ mod respell;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{self, Key, Marks, Node, Scalar, Style, Value};
 use crate::project::{Project, read_project, settings};
 use crate::section::Reader;
@@ -84,7 +84,7 @@ pub fn format_template(text: &str) -> Result<String, Vec<Diagnostic>> {
 
 fn left_unchanged() -> Vec<Diagnostic> {
     let message = "file left unchanged: its meaning or comments cannot be kept when formatting";
-    let found = Diagnostic::new(Severity::Error, Code::Syntax, message);
+    let found = Diagnostic::error(Code::Syntax, message);
     vec![found.with_help("indent by two spaces per level and put each key on its own line")]
 }
 

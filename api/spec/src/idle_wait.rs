@@ -5,10 +5,11 @@ use quorate_model::UnixMs;
 use quorate_model::plan::{Ticks, window_ranges};
 use quorate_model::workflow::{Definition, Term};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::Diagnostic;
 use crate::schedule::now;
 use crate::section::Reader;
 use crate::task::Draft;
+use crate::warning::Warning;
 
 /// The most times tried for one schedule. They are spread over a year and over the day.
 const SAMPLES_MAX: u64 = 400;
@@ -61,7 +62,7 @@ pub(crate) fn check_times(reader: &mut Reader<'_>, drafts: &[Draft<'_>], definit
                 ),
                 None => "set a later time, or remove the wait".to_owned(),
             };
-            let found = Diagnostic::new(Severity::Note, Code::Conflict, message).with_help(help);
+            let found = Diagnostic::remark(Warning::IdleWait, message).with_help(help);
             reader.report.add(found.at(draft.place.span, format!("/tasks/{at}/wait")));
         }
     }

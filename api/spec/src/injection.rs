@@ -1,19 +1,22 @@
 //! Warns about script injection: values that are interpolated into a script and could run as code.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
-use quorate_expression::{is_template, references, words};
+use quorate_expression::{inputs, is_template, words};
 use quorate_model::Name;
 use quorate_model::workflow::{Action, Definition, Param, ParamKind, TaskDefinition};
+use regex::Regex;
 use serde_json::Value;
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::Diagnostic;
 use crate::exposure::{Exposure, strings_at};
 use crate::name;
 use crate::parts::Parts;
 use crate::reference::{Reference, Root, references_in};
 use crate::section::Reader;
 use crate::template::{Scope, Template};
+use crate::warning::Warning;
 
 /// How a script protects its values. Reading this once keeps the check of a long script linear.
 #[derive(Debug)]
@@ -26,14 +29,20 @@ pub(crate) struct Quoting {
 impl Quoting {
     fn of(task: Option<&TaskDefinition>, script: &str) -> Self {
         let is_shell = is_given_to_a_shell(task);
-        let unquoted = || {
-            let rest = words::without_quoted(script).replace("${{}}", "x");
-            let Parts { names, faults, .. } = Parts::of(&rest, false);
-            let is_complete = faults.iter().all(|fault| fault.block.is_some());
-            let found = references_in(names, &rest).into_iter();
-            is_complete.then(|| found.map(|reference| reference.text).collect())
-        };
+        let unquoted = || names_in(&words::without_quoted(script).replace("${{}}", "x"));
         Self { is_shell, unquoted: is_shell.then(unquoted).flatten() }
+    }
+
+    /// Also trusts a value that is converted to a number, in a script of any language.
+    fn beside_numbers(task: Option<&TaskDefinition>, script: &str) -> Self {
+        static NUMBER: LazyLock<Regex> = LazyLock::new(|| {
+            let pattern =
+                r#"\$\{\{\s*\w+(\.\w+|\[['"][\w-]+['"]\])*\s*\|\s*(int|float|length)\s*\}\}"#;
+            Regex::new(pattern).expect("the pattern is valid")
+        });
+        let rest = NUMBER.replace_all(script, "0");
+        let Self { is_shell, unquoted } = Self::of(task, &rest);
+        Self { is_shell, unquoted: unquoted.or_else(|| names_in(&rest)) }
     }
 
     fn protects(&self, reference: &Reference) -> bool {
@@ -42,6 +51,25 @@ impl Quoting {
             .as_ref()
             .is_some_and(|unquoted| !names.iter().any(|&it| unquoted.contains(it)))
     }
+}
+
+/// Returns the references of a script, or `None` if a syntax error may hide some.
+fn names_in(script: &str) -> Option<BTreeSet<String>> {
+    let Parts { mut names, faults, .. } = Parts::of(script, false);
+    names.extend(inputs(script, false));
+    let is_complete = faults.iter().all(|fault| fault.block.is_some());
+    let found = references_in(names, script).into_iter();
+    is_complete.then(|| found.map(|reference| reference.text).collect())
+}
+
+/// Whether a parameter's type or list of values leaves no room for code.
+fn is_constrained(params: &BTreeMap<Name, Param>, reference: &Reference) -> bool {
+    let name = reference.fields.first().filter(|_| reference.root == "params");
+    name.and_then(|name| params.get(name.as_str())).is_some_and(|param| match param.kind {
+        ParamKind::Int | ParamKind::Float | ParamKind::Bool | ParamKind::Date => true,
+        ParamKind::String => !param.rules.choices.is_empty(),
+        ParamKind::Datetime | ParamKind::List | ParamKind::Map | ParamKind::Secret => false,
+    })
 }
 
 /// Warns about an untrusted value in a script, unless it is shell-quoted.
@@ -56,8 +84,8 @@ pub(crate) fn check(
     if !can_inject(scope.params, reference) && !is_open_item(task, &reference.root) {
         return;
     }
-    let quoting = template.quoting.get_or_init(|| Quoting::of(task, template.text));
-    if quoting.protects(reference) {
+    let quoting = template.quoting.get_or_init(|| Quoting::beside_numbers(task, template.text));
+    if quoting.protects(reference) || is_constrained(scope.params, reference) {
         return;
     }
     let (text, is_shell) = (&reference.text, quoting.is_shell);
@@ -76,11 +104,11 @@ pub(crate) fn check(
             "pass it through `env: {{{variable}: ...}}` and read {variable} from the environment"
         ),
     };
-    let found = Diagnostic::new(Severity::Warning, Code::ScriptInjection, message);
+    let found = Diagnostic::remark(Warning::ScriptInjection, message);
     template.report(reader, found.with_help(help), text);
 }
 
-/// Describes the first value in a compiled workflow that validation warns about.
+/// Describes the first unquoted outside value in the scripts of a compiled workflow, of any type.
 #[must_use]
 pub fn pasted_value(definition: &Definition) -> Option<String> {
     definition.tasks.iter().find_map(|task| {
@@ -96,7 +124,7 @@ pub fn pasted_value(definition: &Definition) -> Option<String> {
 
 fn pasted_into(definition: &Definition, task: &TaskDefinition, script: &str) -> Option<String> {
     let quoting = Quoting::of(Some(task), script);
-    let all = references_in(references(script).unwrap_or_default(), script);
+    let all = references_in(inputs(script, false), script);
     let found = all.iter().find(|one| {
         (can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))
             && !quoting.protects(one)
@@ -155,7 +183,7 @@ fn can_inject(params: &BTreeMap<Name, Param>, reference: &Reference) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::diagnostic::Code;
 
     #[test]
     fn value_is_safe_only_if_each_use_is_quoted() {

@@ -5,13 +5,14 @@ use std::cell::OnceCell;
 use quorate_model::workflow::{Action, Hook, INPUTS_MAX, Input, TaskDefinition};
 
 use crate::ancestors::Ancestors;
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::needs::{self, Positions};
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
 use crate::task::{Draft, Need};
+use crate::warning::Warning;
 use crate::workspace;
 
 /// Stands for the position of a `for_each` item in the `path` of an input.
@@ -161,7 +162,7 @@ fn unknown(
     };
     let message = format!("`inputs` takes task ids, but `{file}` is a file");
     let help = format!("use `{0}`, or `{{task: {0}, path: {file}}}` for only this file", owner.id);
-    let found = Diagnostic::new(Severity::Error, Code::UnknownTask, message).with_help(help);
+    let found = Diagnostic::error(Code::UnknownTask, message).with_help(help);
     reader.report.add(found.at(input.place.span, input.pointer.clone()));
 }
 
@@ -200,19 +201,19 @@ fn check(
         }
         let message = format!("{path:?} matches no artifact of `{from}`");
         let help = format!("its artifacts are: {}", producer.artifacts.join(", "));
-        let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
+        let found = Diagnostic::remark(Warning::UnmatchedInput, message);
         return Some(found.with_help(help));
     };
-    Some(Diagnostic::new(Severity::Error, code, message).with_help(help))
+    Some(Diagnostic::error(code, message).with_help(help))
 }
 
-/// Warns about a path such as `out/*`, which seems to take all of a folder that the producer keeps.
+/// Warns about a path such as `out/**/*`, which seems to take all of a folder that the producer keeps.
 fn hidden_files(producer: &TaskDefinition, path: &str) -> Option<Diagnostic> {
-    let folder = ["/**/*", "/**", "/*"].iter().find_map(|end| path.strip_suffix(end))?;
+    let folder = ["/**/*", "/**"].iter().find_map(|end| path.strip_suffix(end))?;
     let mut kept = producer.artifacts.iter().filter(|entry| !entry.contains(['*', '?']));
     kept.any(|entry| std::path::Path::new(folder).starts_with(entry)).then(|| {
         let message = format!("{path:?} leaves out the hidden files in {folder:?}");
-        let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
+        let found = Diagnostic::remark(Warning::InputSkipsHiddenFiles, message);
         found.with_help(format!("use `path: {folder}` to take the whole folder"))
     })
 }

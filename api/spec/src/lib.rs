@@ -28,11 +28,13 @@
 //! assert!(quorate_spec::render_text(&errors, "etl.yaml", &typo).contains("extrakt"));
 //! ```
 
+mod accepted;
 mod alerts;
 mod ancestors;
 mod approval;
 mod arguments;
 mod branch;
+mod changed_expression;
 mod concurrency;
 mod condition;
 // For the server, which stores and expands connections. Not a stable interface.
@@ -102,6 +104,7 @@ pub mod uses;
 mod value;
 mod variable;
 mod wait;
+mod warning;
 mod worker_loss;
 mod workflow;
 mod workflow_keys;
@@ -110,9 +113,11 @@ mod workspace;
 use quorate_model::Name;
 use quorate_model::workflow::Definition;
 
+pub use accepted::AcceptedWarnings;
 pub use arguments::{
     coerce, coerce_all, coerce_passed, given_to_run, resolve_params, suggest_inputs,
 };
+pub use changed_expression::changed_expressions;
 pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
 pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
 pub use duration::{DURATION_MAX, parse_duration};
@@ -136,6 +141,7 @@ pub use number::json_text_of;
 pub use render::{render_ansi, render_text};
 pub use retention::parse_retention_age;
 pub use schema::JSON_SCHEMA;
+pub use warning::Warning;
 
 /// A valid workflow file, ready to be stored and run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,11 @@ use std::collections::{HashMap, HashSet};
 use quorate_model::workflow::validate::{DefinitionError, EDGES_MAX};
 use quorate_model::workflow::{Action, Graph, TaskDefinition, TriggerRule};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::name;
 use crate::section::{Item, Reader};
 use crate::task::{Draft, Need};
+use crate::warning::Warning;
 
 /// Maximum number of tasks listed for one cycle.
 const CYCLE_SHOWN_MAX: usize = 20;
@@ -115,7 +116,7 @@ pub(crate) fn positions<'d>(reader: &mut Reader<'_>, drafts: &'d [Draft<'_>]) ->
         if let Some(&first) = positions.get(&*draft.id) {
             let line = drafts[first].place.span.line;
             let message = format!("duplicate task id `{}`, first defined on line {line}", draft.id);
-            let found = Diagnostic::new(Severity::Error, Code::DuplicateTask, message);
+            let found = Diagnostic::error(Code::DuplicateTask, message);
             let found = found.with_label(drafts[first].place.span, "first defined here");
             reader.report.add(found.at(draft.place.span, format!("/tasks/{index}/id")));
         } else {
@@ -149,7 +150,7 @@ pub(crate) fn resolve(
         needs.dedup();
         if needs.len() < listed {
             let message = format!("`{}` lists the same task twice in `needs`", draft.id);
-            let found = Diagnostic::new(Severity::Warning, Code::Conflict, message);
+            let found = Diagnostic::remark(Warning::DuplicateNeed, message);
             let need = &draft.needs[0];
             reader.report.add(found.at(need.place.span, need.pointer.clone()));
         }
@@ -158,7 +159,7 @@ pub(crate) fn resolve(
     }
     if edges > EDGES_MAX {
         let error = DefinitionError::TooManyEdges { edges: edges as u64 };
-        reader.report.add(Diagnostic::new(Severity::Error, Code::Limit, error.to_string()));
+        reader.report.add(Diagnostic::error(Code::Limit, error.to_string()));
     }
 }
 
@@ -181,11 +182,11 @@ fn by_title(
     let diagnostic = if let Some(index) = found {
         let id = &drafts[index].id;
         let message = format!("`{}` is the name of the task `{id}`", need.id);
-        Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
+        Diagnostic::remark(Warning::NeedByName, message)
             .with_help(format!("refer to it by its id: `{id}`"))
     } else {
         let message = format!("several tasks have the name `{}`", need.id);
-        Diagnostic::new(Severity::Error, Code::UnknownTask, message)
+        Diagnostic::error(Code::UnknownTask, message)
             .with_help("give them different ids, and refer to one by its id")
     };
     reader.report.add(diagnostic.at(need.place.span, need.pointer.clone()));
@@ -217,7 +218,7 @@ pub(crate) fn unknown(
     positions: &Positions<'_>,
 ) {
     let message = format!("`{id}` {needs} `{}`, which does not exist", need.id);
-    let mut found = Diagnostic::new(Severity::Error, Code::UnknownTask, message);
+    let mut found = Diagnostic::error(Code::UnknownTask, message);
     let ids = ids_within(&need.id, positions);
     if !ids.is_empty() {
         let has_result_suffix = need.id.contains(['.', '|', '!']);
@@ -256,7 +257,7 @@ pub(crate) fn check_item_names(
             && positions.get(task).is_some_and(|&other| tasks[other].for_each.is_some())
         {
             let message = format!("`{id}` also names an item of `{task}`; rename one of the tasks");
-            let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
+            let found = Diagnostic::error(Code::Conflict, message);
             reader.report.add(found.at(place.span, format!("/tasks/{at}/id")));
         }
     }
@@ -298,7 +299,7 @@ fn report_cycle(reader: &mut Reader<'_>, drafts: &[Draft<'_>], mut cycle: Vec<us
     }
     ids.extend(cycle.first().map(id));
     let message = format!("dependency cycle: {}", ids.join(" -> "));
-    let mut found = Diagnostic::new(Severity::Error, Code::Cycle, message)
+    let mut found = Diagnostic::error(Code::Cycle, message)
         .with_help("each arrow points from a task to a task that needs it; remove one dependency");
     let before = cycle.iter().cycle().skip(cycle.len().saturating_sub(1));
     for (&at, &before) in cycle.iter().zip(before).take(CYCLE_SHOWN_MAX) {
@@ -339,7 +340,7 @@ pub(crate) fn check_reach(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: 
         } else {
             continue;
         };
-        let found = Diagnostic::new(Severity::Warning, Code::Unreachable, message);
+        let found = Diagnostic::remark(Warning::UnreachableTask, message);
         reader.report.add(found.with_help(help).at(draft.place.span, ""));
     }
 }

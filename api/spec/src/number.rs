@@ -8,11 +8,12 @@
 use quorate_expression::loses_digits;
 use serde_json::{Number, Value as Json};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::Diagnostic;
 use crate::document::{self, Node, Scalar, Style, Value};
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::usage::{Subject, Usage, Usages};
+use crate::warning::Warning;
 
 /// Parses a number of the YAML 1.2 core schema.
 pub(crate) fn parse(text: &str) -> Option<Number> {
@@ -120,7 +121,8 @@ fn warning(text: &str, number: &Number, usage: Usage) -> Diagnostic {
     };
     let message = format!("`{text}` is read as the number {number}{reason}");
     let help = format!("write {number}, or write \"{text}\" to keep the spelling{fix}");
-    Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help)
+    let name = if loses_digits(text) { Warning::RoundedNumber } else { Warning::RespelledNumber };
+    Diagnostic::remark(name, message).with_help(help)
 }
 
 /// Returns the value of a top-level key of a YAML document as JSON text, with numbers spelled as in

@@ -7,7 +7,7 @@ use quorate_expression::Zone;
 use quorate_model::workflow::{Param, ParamKind, Rules};
 use quorate_model::{Json, Name};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::Code;
 use crate::document::{Node, Scalar, Value};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
@@ -266,11 +266,6 @@ pub(crate) fn kind<'n>(
         return None;
     }
     if let Some((_, kind)) = KINDS.iter().find(|(name, _)| *name == word) {
-        if let Some(canonical) = canonical {
-            let message = format!("`{text}` is treated as `{canonical}`");
-            let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
-            reader.report.add(found.at(item.node.place.span, item.path.to_string()));
-        }
         return Some(*kind);
     }
     let names = KINDS.map(|(name, _)| name);

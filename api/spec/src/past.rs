@@ -7,11 +7,12 @@ use quorate_model::workflow::{
     Definition, Dependency, ExpectedResult, Node, OnWaitTimeout, Term, Wait,
 };
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Place;
 use crate::section::{Fields, Reader};
 use crate::task::Draft;
 use crate::wait::TIMEOUT_DEFAULT;
+use crate::warning::Warning;
 
 /// Returns the position of the `depends_on_past: true` that applies to these fields, if any.
 pub(crate) fn read<'n>(
@@ -46,7 +47,7 @@ pub(crate) fn resolve(
     if let Some(place) = drafts.iter().find_map(|draft| draft.past).filter(|_| !has_dates) {
         let message = "`depends_on_past` has no effect on a run without a data interval";
         let help = "add a `schedule`, unless another workflow or a backfill starts this one";
-        let found = Diagnostic::new(Severity::Warning, Code::Conflict, message).with_help(help);
+        let found = Diagnostic::remark(Warning::PastWithoutSchedule, message).with_help(help);
         reader.report.add(found.at(place.span, ""));
     }
     for (_, task) in drafts.iter().zip(&mut definition.tasks).filter(|(one, _)| one.past.is_some())

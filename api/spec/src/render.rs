@@ -70,7 +70,7 @@ fn write_diagnostic(
     lines: &[&str],
     styles: &Styles,
 ) -> fmt::Result {
-    let Diagnostic { severity, message, span, labels, help, .. } = diagnostic;
+    let Diagnostic { severity, span, labels, help, .. } = diagnostic;
     let Styles { strong, error, warning, note, faint } = *styles;
     let (level, colour) = match severity {
         Severity::Error => (Level::ERROR, error),
@@ -79,7 +79,7 @@ fn write_diagnostic(
     };
     let position = span.map(|span| format!("{}:{}:", span.line, span.column)).unwrap_or_default();
     write!(out, "{strong}{file}:{position}{strong:#} {colour}{severity}:{colour:#} ")?;
-    writeln!(out, "{strong}{}{strong:#}", printable(message))?;
+    writeln!(out, "{strong}{}{strong:#}", printable(&diagnostic.named_message()))?;
 
     let renderer = Renderer::plain().term_width(RENDERER_WIDTH).line_num(faint).context(note);
     let renderer = renderer.error(error).warning(warning).note(note);
@@ -173,7 +173,7 @@ mod tests {
 
     fn error_at(column: u32, end_column: u32) -> [Diagnostic; 1] {
         let span = Span { line: 1, column, end_line: 1, end_column };
-        [Diagnostic::new(Severity::Error, Code::BadValue, "bad").at(span, "")]
+        [Diagnostic::error(Code::BadValue, "bad").at(span, "")]
     }
 
     #[test]

@@ -4,8 +4,10 @@ use std::fmt;
 
 use quorate_expression::words;
 
+use crate::accepted::AcceptedWarnings;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::Place;
+use crate::warning::Warning;
 
 /// Maximum number of errors reported per document. Warnings and notes have the same limit.
 pub(crate) const DIAGNOSTICS_MAX: usize = 200;
@@ -52,15 +54,37 @@ pub(crate) struct Report<'t> {
     found: Vec<Diagnostic>,
     errors: usize,
     remarks: usize,
+    accepted: AcceptedWarnings,
 }
 
 impl<'t> Report<'t> {
     pub(crate) fn new(source: &'t str) -> Self {
-        Self { source, found: Vec::new(), errors: 0, remarks: 0 }
+        Self {
+            source,
+            found: Vec::new(),
+            errors: 0,
+            remarks: 0,
+            accepted: AcceptedWarnings::default(),
+        }
+    }
+
+    /// Drops these warnings, including those that were already added.
+    pub(crate) fn accept(&mut self, accepted: AcceptedWarnings) {
+        let before = self.found.len();
+        accepted.remove_from(&mut self.found);
+        self.remarks -= before - self.found.len();
+        self.accepted = accepted;
+    }
+
+    pub(crate) fn accepted(&self) -> &AcceptedWarnings {
+        &self.accepted
     }
 
     /// Adds a diagnostic. Beyond the limit, it is only counted.
     pub(crate) fn add(&mut self, found: Diagnostic) {
+        if found.name.is_some_and(|name| self.accepted.contains(name)) {
+            return;
+        }
         let count = match found.severity {
             Severity::Error => &mut self.errors,
             Severity::Warning | Severity::Note => &mut self.remarks,
@@ -74,7 +98,7 @@ impl<'t> Report<'t> {
     /// Adds an error at a node.
     pub(crate) fn error(&mut self, code: Code, place: Place, path: &Path<'_>, message: String) {
         if !self.is_full() {
-            let found = Diagnostic::new(Severity::Error, code, message);
+            let found = Diagnostic::error(code, message);
             self.add(found.at(place.span, path.to_string()));
         } else {
             self.errors += 1;
@@ -90,7 +114,7 @@ impl<'t> Report<'t> {
         message: String,
         help: impl Into<String>,
     ) {
-        let found = Diagnostic::new(Severity::Error, code, message).with_help(help);
+        let found = Diagnostic::error(code, message).with_help(help);
         self.add(found.at(place.span, path.to_string()));
     }
 
@@ -156,14 +180,15 @@ impl<'t> Report<'t> {
     /// Returns the diagnostics in source order, followed by a count of those omitted.
     pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|found| found.span);
-        for (count, severity, what) in [
-            (self.errors, Severity::Error, "errors"),
-            (self.remarks, Severity::Note, "warnings and notes"),
-        ] {
-            if let Some(more) = count.checked_sub(DIAGNOSTICS_MAX).filter(|&more| more > 0) {
-                let message = format!("{more} more {what} are not shown");
-                self.found.push(Diagnostic::new(severity, Code::Limit, message));
-            }
+        if let more @ 1.. = self.errors.saturating_sub(DIAGNOSTICS_MAX) {
+            let message = format!("{more} more errors are not shown");
+            self.found.push(Diagnostic::error(Code::Limit, message));
+        }
+        if let more @ 1.. = self.remarks.saturating_sub(DIAGNOSTICS_MAX)
+            && !self.accepted.contains(Warning::MoreWarnings)
+        {
+            let message = format!("{more} more warnings and notes are not shown");
+            self.found.push(Diagnostic::remark(Warning::MoreWarnings, message));
         }
         self.found
     }

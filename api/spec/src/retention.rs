@@ -4,11 +4,12 @@ use quorate_model::plan::{Retention, Ticks};
 use quorate_model::workflow::{RETAINED_RUNS_MAX, Resources, RetentionSpec, ScheduleDefinition};
 use quorate_model::{DurationMs, UnixMs};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::duration;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
+use crate::warning::Warning;
 
 pub(crate) static RETENTION: Schema = Schema {
     what: "`retention`",
@@ -140,19 +141,21 @@ fn check(
 ) {
     let Some(age) = spec.age else { return };
     let place = item.key.map_or(item.node.place, |key| key.place);
-    let mut warn = |message: String, help: &str| {
-        let found = Diagnostic::new(Severity::Warning, Code::Conflict, message).with_help(help);
+    let mut warn = |name, message: String, help: &str| {
+        let found = Diagnostic::remark(name, message).with_help(help);
         reader.report.add(found.at(place.span, item.path.to_string()));
     };
     for (key, files) in [("log_age", spec.log_age), ("artifact_age", spec.artifact_age)] {
         if files.is_some_and(|files| files > age) {
-            warn(format!("`{key}` is longer than `age`"), "files are deleted with their run");
+            let message = format!("`{key}` is longer than `age`");
+            warn(Warning::FilesOutliveRun, message, "files are deleted with their run");
         }
     }
     let default = Retention::default().keep_count;
     let fired = schedules.iter().flat_map(|schedule| scheduled_times(schedule, age));
     if spec.runs.is_none() && fired.take(default + 1).count() > default {
         warn(
+            Warning::RetentionCutShort,
             format!(
                 "the schedule starts more than {default} runs within the retention age, but by \
                  default only the latest {default} are kept"

@@ -9,7 +9,7 @@ use quorate_model::workflow::{
 };
 
 use crate::ancestors::Ancestors;
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::needs::{self, Positions};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
@@ -148,7 +148,7 @@ fn resolve_ids(
                 return u32::try_from(other).ok();
             };
             let message = format!("`{key}` of `{}` lists `{}`, {problem}", draft.id, need.id);
-            let found = Diagnostic::new(Severity::Error, Code::Conflict, message).with_help(help);
+            let found = Diagnostic::error(Code::Conflict, message).with_help(help);
             reader.report.add(found.at(need.place.span, need.pointer.clone()));
             None
         });
@@ -211,7 +211,7 @@ fn check_sizes(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: &[TaskDefin
     let edges: usize = tasks.iter().map(|task| task.needs.len()).sum();
     if edges > EDGES_MAX {
         let error = DefinitionError::TooManyEdges { edges: edges as u64 };
-        let found = Diagnostic::new(Severity::Error, Code::Limit, error.to_string());
+        let found = Diagnostic::error(Code::Limit, error.to_string());
         reader.report.add(found.with_help("the tasks in `may_skip` and `requires` count too"));
     }
     for (draft, task) in drafts.iter().zip(tasks) {
@@ -220,7 +220,7 @@ fn check_sizes(reader: &mut Reader<'_>, drafts: &[Draft<'_>], tasks: &[TaskDefin
             let message = format!(
                 "`{id}` depends on {count} tasks; with `paired_with`, the limit is {PAIRED_NEEDS_MAX}"
             );
-            let found = Diagnostic::new(Severity::Error, Code::Limit, message);
+            let found = Diagnostic::error(Code::Limit, message);
             reader.report.add(found.at(draft.place.span, ""));
         }
     }

@@ -9,7 +9,7 @@ use quorate_model::plan::{
 };
 use quorate_model::workflow::{EventSource, ExpectedResult};
 use quorate_model::{
-    ArchivedRun, CHAIN_MAX, Command, FormatVersion, Name, RunId, Settings, TaskEnd, Trigger,
+    ArchivedRun, CHAIN_MAX, Command, Feature, Name, RunId, Settings, TaskEnd, Trigger,
 };
 use serde_json::{Map, Value, json};
 
@@ -125,7 +125,7 @@ fn released(
     });
     let (dates, mut can_filter) = (Dates::new(source), false);
     // Format 1 cannot drop an event without raising an alert.
-    source.with_state(&mut |state| can_filter = state.cluster_version() >= FormatVersion::V2);
+    source.with_state(&mut |state| can_filter = state.has(Feature::EventFilters));
     if let Some(spec) = wants_success.filter(|_| can_filter)
         && !dates.fires(spec, &ended)?
     {

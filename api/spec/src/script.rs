@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use quorate_model::workflow::validate::ENV_BYTES_MAX;
 use serde_json::json;
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::name;
 use crate::project::Mention;
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::template::Role;
+use crate::warning::Warning;
 
 /// The maximum script size that workers accept.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
@@ -63,7 +64,7 @@ impl<'n> Reader<'n> {
         }
         let message =
             format!("the shebang is ignored: this script runs in a shell, not in {program}");
-        let found = Diagnostic::new(Severity::Warning, Code::MissingKey, message);
+        let found = Diagnostic::remark(Warning::IgnoredShebang, message);
         let span = self.report.locate(item.node.place, line);
         let found = found.with_help(format!("use `{}`", shell_of(&words)));
         self.report.add(found.at(span, item.path.to_string()));
@@ -90,7 +91,7 @@ impl<'n> Reader<'n> {
             self.template(item, text, role);
             if let Some(reference) = shell_reference(text) {
                 let message = format!("`{reference}` is not expanded: `env` values are literal");
-                let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
+                let found = Diagnostic::remark(Warning::LiteralEnvVariable, message);
                 let span = self.report.locate(node.place, reference);
                 self.report.add(found.with_help(fix(&key.text, text)).at(span, path.to_string()));
             }
@@ -173,6 +174,8 @@ fn shell_reference(text: &str) -> Option<&str> {
                 let end = if after.starts_with(":-") { after.find('}')? } else { 0 };
                 after[end..].starts_with('}').then_some(length + end + "{}".len())?
             }
+            // Inside a word, as in a password hash or `V$SESSION`, it is an ordinary character.
+            None if text[..at].ends_with(char::is_alphanumeric) => return None,
             None => word(rest).filter(|&end| !rest[..end].contains(char::is_lowercase))?,
         };
         Some(&text[at..=at + length])

@@ -3,10 +3,11 @@
 use quorate_expression::words;
 use quorate_model::workflow::{Action, ParamKind};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::name;
 use crate::section::Reader;
 use crate::template::{Role, Scope, Template};
+use crate::warning::Warning;
 
 /// Reports a secret that the template would expose.
 pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
@@ -36,10 +37,12 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Templ
         return;
     };
     let message = format!("secret `{secret}` cannot be used here: {why}");
-    let severity =
-        if is_container_argument(template) { Severity::Warning } else { Severity::Error };
-    let found = Diagnostic::new(severity, Code::BadValue, message).with_help(help);
-    template.report(reader, found, secret);
+    let found = if is_container_argument(template) {
+        Diagnostic::remark(Warning::SecretInArgument, message)
+    } else {
+        Diagnostic::error(Code::BadValue, message)
+    };
+    template.report(reader, found.with_help(help), secret);
 }
 
 /// Whether the template is a container's image or command. Release 0.1.0 accepted secrets there,

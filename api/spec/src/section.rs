@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_model::{DurationMs, Name};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Key, Node, Place, Scalar, Style, Value};
 use crate::duplicate_keys::Seen;
 use crate::edition::Edition;
@@ -17,6 +17,7 @@ use crate::template::Template;
 use crate::typed::Typed;
 use crate::usage::Usages;
 use crate::uses::Used;
+use crate::warning::Warning;
 use crate::{duration, name};
 
 /// Maximum size of a label value or a title.
@@ -159,7 +160,7 @@ impl<'n> Reader<'n> {
             };
             if let Some((_, first, _)) = fields.found.iter().find(|(found, ..)| *found == name) {
                 let message = format!("`{}` and `{}` are the same key", first.text, key.text);
-                let mut found = Diagnostic::new(Severity::Error, Code::Conflict, message);
+                let mut found = Diagnostic::error(Code::Conflict, message);
                 if [&first.text, &key.text]
                     .iter()
                     .all(|key| ["command", "script"].contains(&key.as_ref()))
@@ -194,7 +195,7 @@ impl<'n> Reader<'n> {
         if let Some(canonical) = schema.names().find(|known| *known == word) {
             if canonical != text {
                 let message = format!("`{text}` is treated as `{canonical}`");
-                let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+                let found = Diagnostic::remark(Warning::OtherKeySpelling, message);
                 self.report.add(found.at(key.place.span, path.to_string()));
             }
             return Some(canonical);
@@ -275,7 +276,7 @@ impl<'n> Reader<'n> {
         };
         let pairs: Vec<&(Key<'n>, Node<'n>)> = items.iter().map(pair).collect::<Option<_>>()?;
         let message = format!("`{}` is treated as one mapping", item.label());
-        let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+        let found = Diagnostic::remark(Warning::ListAsMapping, message);
         let place = item.key.map_or(item.node.place, |key| key.place);
         self.report.add(found.at(place.span, item.path.to_string()));
         Some(self.unique(pairs.into_iter(), &item.path))

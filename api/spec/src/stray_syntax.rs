@@ -5,6 +5,7 @@ use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::{self, Node, Scalar, Style, Value};
 use crate::project::Mention;
 use crate::report::Report;
+use crate::warning::Warning;
 
 /// A character that looks like YAML syntax, or like nothing at all.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +41,8 @@ impl Lookalike {
         format!("{} (U+{:04X}) on line {line}", self.name, u32::from(self.found))
     }
 
-    fn diagnostic(&self, severity: Severity, span: Span) -> Diagnostic {
-        let found = Diagnostic::new(severity, Code::Syntax, self.describe(span.line));
+    fn error(&self, span: Span) -> Diagnostic {
+        let found = Diagnostic::error(Code::Syntax, self.describe(span.line));
         found.with_help(self.fix).at(span, "")
     }
 }
@@ -90,7 +91,8 @@ pub(crate) fn explain(text: &str, mut found: Vec<Diagnostic>) -> Vec<Diagnostic>
 pub(crate) fn warn(text: &str, root: &Node<'_>, scripts: &[Mention<'_>], report: &mut Report<'_>) {
     if let Some(comment) = json_comment(text) {
         let help = "remove the comment; it is read as part of a key or a value";
-        report.add(Diagnostic { severity: Severity::Warning, ..comment }.with_help(help));
+        let found = Diagnostic::remark(Warning::JsonComment, comment.message);
+        report.add(Diagnostic { span: comment.span, ..found }.with_help(help));
     }
     if text.is_ascii() {
         return;
@@ -105,7 +107,8 @@ pub(crate) fn warn(text: &str, root: &Node<'_>, scripts: &[Mention<'_>], report:
             span.end_column = span.column.saturating_add(1);
         }
         let help = format!("{}, or put the text in quotes if it is intended", stray.fix);
-        report.add(stray.diagnostic(Severity::Warning, span).with_help(help));
+        let found = Diagnostic::remark(Warning::LookalikeCharacter, stray.describe(span.line));
+        report.add(found.at(span, "").with_help(help));
     }
 }
 
@@ -154,7 +157,7 @@ pub fn likely_cause(text: &str) -> Option<Diagnostic> {
     foreign_line(text).or_else(|| {
         let text = without_mark(text);
         let (at, stray) = in_structure(text).next()?;
-        Some(stray.diagnostic(Severity::Error, Span::after(&text[..at], 1)))
+        Some(stray.error(Span::after(&text[..at], 1)))
     })
 }
 
@@ -173,8 +176,7 @@ fn foreign_line(text: &str) -> Option<Diagnostic> {
             return None;
         };
         let span = Span { line, column: 1, end_line: line, end_column: 4 };
-        let found =
-            Diagnostic::new(Severity::Error, Code::Syntax, format!("{what} on line {line}"));
+        let found = Diagnostic::error(Code::Syntax, format!("{what} on line {line}"));
         Some(found.with_help(help).at(span, ""))
     });
     marked.or_else(|| json_comment(text))
@@ -197,7 +199,7 @@ pub fn json_comment(text: &str) -> Option<Diagnostic> {
             (None, '/')
                 if !matches!(previous, ':' | '/') && text[at + 1..].starts_with(['/', '*']) =>
             {
-                let found = Diagnostic::new(Severity::Error, Code::Syntax, "JSON has no comments");
+                let found = Diagnostic::error(Code::Syntax, "JSON has no comments");
                 let help = "remove the comment, or start it with `#` as in YAML";
                 return Some(found.with_help(help).at(Span::after(&text[..at], 2), ""));
             }
@@ -236,7 +238,7 @@ fn proven_lookalike(text: &str, error: &Diagnostic) -> Option<Diagnostic> {
     }
     repaired.push_str(&text[from..]);
     let span = Span::after(&text[..*at], 1);
-    parses_beyond(&repaired, line).then(|| stray.diagnostic(Severity::Error, span))
+    parses_beyond(&repaired, line).then(|| stray.error(span))
 }
 
 /// Returns the `key:value` that causes a syntax error. The parser notices it only at the next key.
@@ -255,7 +257,7 @@ fn missing_space(text: &str, error: &Diagnostic) -> Option<Diagnostic> {
     let (before, after) = text.split_at(last?);
     let span = Span::after(before, 1);
     let message = format!("missing space after the colon on line {}", span.line);
-    let found = Diagnostic::new(Severity::Error, Code::Syntax, message);
+    let found = Diagnostic::error(Code::Syntax, message);
     parses_beyond(&format!("{before}: {}", &after[1..]), line)
         .then(|| found.with_help("write `key: value`").at(span, ""))
 }

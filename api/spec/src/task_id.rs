@@ -4,11 +4,12 @@ use std::borrow::Cow;
 
 use quorate_model::Name;
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Key, Place};
 use crate::name;
 use crate::report::Path;
 use crate::section::{Fields, Reader, Respelling};
+use crate::warning::Warning;
 
 /// Like [`id`], for a task whose id is its key in a mapping.
 pub(crate) fn id_of_key<'n>(
@@ -57,12 +58,12 @@ pub(crate) fn id<'n>(
                         unit: None,
                     });
                     let message = "the task has no `id`, so its `name` is used as the id";
-                    Diagnostic::new(Severity::Note, Code::OtherSpelling, message)
+                    Diagnostic::remark(Warning::NameAsId, message)
                 }
                 (false, Ok(name)) => {
                     let message =
                         format!("the task has no `id`, so `{made}` is derived from its `name`");
-                    let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+                    let found = Diagnostic::remark(Warning::DerivedId, message);
                     let id = if text.is_ascii() { None } else { name::unicode_slug(text, '_') };
                     let id = id.filter(|id| name::task(id).is_ok());
                     let found =
@@ -70,9 +71,7 @@ pub(crate) fn id<'n>(
                     reader.report.add(found.at(place.span, item.path.to_string()));
                     return (made.into(), place, name);
                 }
-                (false, Err(_)) => {
-                    Diagnostic::new(Severity::Error, Code::MissingKey, "a task needs an `id`")
-                }
+                (false, Err(_)) => Diagnostic::error(Code::MissingKey, "a task needs an `id`"),
             };
         let help = format!("add `id: {made}`");
         reader.report.add(found.with_help(help).at(place.span, item.path.to_string()));

@@ -10,13 +10,14 @@ use quorate_model::workflow::{Action, Hook, Param, ParamKind, TaskDefinition, Wo
 use serde_json::Value as Json;
 
 use crate::ancestors::Ancestors;
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{Node, Style, Value};
 use crate::kind::Kind;
 use crate::needs::Positions;
 use crate::parts::{ParseError, Parts};
 use crate::reference::{Reference, Root, references_in, references_of_condition};
 use crate::section::{Item, Reader};
+use crate::warning::Warning;
 use crate::{
     condition, date_formats, foreign_syntax, injection, name, nested, secret, state, uses,
 };
@@ -150,7 +151,7 @@ fn report_fault(reader: &mut Reader<'_>, template: &Template<'_>, fault: &ParseE
     let span = first.map(|line| reader.report.locate(place, line));
     let span = span.filter(|span| *span != place.span);
     let span = span.unwrap_or_else(|| span_of_error(reader, template, &fault.error));
-    let mut found = Diagnostic::new(Severity::Error, Code::TemplateSyntax, message);
+    let mut found = Diagnostic::error(Code::TemplateSyntax, message);
     found.help = (!fault.help.is_empty()).then(|| fault.help.join("; "));
     reader.report.add(found.at(span, template.pointer.clone()));
 }
@@ -170,7 +171,7 @@ fn check_disabled(
     let is_provided_for = |word: &&str| template.text.contains(*word);
     if is_disabled && !["default", "defined", ".state"].iter().any(is_provided_for) {
         let message = format!("`{id}` is disabled, so it has no outputs");
-        let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
+        let found = Diagnostic::remark(Warning::DisabledTaskOutput, message);
         template.report(reader, found.with_help("add `| default(\"\")`"), &reference.text);
     }
 }
@@ -184,7 +185,7 @@ fn check_bare_param(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Templ
     let kind = scope.kind_of(param).filter(|_| template.is_condition());
     if let Some(question) = kind.and_then(|kind| condition::comparison_for(param, kind)) {
         let message = format!("`{text}` is not a boolean");
-        let found = Diagnostic::new(Severity::Error, Code::WrongType, message);
+        let found = Diagnostic::error(Code::WrongType, message);
         template.report(
             reader,
             found.with_help(format!("use a comparison such as `{question}`")),
@@ -214,7 +215,7 @@ fn record_state_read(
 fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
     for (text, suggestion) in state::unknown(template.text) {
         let message = format!("unknown task state {text:?}");
-        let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
+        let found = Diagnostic::error(Code::UnknownReference, message);
         template.report(reader, found.with_help(suggestion), text);
     }
 }
@@ -222,7 +223,7 @@ fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
 fn check_filters(reader: &mut Reader<'_>, template: &Template<'_>, filters: &[&str]) {
     for filter in filters.iter().copied().filter(|filter| !FILTERS.contains(filter)) {
         let message = format!("unknown filter `{filter}`");
-        let mut found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
+        let mut found = Diagnostic::error(Code::UnknownReference, message);
         found.help = name::nearest(filter, FILTERS.iter().copied())
             .map(|near| format!("did you mean `{near}`?"));
         template.report(reader, found, filter);
@@ -324,10 +325,10 @@ fn check_one(
     };
     if let Err(BadReference { code, message, help }) = wrong {
         if reader.report.is_full() {
-            reader.report.add(Diagnostic::new(Severity::Error, code, message));
+            reader.report.add(Diagnostic::error(code, message));
             return;
         }
-        let mut found = Diagnostic::new(Severity::Error, code, message);
+        let mut found = Diagnostic::error(code, message);
         found.help = help;
         template.report(reader, found, &reference.text);
     } else if let Role::Script(task) = template.role {

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Span};
 pub use crate::stray_syntax::{json_comment, likely_cause};
 
 /// The first bytes of files that are mistaken for text, and a description of each.
@@ -62,7 +62,7 @@ impl TextError {
     /// Converts the error to a diagnostic whose position is in the result of [`decode_lossy`].
     #[must_use]
     pub fn diagnostic(&self) -> Diagnostic {
-        let found = Diagnostic::new(Severity::Error, Code::Syntax, self.message());
+        let found = Diagnostic::error(Code::Syntax, self.message());
         let found = found.with_help(self.help());
         let Self { line, column, cause } = *self;
         let span = Span { line, column, end_line: line, end_column: column.saturating_add(1) };

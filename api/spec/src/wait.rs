@@ -11,7 +11,7 @@ use quorate_model::workflow::{
 };
 use quorate_model::{DurationMs, Name};
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
@@ -20,6 +20,7 @@ use crate::table::{Schema, Tag, keys, shape};
 use crate::task::Draft;
 use crate::task_keys::TASK;
 use crate::template::Role;
+use crate::warning::Warning;
 use crate::{duration, edition, name};
 
 /// Default timeout for a condition that may never hold.
@@ -234,7 +235,7 @@ fn check<'n>(
     if let Some(item) = fields.get("poll").filter(|_| sensor_count == 0) {
         let message =
             "`poll` has no effect here: the cluster detects this condition without polling";
-        let found = Diagnostic::new(Severity::Note, Code::Conflict, message);
+        let found = Diagnostic::remark(Warning::UnusedPoll, message);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     let has_runs = wait.dependencies().next().is_some();
@@ -448,7 +449,7 @@ pub(crate) fn check_own(
             let message = format!("task `{}` waits for its own run", draft.id);
             let help =
                 "select an earlier run (`logical_time: yesterday`), or use `needs` in one run";
-            let found = Diagnostic::new(Severity::Error, Code::Conflict, message);
+            let found = Diagnostic::error(Code::Conflict, message);
             let found = found.at(draft.place.span, format!("/tasks/{at}/wait"));
             reader.report.add(found.with_help(help));
         }

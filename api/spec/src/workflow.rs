@@ -12,7 +12,7 @@ use quorate_model::workflow::{
     WorkspaceSpec,
 };
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Key, Node, Value};
 use crate::report::Path;
 use crate::schedule::{self, WorkflowSettings};
@@ -21,6 +21,7 @@ use crate::table::Tag;
 use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
 use crate::typed::Typed;
+use crate::warning::Warning;
 pub(crate) use crate::workflow_keys::{DEFAULTS, FILE};
 use crate::{
     alerts, branch, concurrency, foreign_syntax, hooks, input, name, needs, params, past,
@@ -43,8 +44,8 @@ pub(crate) fn read<'n>(
     if foreign_syntax::is_manifest(reader, root) {
         return None;
     }
-    let path = Path::Root;
-    let fields = reader.fields(root, &path, &FILE)?;
+    let fields = reader.fields(root, &Path::Root, &FILE)?;
+    crate::accepted::read(reader, &fields);
     fields.get("edition").inspect(|item| reader.read_edition(*item));
     let name = file_name(reader, &fields, default_name);
     let description = fields.get("description").and_then(|it| reader.text(it)).unwrap_or("").into();
@@ -82,10 +83,9 @@ pub(crate) fn read<'n>(
     let outputs = fields.get("outputs").map(|item| outputs(reader, item)).unwrap_or_default();
     let concurrency = fields.get("concurrency").and_then(|item| concurrency::read(reader, item));
     if !reader.templates.is_empty() {
-        let ancestors = OnceCell::new();
+        let (env, all, ancestors) = (&env, &tasks, OnceCell::new());
         let (params, positions, timezone) = (&params, &positions, timezone.as_deref());
-        let scope = Scope { params, env: &env, timezone, positions, tasks: &tasks, ancestors };
-        template::check(reader, &scope);
+        template::check(reader, &Scope { params, env, timezone, positions, tasks: all, ancestors });
         branch::record_state_reads(&mut tasks, &reader.state_reads);
     }
 
@@ -106,6 +106,7 @@ pub(crate) fn read<'n>(
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
+    crate::changed_expression::check(reader, &definition);
     safeguard::check(reader, &fields, &definition);
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
     concurrency::resolve(reader, &fields, &mut definition);
@@ -185,7 +186,7 @@ fn check_order(reader: &mut Reader<'_>, fields: &Fields<'_, '_>, drafts: &[Draft
         return;
     };
     let message = "these steps all start at the same time, because none has `needs`";
-    let found = Diagnostic::new(Severity::Warning, Code::OtherSpelling, message);
+    let found = Diagnostic::remark(Warning::UnorderedSteps, message);
     let found = found.with_help("add `order: sequential` to run them one after another");
     reader.report.add(found.at(key.place.span, "/steps"));
 }
@@ -310,7 +311,7 @@ fn named_tasks<'n>(
     item: Item<'n, '_>,
 ) -> Vec<(Option<&'n Key<'n>>, &'n Node<'n>)> {
     let message = "a mapping of tasks is treated as a list, each with its key as `id`";
-    let found = Diagnostic::new(Severity::Note, Code::OtherSpelling, message);
+    let found = Diagnostic::remark(Warning::TasksAsMapping, message);
     let place = item.key.map_or(item.node.place, |key| key.place);
     reader.report.add(found.at(place.span, item.path.to_string()));
     let entries = reader.entries(item, "a list of tasks").unwrap_or_default();
@@ -380,7 +381,7 @@ fn check_env(
                 draft.id,
                 own + shared
             );
-            let found = Diagnostic::new(Severity::Error, Code::Limit, message);
+            let found = Diagnostic::error(Code::Limit, message);
             reader.report.add(found.at(draft.place.span, ""));
         }
     }

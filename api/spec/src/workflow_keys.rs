@@ -13,7 +13,10 @@ pub(crate) static FILE: Schema = Schema {
     pointer: "",
     rules: shape! {
         /// A workflow: a DAG of tasks, in the format that `quorate submit FILE` accepts.
-        {"$id": "urn:quorate:workflow:1", "title": "Quorate workflow"}
+        {
+            "$id": "urn:quorate:workflow:1", "title": "Quorate workflow",
+            "$defs": {"warning": crate::accepted::name_schema()},
+        }
     },
     keys: keys! {
         /// Selects the defaults that the file is written for. Use the newest edition in new files.
@@ -71,6 +74,12 @@ pub(crate) static FILE: Schema = Schema {
             "anyOf": [
                 {"$ref": "#/$defs/override"},
                 {"type": "array", "items": {"$ref": "#/$defs/override"}, "maxItems": 256},
+            ],
+        },
+        /// Names of warnings and notes that are not printed and do not fail `validate --strict`.
+        "accept_warnings": {
+            "anyOf": [
+                {"$ref": "#/$defs/warning"}, {"type": "array", "items": {"$ref": "#/$defs/warning"}},
             ],
         },
         /// Project files that every task finds in its directory: files, folders or globs, relative

@@ -531,7 +531,9 @@ fn sentence(notice: &Notification) -> String {
         AlertKind::NodeLost => "is not responding to the leader",
         AlertKind::NodeBack => "is no longer missing",
         AlertKind::Copies => "is the leader, and found logs or artifacts with too few copies",
-        AlertKind::StatesDiffer => "is the leader, and its state differs from that of other nodes",
+        AlertKind::StatesDiffer => {
+            "is the leader, and its state differs from that of other nodes or workers"
+        }
     };
     format!("{subject} {}", term(predicate))
 }

@@ -20,6 +20,9 @@ pub(crate) const INPUT: &str = "inputs.";
 /// that has started since.
 const ONLY_HELD: &str = "only_held";
 
+/// The option of a rerun that repeats no success. Sent as `true` if the form or the query has it.
+pub(crate) const KEEP_RESULTS: &str = "keep_results";
+
 /// The form field with the page to return to. It is not sent to the API.
 pub(crate) const BACK: &str = "back";
 
@@ -156,7 +159,8 @@ fn fields(form: &Form) -> Map<String, Value> {
             Some(name) => (&mut inputs, name),
             None => (&mut fields, name.as_str()),
         };
-        let value = if name == ONLY_HELD { json!(true) } else { json!(value) };
+        let value =
+            if [ONLY_HELD, KEEP_RESULTS].contains(&name) { json!(true) } else { json!(value) };
         into.insert(name.to_owned(), value);
     }
     if !inputs.is_empty() {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_model::command::{BackfillSegment, StartBackfill, StartRun, WorkflowSource};
 use quorate_model::plan::Reader;
 use quorate_model::{BackfillId, DateState, Gap, Name, RunId, Trigger};
+use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 
 use super::date_check::{default_for_event, guest_warning, off_schedule};
@@ -69,13 +70,14 @@ pub(crate) async fn warnings(
         let message = format!(
             "run {run} is working on {date}; the backfill {effect} only if both have the same values"
         );
-        warning(message, format!("to stop it in any case, run `quorate cancel {run}`"))
+        warning(Warning::BackfillOverlapsRun, message, format!("to stop it in any case, run `quorate cancel {run}`"))
     });
     let gap = gap.filter(|gap| context.caller.may_read(&gap.workflow));
     let gap = gap.map(|Gap { workflow, local, state, .. }| {
         let message =
             format!("{workflow} is {state} for {local}, so the run that reads it will fail");
         warning(
+            Warning::IncompleteUpstream,
             message,
             format!("run `quorate repair {workflow}` first, or pass --ignore-upstream"),
         )
@@ -118,6 +120,7 @@ pub(crate) fn behind_triggers(
         let message =
             format!("the backfill does not follow the waits for triggered runs in {names}");
         warning(
+            Warning::UnfollowedWait,
             message,
             format!("afterwards, run `quorate repair {of} --downstream` for these dates"),
         )

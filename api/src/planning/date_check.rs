@@ -11,9 +11,9 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, Reader, event_params, window_ranges};
 use quorate_model::workflow::{Definition, Graph};
 use quorate_model::{
-    Date, DateOptions, DateState, FormatVersion, Gap, Json, Name, RunId, State, TaskEnd, Trigger,
-    UnixMs,
+    Date, DateOptions, DateState, Feature, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
 };
+use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 
 use super::issue::warning;
@@ -44,7 +44,7 @@ pub(crate) async fn check(
         return Ok(Vec::new());
     };
     let is_stored = !matches!(start.source, WorkflowSource::Unsaved { .. });
-    let can_wait = is_stored && context.app.backend.cluster_version() >= FormatVersion::V4;
+    let can_wait = is_stored && context.app.backend.cluster_version().has(Feature::DateGate);
     let (own, spec) = (start.clone(), Arc::clone(&definition));
     let found = date::read(&context.app, move |dates| {
         let is_new_date = is_manual && is_dated && is_stored;
@@ -70,13 +70,21 @@ pub(crate) async fn check(
         let may_read = context.caller.may_read(&gap.workflow);
         let message = problem.describe(may_read);
         warnings.push(if start.options.ignores_upstream {
-            warning(message, "the run starts anyway, as requested".to_owned())
+            warning(
+                Warning::IgnoredUpstream,
+                message,
+                "the run starts anyway, as requested".to_owned(),
+            )
         } else if gap.state == DateState::Running && can_wait && problem.is_binding() {
-            warning(message, "its tasks start when that date is complete".to_owned())
+            warning(
+                Warning::WaitsForUpstream,
+                message,
+                "its tasks start when that date is complete".to_owned(),
+            )
         } else if problem.is_binding() && !(is_manual && problem.is_early()) {
             return Err(ApiError::new(Code::Conflict, format!("{message}; {}", problem.help())));
         } else {
-            warning(message, problem.help())
+            warning(Warning::IncompleteUpstream, message, problem.help())
         });
     }
     Ok(warnings)
@@ -105,7 +113,11 @@ async fn check_callers(
         }
         let message = format!("its caller {name} reads {workflow}, which is {state} for {local}");
         if options.ignores_upstream {
-            return Ok(Some(warning(message, "the run starts anyway, as requested".to_owned())));
+            return Ok(Some(warning(
+                Warning::IgnoredUpstream,
+                message,
+                "the run starts anyway, as requested".to_owned(),
+            )));
         }
         let help = format!("retry run {} instead, or pass --ignore-upstream", task.run);
         return Err(ApiError::new(Code::Conflict, format!("{message}; {help}")));
@@ -127,7 +139,7 @@ pub(crate) fn default_for_event(
     let message =
         format!("parameter {name} has its default, not the value that the trigger passes");
     let help = format!("to use the trigger's value, run `quorate repair {workflow}` with --task");
-    Some(warning(message, help))
+    Some(warning(Warning::DefaultInsteadOfEvent, message, help))
 }
 
 /// Warns if a rerun would overwrite the work of a later run, or a manual run would hide a failure
@@ -145,7 +157,11 @@ fn earlier_result(
             let is_active = date.runs.iter().any(|it| it.run == later && it.ended.is_none());
             let verb = if is_active { "is doing this work" } else { "has done this work since" };
             let message = format!("run {later} {verb}; the rerun reuses older results");
-            warning(message, format!("check `quorate dates {workflow}` afterwards"))
+            warning(
+                Warning::SupersededResults,
+                message,
+                format!("check `quorate dates {workflow}` afterwards"),
+            )
         });
         return Ok(overwrites.or_else(|| done_since(&date.like(of), of, start, definition)));
     }
@@ -155,7 +171,7 @@ fn earlier_result(
             "run {run} failed this date with other parameters; if this run succeeds, the date counts \
              as succeeded"
         );
-        warning(message, format!("if that work is still needed, run `quorate retry {run}`"))
+        warning(Warning::HiddenFailure, message, format!("if that work is still needed, run `quorate retry {run}`"))
     }))
 }
 
@@ -176,7 +192,7 @@ fn done_since(
     })?;
     let message = format!("run {run} has completed task {id} since, and the rerun repeats it");
     let help = format!("to run only what is left, use `quorate repair {}`", start.source.name());
-    Some(warning(message, help))
+    Some(warning(Warning::CompletedSince, message, help))
 }
 
 struct Problem<'a> {
@@ -291,13 +307,17 @@ pub(crate) fn off_schedule(
         || format!("`quorate dates {workflow}` lists the scheduled times"),
         |time| format!("to run the scheduled date, use {}", zone.date_time(time.0)),
     );
-    Ok(Some(warning(message, help)))
+    Ok(Some(warning(Warning::UnscheduledDate, message, help)))
 }
 
 /// Warns that a run waits for `writer`.
 pub(crate) fn waits_for(writer: RunId) -> ValidationIssue {
     let message = format!("the run waits for run {writer}, which has the same date and values");
-    warning(message, format!("to skip the wait, run `quorate cancel {writer}`, or use --replace"))
+    warning(
+        Warning::WaitsForSameDate,
+        message,
+        format!("to skip the wait, run `quorate cancel {writer}`, or use --replace"),
+    )
 }
 
 /// Warns that a run does not wait for `guest`, which counts for no date.
@@ -305,7 +325,11 @@ pub(crate) fn guest_warning(guest: RunId) -> ValidationIssue {
     let message = format!(
         "run {guest} has the same date, but is unsaved or serves another namespace, so both run"
     );
-    warning(message, format!("if both write the same data, run `quorate cancel {guest}`"))
+    warning(
+        Warning::OverlappingGuestRun,
+        message,
+        format!("if both write the same data, run `quorate cancel {guest}`"),
+    )
 }
 
 /// Describes the unfinished runs that share the date of a new run.
@@ -316,7 +340,11 @@ pub(crate) fn overlaps(state: &State, id: RunId, is_replacing: bool) -> Vec<Vali
             "run {other} has the same date and other values, so both run; for each task, the \
              result that comes last counts"
         );
-        warning(message, format!("if both write the same data, run `quorate cancel {other}`"))
+        warning(
+            Warning::OverlappingRun,
+            message,
+            format!("if both write the same data, run `quorate cancel {other}`"),
+        )
     });
     let guest = state.guest_writers(id).next().map(guest_warning);
     [writer.filter(|_| !is_replacing).map(waits_for), other, guest].into_iter().flatten().collect()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_model::workflow::Definition;
 use quorate_model::{BundleId, Name, Namespace, Settings};
 use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles, layout};
-use quorate_spec::{Diagnostic, Parsed, Severity};
+use quorate_spec::{Diagnostic, Parsed, Severity, Warning};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
 use quorate_wire::view::{ValidationResult, forecast};
@@ -49,7 +49,7 @@ impl Document {
         let message = "this workflow needs project files, but the request has none; deploy it with \
                        `quorate apply`, or upload a bundle and pass its ID as `bundle`";
         let declared = project::declared_files(&self.definition.source);
-        let first = declared.first().map(|file| file.diagnostic(Severity::Error, message));
+        let first = declared.first().map(|file| file.error(message));
         let errors = first.into_iter().map(ValidationIssue::from).collect();
         Err(ApiError::new(Code::Validation, message).with_errors(errors))
     }
@@ -104,8 +104,10 @@ impl Document {
             warnings.insert(0, error);
             return Err(warnings);
         }
-        warnings.extend(bundle.iter().flat_map(|bundle| unpacked_files(&definition, bundle)));
-        let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
+        let unpacked = bundle.iter().flat_map(|bundle| unpacked_files(&definition, bundle));
+        let mut unpacked: Vec<_> = unpacked.map(ValidationIssue::from).collect();
+        super::issue::drop_accepted(&mut unpacked, &definition.source);
+        let warnings = warnings.into_iter().map(ValidationIssue::from).chain(unpacked).collect();
         Ok(Self { name, definition, warnings })
     }
 }
@@ -146,7 +148,7 @@ fn unpacked_files(definition: &Definition, bundle: &OpenBundle) -> Vec<Diagnosti
             "{} is not among the uploaded project files; deploy the project with `quorate apply`",
             file.pattern
         );
-        file.diagnostic(Severity::Warning, message)
+        file.remark(Warning::FileNotUploaded, message)
     };
     project::declared_files(source).iter().filter(is_missing).map(warn).collect()
 }

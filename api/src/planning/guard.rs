@@ -4,7 +4,7 @@
 //! other namespaces reach it through [`check_unattended_start`]. A schedule has only values that an
 //! author wrote, and a call within a namespace is checked with the run that makes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_expression::Lookup as _;
@@ -12,8 +12,8 @@ use quorate_model::command::StartRun;
 use quorate_model::plan::{Variables, authored_params};
 use quorate_model::workflow::{Approval, Call, Definition};
 use quorate_model::{ArchivedRun, Name, RunId, SettingKind, Settings, State, Trigger};
-use quorate_spec::safeguard::{ALLOW_OVERRIDES, Analysis, Sensitive, Surroundings};
-use quorate_spec::{Diagnostic, Severity};
+use quorate_spec::Diagnostic;
+use quorate_spec::safeguard::{ALLOW_OVERRIDES, Analysis, Sensitive, Surroundings, may_set_option};
 use quorate_wire::error::Code;
 
 use super::bypass;
@@ -54,6 +54,17 @@ fn passes_outside_values(definition: &Definition, name: &Name) -> bool {
     let trigger = definition.triggers.iter().find(|trigger| trigger.name == *name);
     let given = trigger.and_then(|it| it.params.value().as_object().map(serde_json::Map::len));
     given.unwrap_or(0) > authored_params(definition, name).len()
+}
+
+/// Returns the inputs that hold the path of the run's file, and choose no host.
+fn harmless_paths(analysis: &Analysis<'_>, run: &Overrides<'_>) -> BTreeSet<String> {
+    let Trigger::Event { trigger, .. } = &run.start.trigger else { return BTreeSet::new() };
+    let mut inputs = analysis.harmless_paths(run.definition, trigger);
+    inputs.retain(|input| {
+        let path = input.strip_prefix("params.").and_then(|name| run.params.get(name)?.as_str());
+        path.is_some_and(|path| !may_set_option(path))
+    });
+    inputs
 }
 
 /// The way to the cluster's data.
@@ -157,8 +168,10 @@ impl Guard<'_> {
             return Ok(());
         }
         let before = earlier.map(|earlier| earlier.run.params.value());
+        let paths = harmless_paths(&analysis, &overrides);
         // A rerun may keep the destinations of the earlier run.
-        let is_new = |input: &String| overrides.is_new(input, before.as_ref());
+        let is_new =
+            |input: &String| overrides.is_new(input, before.as_ref()) && !paths.contains(input);
         for found in analysis.destinations(definition, self.may_edit(start.source.name())) {
             if let Some(input) = overrides.changed(&found).filter(is_new) {
                 return Err(self.redirects(&input, definition, &found));
@@ -192,6 +205,6 @@ pub(super) fn refuses_injection(cluster: Reader<'_>) -> bool {
 
 pub(super) fn injection_error(found: &str) -> Diagnostic {
     let message = format!("{found}, which this cluster refuses ({REFUSE_SCRIPT_INJECTION})");
-    Diagnostic::new(Severity::Error, quorate_spec::Code::ScriptInjection, message)
+    Diagnostic::error(quorate_spec::Code::ScriptInjection, message)
         .with_help("pass the value through `env`, or add `| shell_quote` outside quotes")
 }

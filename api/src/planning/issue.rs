@@ -1,6 +1,6 @@
 //! The errors and warnings of a plan.
 
-use quorate_spec::{Diagnostic, Severity};
+use quorate_spec::{AcceptedWarnings, Diagnostic, Severity, Warning};
 use quorate_wire::error::{Code, ValidationIssue};
 
 use crate::server::error::ApiError;
@@ -20,7 +20,21 @@ pub(crate) fn refused(found: Vec<Diagnostic>) -> ApiError {
     ApiError::new(code, detail).with_errors(found.into_iter().map(ValidationIssue::from).collect())
 }
 
-pub(crate) fn warning(message: String, help: String) -> ValidationIssue {
-    let (severity, help) = ("warning".to_owned(), Some(help));
-    ValidationIssue { severity, message, help, ..ValidationIssue::default() }
+/// Removes the warnings that a workflow file accepts.
+pub(crate) fn drop_accepted(warnings: &mut Vec<ValidationIssue>, source: &str) {
+    if !warnings.is_empty() {
+        let accepted = AcceptedWarnings::of(source);
+        warnings.retain(|issue| !issue.warning().is_some_and(|name| accepted.contains(name)));
+    }
+}
+
+/// Like [`drop_accepted`] for a preview. Repeated successes stay, because clients ask about them.
+pub(crate) fn drop_accepted_from_plan(warnings: &mut Vec<ValidationIssue>, source: &str) {
+    let repeats: Vec<_> = warnings.extract_if(.., |issue| issue.repeats_success()).collect();
+    drop_accepted(warnings, source);
+    warnings.splice(..0, repeats);
+}
+
+pub(crate) fn warning(name: Warning, message: String, help: String) -> ValidationIssue {
+    ValidationIssue { help: Some(help), ..ValidationIssue::remark(name, message) }
 }

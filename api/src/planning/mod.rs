@@ -22,6 +22,7 @@ pub(crate) mod params;
 pub(crate) mod preview;
 pub(crate) mod references;
 pub(crate) mod repair;
+pub(crate) mod repeats;
 pub(crate) mod rerun;
 pub(crate) mod safeguard;
 pub(crate) mod settings;

@@ -1,13 +1,14 @@
 //! Finds the results of a finished run that a rerun must not reuse.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Dates, NewValues};
+use quorate_model::plan::{Dates, Difference, NewValues};
 use quorate_model::workflow::{Definition, OnLost};
 use quorate_model::{ArchivedRun, Date, Json, Name, Run, Staleness, TaskEnd};
+use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 
 use super::issue::warning;
@@ -20,8 +21,16 @@ use crate::server::error::ApiError;
 /// The most tasks that get a warning of their own.
 const WARNINGS_MAX: usize = 10;
 
-/// The outdated tasks by position, each with a cause such as "parameter x has changed".
-pub(super) struct Outdated(BTreeMap<u32, String>);
+/// The tasks whose values differ, by position.
+#[derive(Default)]
+pub(super) struct Outdated {
+    /// The tasks that must run again, each with a cause such as "params.x has changed".
+    pub(super) causes: BTreeMap<u32, String>,
+    /// The tasks whose environment was edited in an unknown way. A doubt repeats no success.
+    doubts: BTreeMap<u32, String>,
+    /// The tasks whose environment has only gained variables, by environment and variables.
+    added: BTreeMap<(String, BTreeSet<String>), Vec<u32>>,
+}
 
 impl Outdated {
     /// Examines the results that `start` keeps. It executes `definition` and reruns `original`.
@@ -33,14 +42,14 @@ impl Outdated {
     ) -> Result<Self, ApiError> {
         let mut kept = start.head_start.ended.iter().filter(|it| it.origin.is_some()).peekable();
         if kept.peek().is_none() {
-            return Ok(Self(BTreeMap::new()));
+            return Ok(Self::default());
         }
         let source = BackendDates(&*app.backend);
         let (values, dates) = (NewValues::of(start, definition, &source), Dates::new(&source));
         let Run { workflow, logical_time, .. } = &*original.run;
         let date = dates.get(workflow, *logical_time).map_err(StoreError)?.like(original.id);
         let reads = dates.outdated_reads(workflow, &date).map_err(StoreError)?;
-        let (mut compared, mut found) = (BTreeMap::new(), BTreeMap::new());
+        let (mut compared, mut found) = (BTreeMap::new(), Self::default());
         for task in kept {
             let id = &definition.tasks[task.task as usize].id;
             // The origin of a task that resumes is its child run.
@@ -62,39 +71,48 @@ impl Outdated {
                 Staleness::Upstream(workflow, _) => Some(format!("the data of {workflow}")),
                 Staleness::Task(_) => None,
             };
-            let changed = changes.of_task(id).or_else(upstream);
-            let mut cause = changed.map(|value| format!("{value} has changed"));
+            let Difference { changed, unknown, added, .. } = changes.difference(id);
+            let mut cause = changed.or_else(upstream).map(|value| format!("{value} has changed"));
             if let Some(child) = task.origin.filter(|_| origin.is_none() && cause.is_none()) {
                 cause = app.run(child.run)?.and_then(|it| other_writer(&date, id, &it.run));
             }
-            found.extend(cause.map(|it| (task.task, it)));
+            if let Some(cause) = cause {
+                found.causes.insert(task.task, cause);
+            } else if !matches!(task.end, TaskEnd::Succeeded | TaskEnd::Cancelled) {
+                // The task did no work that the user could expect to see again.
+            } else if let Some(value) = unknown {
+                found.doubts.insert(task.task, format!("{value} has changed"));
+            } else {
+                added.into_iter().for_each(|it| found.added.entry(it).or_default().push(task.task));
+            }
         }
-        Ok(Self(found))
+        Ok(found)
     }
 
     /// Leaves out a task whose result the user has supplied.
     pub(super) fn except(&mut self, task: u32) {
-        self.0.remove(&task);
+        self.causes.remove(&task);
+        self.doubts.remove(&task);
+        self.added.values_mut().for_each(|tasks| tasks.retain(|&it| it != task));
     }
 
     pub(super) fn tasks(&self) -> Vec<u32> {
-        self.0.keys().copied().collect()
+        self.causes.keys().copied().collect()
     }
 
-    /// Explains how `start` differs from the rerun that was `asked` for. Fails if it would repeat
-    /// a task that must run only once.
-    pub(super) fn explain(
+    /// Fails if `start`, unlike the rerun that was `asked` for, repeats a task that must run once.
+    pub(super) fn check_once_only(
         &self,
         asked: &StartRun,
         start: &StartRun,
         ArchivedRun { run: earlier, definition, .. }: &ArchivedRun,
-    ) -> Result<Vec<ValidationIssue>, ApiError> {
+    ) -> Result<(), ApiError> {
         let ends = |start: &StartRun| -> BTreeMap<u32, TaskEnd> {
             start.head_start.ended.iter().map(|it| (it.task, it.end)).collect()
         };
         let (before, after, task) =
             (ends(asked), ends(start), |at: u32| &definition.tasks[at as usize]);
-        let cause = self.0.iter().find(|(at, _)| !after.contains_key(at));
+        let cause = self.causes.iter().find(|(at, _)| !after.contains_key(at));
         let mut repeated = before.iter().filter(|(at, end)| {
             matches!(end, TaskEnd::Succeeded | TaskEnd::Cancelled) && !after.contains_key(at)
         });
@@ -107,22 +125,49 @@ impl Outdated {
             let detail = format!(
                 "{cause} since task {first} ran, so the rerun would repeat task {id}, \
                  whose `on_lost` forbids automatic repeats; to repeat it, retry with --from \
-                 {first}, or select one task with --only"
+                 {first}, or keep its result with --keep-results"
             );
             return Err(ApiError::new(Code::Conflict, detail));
         }
-        let explain = |(&at, cause): (&u32, &String)| {
-            let id = &task(at).id;
-            if after.contains_key(&at) {
-                let message = format!("task {id} is not rerun, although {cause}");
-                warning(message, format!("to rerun it too, retry from {id}"))
-            } else {
-                let message = format!("task {id} runs again in full, because {cause}");
-                warning(message, "to keep its result, select a task with --only".to_owned())
-            }
-        };
-        Ok(self.0.iter().take(WARNINGS_MAX).map(explain).collect())
+        Ok(())
     }
+
+    /// Names the results that `start` keeps although their values differ.
+    pub(super) fn explain_kept(
+        &self,
+        start: &StartRun,
+        definition: &Definition,
+    ) -> Vec<ValidationIssue> {
+        let kept: BTreeSet<u32> = start.head_start.ended.iter().map(|it| it.task).collect();
+        let id = |at: &u32| definition.tasks[*at as usize].id.as_str();
+        let changed = self.causes.iter().chain(&self.doubts).filter(|(at, _)| kept.contains(at));
+        let changed = changed.take(WARNINGS_MAX).map(|(at, cause)| {
+            let id = id(at);
+            let mut ended = start.head_start.ended.iter();
+            let message = if ended.any(|it| it.task == *at && it.end == TaskEnd::Cancelled) {
+                format!("task {id} reruns only its unfinished work, although {cause}")
+            } else {
+                format!("task {id} is not rerun, although {cause}")
+            };
+            warning(Warning::OutdatedResult, message, format!("to rerun it too, retry from {id}"))
+        });
+        let added = self.added.iter().filter_map(|((environment, names), tasks)| {
+            let tasks: Vec<_> = tasks.iter().filter(|at| kept.contains(at)).map(id).collect();
+            let names: Vec<_> = names.iter().map(String::as_str).collect();
+            let (tasks, names) = (shortened(&tasks), shortened(&names));
+            let message = format!(
+                "the results of {tasks} are reused, because environment {environment} only gained \
+                 {names}"
+            );
+            (!tasks.is_empty()).then(|| ValidationIssue::remark(Warning::AddedVariable, message))
+        });
+        changed.chain(added).collect()
+    }
+}
+
+fn shortened(names: &[&str]) -> String {
+    let more = (names.len() > WARNINGS_MAX).then_some("...");
+    names.iter().copied().take(WARNINGS_MAX).chain(more).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes a run that may have overwritten the finished `items` of a loop. A date keeps no record

@@ -7,6 +7,7 @@ use quorate_model::command::{
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Entry, LogIndex, Namespace, State, TaskEnd};
+use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::time::now;
 use quorate_wire::view::{Preview, RunView, TaskView};
@@ -34,13 +35,15 @@ pub(crate) fn preview(
         let writer = app.with_state(|state| start.date_writer(state, definition));
         warnings
             .extend(writer.filter(|_| !start.options.replaces).map(super::date_check::waits_for));
+        // A refusal is the answer of a dry run, and callers act on it, so it always stays.
+        super::issue::drop_accepted_from_plan(&mut warnings, &definition.source);
         let refusal = app.with_state(|state| start.admit(state, definition)).err();
         warnings.extend(refusal.map(|refusal| {
             let message =
                 format!("the run would not start now: {}", ApiError::from(refusal).detail);
             let help = "start it after an active run has ended".to_owned();
             let code = ValidationIssue::WOULD_NOT_START.to_owned();
-            ValidationIssue { code, ..warning(message, help) }
+            ValidationIssue { code, ..warning(Warning::WouldNotStart, message, help) }
         }));
     }
     let kept = start.head_start.ended.iter();

@@ -7,6 +7,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{self, RerunScope};
 use quorate_model::workflow::Definition;
 use quorate_model::{ArchivedRun, Json, OUTPUT_BYTES_MAX, RunId, Task, TaskEnd, Trigger};
+use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope, RetryVersion};
 use serde_json::{Map, Value};
@@ -15,6 +16,7 @@ use uuid::Uuid;
 use super::issue::{refused, warning};
 use super::outdated::{Outdated, vars_of};
 use super::params::{self, read};
+use super::repeats::Repeats;
 use super::safeguard::{Marks, Safeguard};
 use super::{calls, latest};
 use crate::backend::StoreError;
@@ -28,13 +30,16 @@ use crate::server::request::RequestContext;
 pub(crate) fn checked_rerun(
     context: &RequestContext,
     body: RetryRunRequest,
-    version: Option<RetryVersion>,
+    (version, keeps_results): (Option<RetryVersion>, bool),
     attribution: Attribution,
     original: &ArchivedRun,
 ) -> Result<(StartRun, Vec<ValidationIssue>), ApiError> {
     let (app, safeguard) = (&*context.app, Safeguard::of(context));
     let is_moved = version == Some(RetryVersion::Latest) && original.run.has_ended();
     let earlier = &if is_moved { on_latest(app, original)? } else { original.clone() };
+    if keeps_results && matches!(body.scope, Some(RetryScope::All)) {
+        return Err(invalid("keep_results", "cannot be combined with scope all"));
+    }
     let marks = resolve_marks(&body, earlier)?;
     let mut start = plan_rerun(&body, &marks, app, earlier, attribution)?;
     let (scope, is_other) =
@@ -54,12 +59,17 @@ pub(crate) fn checked_rerun(
     }
     let mut outdated = Outdated::find(app, original, &start, &earlier.definition)?;
     marks.keys().for_each(|&marked| outdated.except(marked));
-    if let changed @ [_, ..] = &outdated.tasks()[..]
+    let repeats = Repeats { original, earlier, scope, outdated: &outdated };
+    if keeps_results {
+        repeats.keep(safeguard, &mut start.head_start);
+    } else if let changed @ [_, ..] = &outdated.tasks()[..]
         && let Some(wider) = select(start.run, earlier, (scope, &marks), changed)
     {
-        warnings.extend(outdated.explain(&start, &wider, earlier)?);
+        outdated.check_once_only(&start, &wider, earlier)?;
         start.head_start = wider.head_start;
     }
+    warnings.extend(repeats.list(app, &start)?);
+    warnings.extend(outdated.explain_kept(&start, &earlier.definition));
     if is_other {
         let (name, version) = (earlier.run.workflow.clone(), earlier.run.version);
         start.source = WorkflowSource::Stored { name, version };
@@ -68,20 +78,24 @@ pub(crate) fn checked_rerun(
         let changed =
             latest::changed_work(original, &earlier.definition, resumed.map(|it| it.task));
         let help = "to keep the old work, retry with the run's own version";
-        warnings.extend(changed.into_iter().map(|message| warning(message, help.to_owned())));
+        warnings.extend(
+            changed
+                .into_iter()
+                .map(|message| warning(Warning::ChangedPartialWork, message, help.to_owned())),
+        );
         // Overrides that were accepted for the old version may have another effect in this one.
         safeguard.check_start(&start, &earlier.definition, None)?;
     } else if let Some(newer) = latest::newer_than(app, &original.run).filter(|_| version.is_none())
     {
         let old = original.run.version;
         let message = format!("this rerun uses version {old}, but version {newer} is the latest");
-        warnings.push(warning(message, "to use it, retry with --version latest".to_owned()));
+        warnings.push(warning(
+            Warning::NewerVersion,
+            message,
+            "to use it, retry with --version latest".to_owned(),
+        ));
     }
-    let resumed = start.head_start.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
-    let mut repeated = calls::repeated_work(app, resumed.filter_map(|it| Some(it.origin?.run)))?;
-    repeated.extend(repeated_lost_task(earlier, &start));
-    let help = "if the work is complete, use `quorate mark-success --rerun` instead";
-    warnings.extend(repeated.into_iter().map(|message| warning(message, help.to_owned())));
+    warnings.extend(repeated_lost_task(earlier, &start));
     warnings.extend(calls::without_caller(app, original)?);
     safeguard.check_marks(&marks, earlier, &start)?;
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
@@ -104,7 +118,11 @@ fn follow_trigger(
     let warnings = values.keys().map(|name| {
         let message =
             format!("the trigger has fired again, so parameter {name} has the value of run {run}");
-        warning(message, format!("to use another value, pass --param {name}=VALUE"))
+        warning(
+            Warning::NewerEvent,
+            message,
+            format!("to use another value, pass --param {name}=VALUE"),
+        )
     });
     let warnings = warnings.collect();
     overrides.append(&mut values);
@@ -153,21 +171,27 @@ fn changed_tasks(moved: &ArchivedRun, start: &StartRun) -> Result<Vec<Validation
             if !runs[at] {
                 return Err(ApiError::new(Code::Conflict, format!("{message}; retry from {id}")));
             }
-            warnings.push(warning(message, "the rerun includes this task".to_owned()));
+            warnings.push(warning(
+                Warning::NoResultForVersion,
+                message,
+                "the rerun includes this task".to_owned(),
+            ));
         }
     }
     Ok(warnings)
 }
 
 /// Names a task that runs again although its outcome is unknown.
-fn repeated_lost_task(earlier: &ArchivedRun, start: &StartRun) -> Option<String> {
+fn repeated_lost_task(earlier: &ArchivedRun, start: &StartRun) -> Option<ValidationIssue> {
     let kept = start.head_start.ended.iter().filter(|it| it.end != TaskEnd::Cancelled);
     let kept: BTreeSet<u32> = kept.map(|it| it.task).collect();
     let mut tasks = (0..).zip(earlier.run.tasks.iter().zip(&earlier.definition.tasks));
     let (_, (_, spec)) =
         tasks.find(|(at, (task, spec))| task.is_lost(spec) && !kept.contains(at))?;
     let id = &spec.id;
-    Some(format!("the outcome of task {id} is unknown, so this rerun may repeat its work"))
+    let message = format!("the outcome of task {id} is unknown, so this rerun may repeat its work");
+    let help = "if the work is complete, use `quorate mark-success --rerun` instead";
+    Some(warning(Warning::RepeatedLostWork, message, help.to_owned()))
 }
 
 /// Resolves the selected tasks.

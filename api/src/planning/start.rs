@@ -2,12 +2,13 @@
 
 use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
-use quorate_model::command::StartRun;
+use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::{Command, Name, Reply};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::Started;
 
 use super::date_check;
+use super::issue::drop_accepted;
 use super::preview::preview;
 use super::safeguard::Safeguard;
 use crate::server::error::ApiError;
@@ -37,14 +38,30 @@ pub(crate) async fn begin(
         return preview(app, start, warnings);
     }
     let is_replacing = start.as_ref().is_ok_and(|start| start.options.replaces);
+    let source = start.as_ref().ok().and_then(|start| file_of(&write.context, &start.source));
     let done = write.commit(start.map(|start| Command::StartRun(Box::new(start)))).await?;
     let Reply::RunStarted { run, version } = done.reply else {
         return Err(done.unexpected());
     };
     warnings.extend(write.context.app.with_state(|it| date_check::overlaps(it, run, is_replacing)));
+    drop_accepted(&mut warnings, &source.unwrap_or_default());
     let location = HeaderValue::from_str(&format!("/v1/runs/{run}"));
     let location = location.expect("a run ID is a valid header value");
     let view = Started { id: run, workflow, version, warnings };
     let headers = [(header::LOCATION, location)];
     Ok(done.on((StatusCode::CREATED, headers, Body(&view))))
+}
+
+/// Returns the text of the workflow file.
+fn file_of(context: &RequestContext, source: &WorkflowSource) -> Option<String> {
+    match source {
+        WorkflowSource::Stored { name, version } => {
+            let stored =
+                context.app.with_state(|state| state.version_definition(name, *version))?;
+            Some(stored.source.clone())
+        }
+        WorkflowSource::Executed { definition, .. }
+        | WorkflowSource::Inline { definition, .. }
+        | WorkflowSource::Unsaved { definition, .. } => Some(definition.source.clone()),
+    }
 }

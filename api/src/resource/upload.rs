@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use quorate_model::command::{DeleteBundles, PutBundle};
 use quorate_model::format::Since;
-use quorate_model::{BundleId, Command, FormatVersion, State, UnixMs};
+use quorate_model::{BundleId, Command, Feature, State, UnixMs};
 use quorate_wire::bundle::Summary;
 use quorate_wire::error::Code;
 use quorate_wire::time::Span;
@@ -34,15 +34,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const QUEUED_CHUNKS_MAX: usize = 4;
 
 pub(crate) async fn put(id: BundleId, context: RequestContext, body: Body) -> ApiResult {
-    let limit = Limit::of(&context, id);
+    let limit = Limit::of(&context, id).await?;
     if let Err(error) = check_upload(&context, &limit).await {
         // Many clients do not read the response until they have sent everything.
         drop(read_body_with_timeout(body).await);
         return Err(error);
     }
-    let Summary { bytes, files, .. } = store(&context.app, id, body, &limit).await?;
-    // Other uploads may have taken the room meanwhile.
-    Limit::of_quota(&context, id).map_or(Ok(()), |limit| limit.check(bytes))?;
+    let stored = store(&context.app, id, body, &limit).await?;
+    limit.check_stored(&context.app, &stored).await?;
+    let Summary { bytes, files, .. } = stored;
     // The path identifies the content, so the idempotency key need not cover the body.
     let write = WriteRequest::new(context, Bytes::new()).await?;
     let owner = write.context.caller.home();
@@ -59,7 +59,7 @@ async fn check_upload(context: &RequestContext, limit: &Limit) -> Result<(), Api
     let app = &context.app;
     let length = context.header(&header::CONTENT_LENGTH)?.and_then(|text| text.parse::<u64>().ok());
     limit.check(length.unwrap_or(0))?;
-    if app.with_state(State::cluster_version) >= FormatVersion::V2 {
+    if app.with_state(State::cluster_version).has(Feature::ProjectFiles) {
         return Ok(());
     }
     // The state may be behind, and a new cluster gets its version only with its first entry. A
@@ -90,9 +90,10 @@ async fn store(
         }
         received
     };
-    let (received, stored) = tokio::join!(receive, app.backend.put_bundle(id, archive));
+    let (received, stored) =
+        tokio::join!(receive, app.backend.put_bundle_within(id, archive, limit.quota()));
     received?;
-    Ok(stored?)
+    stored?.ok_or_else(|| limit.no_room())
 }
 
 /// Passes the body on until it ends. If the backend gives up, the rest is read and discarded, so

@@ -90,6 +90,8 @@ macro_rules! plain_command {
             | Command::RefreshWait(_)
             | Command::CheckGate(_)
             | Command::RecordSettings(_)
+            | Command::RecordRollback(_)
+            | Command::SetWorkerProfile(_)
             | Command::PutBundle(_)
             | Command::PutSetting(_)
             | Command::RaiseAlert(_)

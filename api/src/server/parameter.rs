@@ -234,5 +234,26 @@ pub const PARAMETERS: &[Parameter] = &[
         "Return only the neighbourhoods of the workflows whose name contains this string.",
     ),
     ("depth", "1..=10", "Size of a neighbourhood, in dependencies, from 1 to 10. Default: 2."),
+    ("/v1/demand?group", "String", "The worker's group, which is its label `group`."),
+    ("/v1/demand?label", "Vec<String>", "A label of the worker, written as `NAME=VALUE`."),
+    ("/v1/demand?slots", "1..=10000", "The worker's slots, from 1 to 10,000. Default: 16."),
+    ("/v1/demand?cpu", "String", "The worker's CPU, such as `4` or `500m`. Default: no limit."),
+    ("/v1/demand?memory", "String", "The worker's memory, such as `8Gi`. Default: no limit."),
+    (
+        "/v1/demand?kinds",
+        "Vec<String>",
+        "The kinds of remote jobs that the worker can run, or `none`. Default: all.",
+    ),
+    (
+        "/v1/demand?remote_slots",
+        "1..=10000",
+        "The worker's remote slots, from 1 to 10,000. Default: 1,000.",
+    ),
+    (
+        "/v1/demand?namespaces",
+        "Vec<String>",
+        "The namespaces for which the worker's credential reserves it.",
+    ),
+    ("/v1/demand?max", "1..=1000", "The most workers to ask for, from 1 to 1,000. Default: 100."),
     ("graph", "bool", "Include the graph layout, with the position of each task."),
 ];

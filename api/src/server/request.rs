@@ -306,6 +306,11 @@ impl FromRequest<Arc<AppState>> for WriteRequest {
 impl WriteRequest {
     /// Waits until no other request with the same idempotency key is in progress.
     pub(crate) async fn new(context: RequestContext, body: Bytes) -> Result<Self, ApiError> {
+        if context.headers.contains_key(IDEMPOTENCY_KEY) && !context.caller.namespace().is_default()
+        {
+            // The stored key depends on when the namespace was created, which may be news here.
+            context.app.backend.catch_up().await?;
+        }
         let key = context.key(&body)?;
         let guard = match &key {
             Some(key) => Some(Arc::new(context.app.inflight.begin(&key.key).await?)),

@@ -35,6 +35,8 @@ macro_rules! internal_command {
             | Command::RefreshWait(_)
             | Command::CheckGate(_)
             | Command::RecordSettings(_)
+            | Command::RecordRollback(_)
+            | Command::SetWorkerProfile(_)
             | Command::MintNodeId(_)
             | Command::WithdrawWorker(_)
             | Command::JudgeClock(_)

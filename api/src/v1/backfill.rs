@@ -29,6 +29,7 @@ use serde_json::{Map, Value};
 use crate::planning::backfill_times::{
     TimeRange, at_most, check_count, parse_dates, parse_times, selectable,
 };
+use crate::planning::issue::drop_accepted;
 use crate::planning::issue::refused;
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
@@ -97,6 +98,12 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
             let mut all = backfill_check::warnings(&write.context, &start.first).await;
             if has_dependents {
                 all.extend(backfill_check::behind_triggers(&write.context, start));
+            }
+            let (name, version) = (&start.first.schedule.workflow, start.first.version);
+            if let Some(definition) =
+                write.context.app.with_state(|state| state.version_definition(name, version))
+            {
+                drop_accepted(&mut all, &definition.source);
             }
             all
         }

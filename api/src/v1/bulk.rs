@@ -15,10 +15,11 @@ use bytes::Bytes;
 use quorate_model::command::{CancelRun, StartRun};
 use quorate_model::format::Since;
 use quorate_model::{
-    ArchivedRun, Command, DurationMs, FormatVersion, IdempotencyKey, Name, Reply, Run, RunId,
-    State, Trigger, UnixMs,
+    ArchivedRun, Command, DurationMs, Feature, IdempotencyKey, Name, Reply, Run, RunId, State,
+    Trigger, UnixMs,
 };
-use quorate_wire::error::Code;
+use quorate_spec::Warning;
+use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::request::{
     Attribution, BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions, CancelOptions,
@@ -28,11 +29,12 @@ use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::planning::date_check;
 use crate::planning::deletion::plan_delete;
+use crate::planning::issue::{drop_accepted, drop_accepted_from_plan};
 use crate::planning::latest::newer_than;
 use crate::planning::rerun::checked_rerun;
 use crate::planning::safeguard::Safeguard;
+use crate::planning::{date_check, repeats};
 use crate::resource::date;
 use crate::resource::listing::{self, FILTER_PARAMETERS, Filter};
 use crate::resource::run::{explain_not_found, grace_period};
@@ -282,11 +284,10 @@ impl Batch {
             let described = found.as_ref().filter(|_| is_dry);
             item.newer_version =
                 described.and_then(|it| newer_than(&self.write.context.app, &it.run));
-            let found = found.as_ref().ok_or_else(|| ApiError::no_such_run(*id));
-            let mut command = found.and_then(|found| self.command(found));
-            if let Ok(Command::StartRun(start)) = &command {
-                command = date_check::check(&self.write.context, start).await.and(command);
-            }
+            let command = match found {
+                Some(found) => self.plan(found, is_dry, &mut item.warnings).await,
+                None => Err(ApiError::no_such_run(*id)),
+            };
             let result = match &outage {
                 Some(failure) => Err(failure.clone()),
                 None if is_dry => self.preview(command).await.map(|()| false),
@@ -350,10 +351,39 @@ impl Batch {
         let is_short = code == Code::NothingFailed;
         item.detail = Some(if is_short { "no failed tasks".to_owned() } else { detail });
         item.retryable = code.is_retryable();
+        item.warnings.clear();
+    }
+
+    /// Builds and checks the command for one run. Keeps the `warnings` about its earlier results.
+    async fn plan(
+        &self,
+        found: &ArchivedRun,
+        is_dry: bool,
+        warnings: &mut Vec<ValidationIssue>,
+    ) -> Result<Command, ApiError> {
+        use Warning::{AddedVariable, OutdatedResult, RepeatedLostWork};
+        let command = self.command(found, warnings)?;
+        if let Command::StartRun(start) = &command {
+            warnings.extend(date_check::check(&self.write.context, start).await?);
+        }
+        if matches!(self.action, Action::Retry(BulkRetryOptions { keep_results: true, .. })) {
+            repeats::check_none(warnings)?;
+        }
+        warnings.retain(|it| {
+            it.repeats_success()
+                || matches!(it.warning(), Some(AddedVariable | OutdatedResult | RepeatedLostWork))
+        });
+        let filter = if is_dry { drop_accepted_from_plan } else { drop_accepted };
+        filter(warnings, &found.definition.source);
+        Ok(command)
     }
 
     /// Builds the command for one run, or says why there is none.
-    fn command(&self, found: &ArchivedRun) -> Result<Command, ApiError> {
+    fn command(
+        &self,
+        found: &ArchivedRun,
+        warnings: &mut Vec<ValidationIssue>,
+    ) -> Result<Command, ApiError> {
         let (run, has_ended) = (found.id, found.run.has_ended());
         match &self.action {
             Action::Cancel(..) if has_ended => {
@@ -362,7 +392,7 @@ impl Batch {
             Action::Retry(_) | Action::Delete if !has_ended => {
                 Err(ApiError::new(Code::RunGoesOn, "not finished"))
             }
-            Action::Retry(options) => self.rerun(found, options),
+            Action::Retry(options) => self.rerun(found, options, warnings),
             Action::Cancel(attribution, grace) => {
                 let Attribution { by, reason } = attribution.clone();
                 Ok(Command::CancelRun(CancelRun { run, reason, by, grace: *grace }))
@@ -371,7 +401,12 @@ impl Batch {
         }
     }
 
-    fn rerun(&self, found: &ArchivedRun, options: &BulkRetryOptions) -> Result<Command, ApiError> {
+    fn rerun(
+        &self,
+        found: &ArchivedRun,
+        options: &BulkRetryOptions,
+        warnings: &mut Vec<ValidationIssue>,
+    ) -> Result<Command, ApiError> {
         if let Some(rerun) = self.reruns.get(&found.id) {
             return Err(ApiError::new(Code::AlreadyRerun, format!("already rerun as {rerun}")));
         }
@@ -386,13 +421,15 @@ impl Batch {
             let detail = format!("part of run {parent}, which is in this request too");
             return Err(ApiError::new(Code::AlreadyRerun, detail));
         }
-        let BulkRetryOptions { scope, version, by, reason, .. } = options.clone();
+        let BulkRetryOptions { scope, version, keep_results, by, reason, .. } = options.clone();
         let (body, context) =
             (RetryRunRequest { scope, ..RetryRunRequest::default() }, &self.write.context);
-        let (start, _) = checked_rerun(context, body, version, Attribution { by, reason }, found)?;
+        let (choice, words) = ((version, keep_results), Attribution { by, reason });
+        let (start, remarks) = checked_rerun(context, body, choice, words, found)?;
+        *warnings = remarks;
         Safeguard::of(context).check_scripts(&start.source)?;
         let version = context.app.with_state(State::cluster_version);
-        let must_queue = Since(version >= FormatVersion::V3);
+        let must_queue = Since(version.has(Feature::QueuedReruns));
         Ok(Command::StartRun(Box::new(StartRun { must_queue, ..start })))
     }
 

@@ -43,12 +43,14 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
         view.tasks_queued = state.ready_count();
         view.workers_live = state.workers().values().filter(|worker| worker.is_live()).count();
         view.retention_waits_until = state.retention_waits_until().map(Time);
+        view.rollback = state.rollback().map(ToString::to_string);
         view.state_hash = with_hash.then(|| format!("{:016x}", State::hash(state)));
     });
     let measured = context.app.backend.measurements();
     view.log_ahead_ms = measured.log_ahead().map(|ahead| ahead.0);
     view.members.iter_mut().for_each(|it| it.measured = measured.members.get(&it.id).copied());
     view.history_damage = context.app.backend.history_damage();
+    view.cut_off = context.app.backend.is_cut_off();
     view.object_store_problem = context.app.backend.object_store_problem();
     let key_ids = context.app.backend.key_ids();
     view.secret_key_ids = key_ids.map(|ids| ids.iter().map(ToString::to_string).collect());

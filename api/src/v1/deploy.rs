@@ -11,9 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_model::command::{PutWorkflow, SetBundle};
 use quorate_model::format::Since;
 use quorate_model::workflow::{Definition, GitCommit};
-use quorate_model::{
-    Command, FormatVersion, IdempotencyKey, Name, Rejection, Reply, State, VersionTag,
-};
+use quorate_model::{Command, Feature, IdempotencyKey, Name, Rejection, Reply, State, VersionTag};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
@@ -207,7 +205,8 @@ fn compile(
     }
     let commit = change.commit.as_deref().map(str::parse::<GitCommit>).transpose();
     let commit = commit.map_err(|advice| invalid("workflows", advice))?;
-    let commit = commit.filter(|_| app.with_state(State::cluster_version) >= FormatVersion::V3);
+    let commit =
+        commit.filter(|_| app.with_state(State::cluster_version).has(Feature::VersionCommits));
     Ok(Compiled { document, latest, commit })
 }
 
@@ -236,7 +235,9 @@ async fn check(write: &WriteRequest, compiled: Compiled) -> Result<Checked, ApiE
     let command = match bundle {
         // Only a committed command has a result that an idempotency key can replay.
         _ if is_kept && keeps_commit && bundle == stored_bundle && write.key.is_none() => None,
-        Some(bundle) if is_kept && app.with_state(State::cluster_version) >= FormatVersion::V3 => {
+        Some(bundle)
+            if is_kept && app.with_state(State::cluster_version).has(Feature::CompactVersions) =>
+        {
             Some(Command::SetBundle(SetBundle { name: name.clone(), expected, bundle, commit }))
         }
         Some(_) | None => Some(whole),

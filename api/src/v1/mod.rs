@@ -15,6 +15,7 @@ mod connection;
 mod date;
 mod date_import;
 mod decision;
+mod demand;
 mod dependency;
 mod deploy;
 mod event;
@@ -622,7 +623,7 @@ routes! {
     "/v1/workers" Workers:
         /// List workers
         ///
-        /// Workers that are gone stay listed until they are removed.
+        /// Workers that are gone stay listed until they are removed, unless they are ephemeral.
         list_workers: get VIEWER [Shared] worker::list => 200 Page<WorkerView>;
     "/v1/workers/{worker}" Workers:
         /// Get a worker and the runs that it is executing
@@ -639,6 +640,11 @@ routes! {
     "/v1/workers/{worker}/eligible" Workers:
         /// Make a drained worker eligible for tasks again
         eligible_worker: post OPERATOR worker::eligible(Actor) => 200 WorkerAccepted;
+    "/v1/demand" Workers:
+        /// Count the ephemeral workers that the cluster can use
+        ///
+        /// The parameters describe one worker. Without a quorum, the answer is 503 and never zero.
+        get_demand: get VIEWER [Shared] demand::get => 200 DemandView;
     "/v1/worker-credentials" Cluster:
         /// List worker credentials
         list_worker_credentials: get ADMIN worker_credential::list
@@ -901,7 +907,7 @@ mod tests {
             let wanted = match rule.path.split('/').nth(2).unwrap_or_default() {
                 resource if owned.split(' ').any(|it| it == resource) => Owner::Namespace,
                 "auth" | "sessions" | "users" => Owner::Account,
-                "workers" => Owner::Workers,
+                "workers" | "demand" => Owner::Workers,
                 "namespaces" => Owner::Directory,
                 _ => Owner::Cluster,
             };

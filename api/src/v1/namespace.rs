@@ -80,7 +80,7 @@ fn find(context: &RequestContext, name: &Namespace) -> Result<NamespaceView, Api
 pub(super) async fn get(Path(name): Path<Namespace>, context: RequestContext) -> ApiResult {
     let index = context.refresh_list(context.query(&READ_PARAMETERS)?, Topic::All).await?;
     let mut view = find(&context, &name)?;
-    view.project_bytes = context.app.with_state(|state| state.project_bytes().get(&name).copied());
+    view.project_bytes = Some(context.app.backend.project_bytes(&name, None).await?);
     // An author can use these grants, whatever its own workflow patterns are.
     if view.role >= Role::Author || !context.caller.is_read_limited_in(name.as_str()) {
         view.received_grants = Some(context.app.with_state(|state| {

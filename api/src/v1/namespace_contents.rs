@@ -68,13 +68,13 @@ pub(super) async fn gc(Path(name): Path<Namespace>, write: WriteRequest) -> ApiR
     let older_than = older_than.as_deref().unwrap_or(OLDER_THAN).parse();
     let Span(older_than) = older_than.map_err(|error| invalid("older_than", error))?;
     let app = &write.context.app;
-    let stored = || app.with_state(|state| state.project_bytes().get(&name).copied().unwrap_or(0));
+    let stored = || app.backend.project_bytes(&name, None);
     app.backend.catch_up().await?;
     let (before, change) =
-        (stored(), NamespaceChange::Collect(CollectFiles { older_than, old_versions }));
+        (stored().await?, NamespaceChange::Collect(CollectFiles { older_than, old_versions }));
     let command = Command::ChangeNamespace(ChangeNamespace { name: name.clone(), change });
     let done = write.commit(Ok(command)).await?;
     let collection = app.with_state(|state| *state.namespace(name.as_str())?.collection);
     let index = collection.map_or(0, |collection| collection.index.0);
-    Ok(done.on(Json(GcView { project_bytes: before.saturating_sub(stored()), index })))
+    Ok(done.on(Json(GcView { project_bytes: before.saturating_sub(stored().await?), index })))
 }

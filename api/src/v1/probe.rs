@@ -35,6 +35,12 @@ pub(super) async fn ready(context: RequestContext) -> ApiResult {
     if cluster.leader.is_none() || !cluster.quorate {
         return not_ready("this node has no leader with a quorum".to_owned());
     }
+    if context.app.backend.is_cut_off() {
+        return not_ready("this node cannot connect to the leader".to_owned());
+    }
+    if cluster.storage.state == "stalled" {
+        return not_ready("this node's disk is stalled".to_owned());
+    }
     let lag = cluster.committed_index.saturating_sub(cluster.applied_index);
     if lag > LAG_MAX {
         return not_ready(format!("this node is {lag} log entries behind"));

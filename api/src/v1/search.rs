@@ -76,7 +76,7 @@ fn named(state: &State, caller: &Caller, wanted: &str) -> Vec<HitView> {
         }
     }
     for (&WorkerId(id), worker) in state.workers() {
-        if suits(worker.name.as_str()) {
+        if !worker.has_departed() && suits(worker.name.as_str()) {
             hits.push(hit(SearchKind::Worker, &id, worker.name.to_string(), "workers"));
         }
     }

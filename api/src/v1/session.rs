@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
 use quorate_model::{
-    AccountError, Command, FormatVersion, LoginSession, Rejection, SessionId, State, TokenDigest,
+    AccountError, Command, Feature, LoginSession, Rejection, SessionId, State, TokenDigest,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -70,7 +70,7 @@ async fn authenticate(
             let members = app.with_state(members);
             let (name, mut grant) =
                 provider.redeem_with_members(&code, &verifier, &members).await?;
-            if app.with_state(State::cluster_version) < FormatVersion::V3 {
+            if !app.with_state(State::cluster_version).has(Feature::Namespaces) {
                 grant.readable = read_limit(&grant);
             }
             attempt.succeeded();

@@ -8,7 +8,7 @@ use quorate_model::format::Since;
 use quorate_model::plan::{self, Dates};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    Attribution, FormatVersion, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger, UnixMs,
+    Attribution, Feature, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger, UnixMs,
 };
 use quorate_wire::error::Code;
 use quorate_wire::request::{
@@ -196,7 +196,7 @@ async fn plan_run(
         return Err(invalid("replace", why));
     }
     let mut options = Since(date_check::options(options.replace, options.ignore_upstream));
-    options.0.is_dated = has_date && app.backend.cluster_version() >= FormatVersion::V4;
+    options.0.is_dated = has_date && app.backend.cluster_version().has(Feature::DateGate);
     let about =
         StartRun { options, note: Attribution { by, reason: note }, ..StartRun::new(run, source) };
     let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
@@ -226,7 +226,7 @@ async fn trigger_at(
 ) -> Result<Trigger, ApiError> {
     let calendars =
         app.with_state(|state| state.calendars_for(&definition.namespace, &definition.schedules));
-    if app.backend.cluster_version() < FormatVersion::V3
+    if !app.backend.cluster_version().has(Feature::CompleteDates)
         || (definition.schedules.is_empty() && definition.triggers.is_empty())
     {
         return Ok(Trigger::Manual);

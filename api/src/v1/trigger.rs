@@ -9,7 +9,7 @@ use quorate_model::command::RefuseEvent;
 use quorate_model::plan::{ResolvedTrigger, check_secret};
 use quorate_model::workflow::EventSource;
 use quorate_model::{Command, Name, RunId, SettingKind};
-use quorate_spec::{Diagnostic, Event, Severity, run_of_event};
+use quorate_spec::{Diagnostic, Event, run_of_event};
 use quorate_wire::encoding::{base64, hex};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
@@ -82,9 +82,8 @@ pub(super) async fn fire(
         about["body"] = body;
         found.accepts(&about).map_err(|error| error.to_string())
     });
-    let is_accepted = is_accepted.map_err(|reason| {
-        vec![Diagnostic::new(Severity::Error, quorate_spec::Code::BadValue, reason)]
-    });
+    let is_accepted =
+        is_accepted.map_err(|reason| vec![Diagnostic::error(quorate_spec::Code::BadValue, reason)]);
     if matches!(is_accepted, Ok(false)) {
         return ignored("the trigger's `when` condition is false");
     }

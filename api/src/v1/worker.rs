@@ -24,12 +24,14 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let after = after.map_or(Bound::Unbounded, |id| Bound::Excluded(WorkerId(id)));
     let index = context.refresh_list(query, Topic::Workers).await?;
     let mut page = context.app.with_state(|state| {
-        let mut rest = state.workers().range((after, Bound::Unbounded));
+        let rest = state.workers().range((after, Bound::Unbounded));
+        let mut rest = rest.filter(|(_, worker)| !worker.has_departed());
         let items = rest.by_ref().take(limit).map(|(&id, worker)| WorkerView::brief(id, worker));
         let items: Vec<_> = items.map(|view| view.with_reservation(state)).collect();
         let last = items.last().filter(|_| rest.next().is_some());
         let end = last.map(|last| last.id.0.to_be_bytes());
-        let total = query.total(|| state.workers().len())?;
+        let total =
+            query.total(|| state.workers().values().filter(|it| !it.has_departed()).count())?;
         let page = query.page(items, end.as_ref().map(|end| &end[..]));
         Ok::<_, ApiError>(Page { total, ..page })
     })?;

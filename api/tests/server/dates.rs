@@ -139,6 +139,7 @@ async fn sorted_pages_miss_no_run_that_finishes_or_is_archived_in_between() {
 
 #[tokio::test]
 async fn scan_limits_give_a_page_token_or_an_error() {
+    crate::site::allow_heavy_requests();
     let site = Site::new();
     let wanted = start(&site, ONE, "2026-03-01", "a").await;
     finish(&site, wanted, 1);

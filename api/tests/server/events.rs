@@ -173,6 +173,7 @@ async fn open_streams_are_limited() {
 
 #[tokio::test]
 async fn blocking_queries_are_limited() {
+    crate::site::allow_heavy_requests();
     let site = Site::new();
     let run = site.start(ONE).await;
     let path = format!("/v1/runs/{run}/wait");

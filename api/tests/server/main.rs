@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod accepted;
 mod access;
 mod amend;
 mod bare;
@@ -43,6 +44,7 @@ mod proxy;
 mod reasons;
 mod refusals;
 mod repair;
+mod repeats;
 mod retry_page;
 mod runs;
 mod safeguards;

@@ -36,17 +36,17 @@ async fn set_variable(site: &Site, value: &str) {
 fn decide(leader: &Leader<'_>) {
     while let Some(mut command) = leader.read(|it| plan::decisions(it, &BTreeSet::new())).pop() {
         if let Command::StartChild(start) = &mut command
-            && let Some(begun) = leader.read(|state| plan::partial_run(state, start))
+            && let Some(begun) = leader.read(|state| plan::Resumption::find(state, start))
         {
-            let earlier = leader.run(begun.run).unwrap();
-            start.work = plan::reuse_results(start.work.clone(), begun, &earlier);
+            let earlier = leader.run(begun.run()).unwrap();
+            start.work = begun.apply(start.work.clone(), &earlier);
         }
         leader.0.commit(command);
     }
 }
 
 /// Records the settings that the ready tasks receive, as the leader does when it assigns them.
-fn record_settings(site: &Site) {
+pub(crate) fn record_settings(site: &Site) {
     let (leader, workers) = (Leader(&site.bare), BTreeSet::from([site.bare.worker().0]));
     decide(&leader);
     let draft = leader.read(|state| plan::Draft::new(state, &workers));
@@ -58,7 +58,7 @@ fn record_settings(site: &Site) {
 }
 
 /// Executes all tasks that can start, and returns their ids.
-fn work(site: &Site, failing: &str) -> Vec<String> {
+pub(crate) fn work(site: &Site, failing: &str) -> Vec<String> {
     let (leader, worker) = (Leader(&site.bare), site.bare.worker());
     let executed = std::iter::from_fn(|| {
         decide(&leader);
@@ -87,7 +87,7 @@ fn between<'a>(page: &'a str, start: &str, end: &str) -> &'a str {
     page.split_once(start).unwrap_or_else(|| panic!("{page}")).1.split_once(end).unwrap().0
 }
 
-fn confirmation(page: &str) -> String {
+pub(crate) fn confirmation(page: &str) -> String {
     format!("digest={}", between(page, "name=\"digest\" value=\"", "\""))
 }
 

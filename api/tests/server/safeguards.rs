@@ -374,7 +374,7 @@ async fn script_variable_is_protected_if_the_author_gave_it_a_url() {
         let env = format!("{{API: '{value}', ID: '${{{{ vars.id }}}}'}}");
         let source = format!("{head}\ntasks: [{{id: a, secrets: [TOKEN], env: {env}, run: x}}]");
         let stored = office.store("w", &source).await.is(200).to_string();
-        assert!(name == "shared" || stored.contains("decides where a secret is sent"), "{stored}");
+        assert_eq!(stored.contains("guarded-input"), value.contains("params."), "{stored}");
         let other = json!({"vars": {name: "https://b.example"}});
         refused(&office.submit(other).await, &format!("may not set vars.{name}"));
         office.submit(json!({"vars": {"id": "b"}, "dry_run": true})).await.is(200);

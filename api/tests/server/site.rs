@@ -1,5 +1,6 @@
 //! Test harness: calls the router in-process, over an in-memory backend.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,16 @@ use crate::openapi;
 
 /// Timeout for every test step that does not wait on purpose.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
+
+thread_local! {
+    /// How long a request of this thread's test may take.
+    static ANSWER_MAX: Cell<Duration> = const { Cell::new(SOON) };
+}
+
+/// Gives time to the requests of a test that needs seconds of CPU even on an idle machine.
+pub(crate) fn allow_heavy_requests() {
+    ANSWER_MAX.set(SOON * 10);
+}
 
 /// Two sequential tasks. The run's output comes from the second.
 pub(crate) const CHAIN: &str = "\
@@ -128,8 +139,8 @@ impl Site {
             request = request.header(*name, *value);
         }
         let request = request.body(body.into()).unwrap();
-        let response = tokio::time::timeout(SOON, self.router.clone().oneshot(request)).await;
-        response.unwrap().unwrap()
+        let response = self.router.clone().oneshot(request);
+        tokio::time::timeout(ANSWER_MAX.get(), response).await.unwrap().unwrap()
     }
 
     pub(crate) async fn get(&self, path: &str) -> Answer {

@@ -60,8 +60,8 @@ pub struct ConsistencyCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Storage {
-    /// `ok`, `low` (new work is refused), `full` (writes are refused), or `failed` (the
-    /// node stops).
+    /// `ok`, `low` (new work is refused), `full` (writes are refused), `stalled` (a write has
+    /// been pending for 5 s), or `failed` (the node stops).
     pub state: String,
     /// The size of the file system that is available to the node, in bytes.
     pub bytes_total: u64,

@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use quorate_model::RunId;
-use quorate_spec::Diagnostic;
+use quorate_spec::{Diagnostic, Warning};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
@@ -179,7 +179,10 @@ pub struct ValidationIssue {
     /// Machine-readable code.
     #[serde(default)]
     pub code: String,
-    /// `error` or `warning`.
+    /// Name of a warning or a note, as `accept_warnings` takes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// `error`, `warning` or `note`.
     #[serde(default)]
     pub severity: String,
     /// Human-readable description of the problem.
@@ -209,6 +212,26 @@ impl ValidationIssue {
     #[doc(hidden)]
     pub const WOULD_NOT_START: &str = "would_not_start";
 
+    /// Creates a warning or a note that has no position.
+    #[must_use]
+    pub fn remark(name: Warning, message: impl Into<String>) -> Self {
+        let (severity, name) = (name.severity().to_string(), Some(name.to_string()));
+        Self { severity, name, message: message.into(), ..Self::default() }
+    }
+
+    /// Whether the warning says that a rerun repeats work that has succeeded.
+    #[must_use]
+    pub fn repeats_success(&self) -> bool {
+        use Warning::{CompletedSince, RepeatedSuccess, SupersededResults};
+        matches!(self.warning(), Some(RepeatedSuccess | CompletedSince | SupersededResults))
+    }
+
+    /// The row of the catalog, unless this is an error or its name is unknown to this release.
+    #[must_use]
+    pub fn warning(&self) -> Option<Warning> {
+        Warning::named(self.name.as_deref()?)
+    }
+
     /// Creates an error located at a JSON pointer.
     #[must_use]
     pub fn at(pointer: impl Into<String>, message: impl Into<String>) -> Self {
@@ -223,10 +246,11 @@ impl ValidationIssue {
 
 impl From<Diagnostic> for ValidationIssue {
     fn from(found: Diagnostic) -> Self {
-        let Diagnostic { severity, code, message, span, pointer, labels: _, help } = found;
+        let Diagnostic { severity, code, name, message, span, pointer, labels: _, help } = found;
         let code = serde_json::to_value(code).ok();
         Self {
             code: code.and_then(|code| Some(code.as_str()?.to_owned())).unwrap_or_default(),
+            name: name.map(|name| name.to_string()),
             severity: severity.to_string(),
             message,
             pointer: Some(pointer),

@@ -20,7 +20,7 @@ existingSecret: ""
 server:
   # The number of voters: 1, 3, 5 or 7.
   replicas: 3
-  # Run tasks in the server pods.
+  # Run tasks in the server pods. A task that runs out of memory can then kill a voter.
   runTasks: true
   # How long a stopping pod waits for its running tasks.
   drainSeconds: 300
@@ -59,7 +59,23 @@ workers:
   labels: {}
   # More flags for `quorate worker`, such as ["--slots=4"].
   extraArgs: []
-  # Without a volume, a replaced pod loses its caches and the logs that it has not copied yet.
+  # Ephemeral workers, which KEDA starts on demand. They share the other values of `workers`, except
+  # `replicas` and `persistence`. See docs/operate/autoscaling.md.
+  autoscaling:
+    enabled: false
+    max: 20
+    idleTimeout: 5m
+    # The size of one worker. Set it here and not in extraArgs, because the demand depends on it.
+    slots: 8
+    cpu: ""
+    memory: ""
+    # The remote jobs that the image can run. Default: hooks, and kubernetes if jobs.namespaces is set.
+    kinds: []
+    # The Quorate namespaces for which the workers' credential reserves them, if any.
+    namespaces: []
+    # A Secret with a viewer's token under the key `token`. Default: FULLNAME-demand.
+    tokenSecret: ""
+  # Without a volume, a replaced pod loses its caches. If it is killed, it also loses recent logs.
   persistence:
     enabled: false
     size: 10Gi

@@ -15,6 +15,8 @@ use crate::typing::reading::stated;
 pub(crate) const OUTCOME: &str = "@outcome";
 pub(crate) const ZONE: &str = "@zone";
 pub(crate) const MARKS_VALUES: &str = "@marks_values";
+const LOOP: &str = "@loop";
+const DECLARATIONS: &str = "@declarations";
 
 /// Longer keys are not cached if they have no value: a template can make up any number of them.
 const MISSING_KEY_BYTES_MAX: usize = 256;
@@ -140,6 +142,32 @@ impl Context {
     /// Sets a name to a value.
     pub fn set(&mut self, name: impl Into<Cow<'static, str>>, value: &Value) {
         self.insert(name, Item::from(Serde(value)));
+    }
+
+    /// Sets the item of the `for_each` task with this id.
+    #[doc(hidden)]
+    pub fn set_loop_item(&mut self, name: &str, value: &Value, task: &str) {
+        self.set(name.to_owned(), value);
+        self.insert(LOOP, Item::from(vec![Item::from(name), Item::from(task)]));
+    }
+
+    /// Sets the lookup that has the keys `env.NAME` and `items.TASK` if the workflow file alone
+    /// determines those values. Their strings are then text, like those of a parameter.
+    #[doc(hidden)]
+    pub fn set_declarations(&mut self, declared: Arc<dyn Lookup>) {
+        self.set_lookup(DECLARATIONS, declared);
+    }
+
+    /// Whether a name is a declared loop item, or is `env` with a declared variable as its `field`.
+    pub(crate) fn is_declared(&self, name: &str, field: Option<&str>) -> bool {
+        let of_loop = |at| self.names.0.get(LOOP)?.get_item_by_index(at).ok();
+        let key = match (of_loop(0).zip(of_loop(1)), field) {
+            (Some((item, task)), _) if item.as_str() == Some(name) => format!("items.{task}"),
+            (_, Some(field)) if name == "env" => format!("env.{field}"),
+            _ => return false,
+        };
+        let declared = self.names.0.get(DECLARATIONS);
+        declared.is_some_and(|all| all.get_attr(&key).is_ok_and(|it| !it.is_undefined()))
     }
 
     /// Sets a name to a value without copying it.

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
 use crate::sandbox::source::{self, Form, Refusal};
-use crate::typing::instructions::{quote_literals, typed};
+use crate::typing::instructions::quote_literals;
 use crate::{Context, ExpressionError, Piece, filter, pieces, sandbox, typing, words};
 
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
@@ -35,7 +35,7 @@ const STATEMENTS: [&str; 9] =
     ["if", "for", "set", "with", "filter", "macro", "call", "raw", "autoescape"];
 
 /// Shared, because building an engine costs more than rendering most templates.
-static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(engine);
+pub(crate) static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(engine);
 
 /// A template that failed to parse.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +80,8 @@ fn has_statement(text: &str) -> bool {
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if is_template(text) {
         let source = rewritten(text, Form::Template(&ENGINE), quote_literals)?;
-        let rendered = sandbox::render(&ENGINE, &source, Some(typed), context.item());
+        let rendered =
+            typing::run(context, |pass| sandbox::render(&ENGINE, &source, pass, context.item()));
         rendered.map_err(|error| failed(&error, context, || names(text)))?
     } else {
         text.to_owned()
@@ -225,7 +226,8 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
     let names = || references_of_condition(expression).unwrap_or_default();
     let source = rewritten(expression, Form::Expression, quote_literals)?;
     let failed = |error: &Error| failed(error, context, names);
-    let value = sandbox::evaluate(&ENGINE, &source, Some(typed), context.item());
+    let value =
+        typing::run(context, |pass| sandbox::evaluate(&ENGINE, &source, pass, context.item()));
     let value = value.map_err(|error| failed(&error))?;
     if value.is_undefined() {
         return Err(failed(&Error::from(ErrorKind::UndefinedError)));
@@ -234,7 +236,7 @@ fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError
 }
 
 /// Prepares a source for the engine. A panic in the rewrite would leave its task waiting forever.
-fn rewritten<'s>(
+pub(crate) fn rewritten<'s>(
     text: &'s str,
     form: Form<'_>,
     rewrite: fn(&'s str, Form<'_>) -> Cow<'s, str>,
@@ -273,7 +275,7 @@ fn syntax(error: &Error) -> SyntaxError {
     SyntaxError { reason: describe(error), line: error.line().unwrap_or(1) }
 }
 
-fn describe(error: &Error) -> String {
+pub(crate) fn describe(error: &Error) -> String {
     if error.kind() == ErrorKind::OutOfFuel {
         return format!("template exceeds the limit of {FUEL} steps; move the work into a script");
     }

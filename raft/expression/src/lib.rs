@@ -22,6 +22,7 @@
 //! Never call it while applying the log, because results may differ between releases of the engine
 //! or the time zone database. Evaluate before proposing, and store the result in the command.
 
+mod change;
 mod context;
 mod cron;
 mod cron_words;
@@ -35,6 +36,7 @@ mod engine;
 mod explain;
 mod filter;
 mod format_review;
+mod inputs;
 mod json;
 mod limits;
 mod sandbox;
@@ -46,6 +48,8 @@ mod url;
 mod window;
 pub mod words;
 
+#[doc(hidden)]
+pub use change::Change;
 pub use context::{Context, Lookup, Outcome, RunFacts, SharedValue};
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use days::{DaySet, DaysError, WorkingDays};
@@ -58,6 +62,8 @@ pub use filter::FILTERS;
 pub use format_review::check_format;
 #[doc(hidden)]
 pub use format_review::{FormatMistake, claims_utc, review_format};
+#[doc(hidden)]
+pub use inputs::inputs;
 pub use json::{loses_digits, parse_json, quote_numbers};
 pub use limits::{
     EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, ITEM_VISITS_MAX, RENDERED_BYTES_MAX,

@@ -11,12 +11,16 @@
 //! silently. Outside any scope the format is 1. JSON omits a new field unless it is set, which
 //! keeps the id of every existing definition. `docs/internals/formats.md` has the recipe.
 
+mod feature;
+
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::{fmt, io};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+pub use self::feature::Feature;
 
 /// The name of the variable that holds the cluster version where it is, for as long as it exists.
 ///
@@ -52,6 +56,12 @@ impl FormatVersion {
     #[must_use]
     pub fn is_supported(self) -> bool {
         (Self::V1..=Self::LATEST).contains(&self)
+    }
+
+    /// Whether a cluster or a peer with this format has the feature.
+    #[must_use]
+    pub fn has(self, feature: Feature) -> bool {
+        self >= feature.format()
     }
 
     /// This format and every newer one that this build supports, oldest first.

@@ -49,7 +49,7 @@ pub use types::work::measure as measure_work;
 
 pub use apply::command::Command;
 pub use apply::entry::{Applied, Entry, Request};
-pub use format::FormatVersion;
+pub use format::{Feature, FormatVersion};
 pub use state::State;
 pub use state::blocker::BlockedReason;
 pub use state::concurrency::QueueBlockers;
@@ -83,7 +83,7 @@ pub use types::backfill::{
 };
 pub use types::bundle::{BUNDLES_MAX, Bundle, BundleId, BundleIdError};
 pub use types::calendar::{Calendar, Shift, calendar};
-pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt};
+pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt, RESTORED_CHECKPOINT};
 pub use types::checksum::{AttemptFiles, Checksum};
 pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, OnceOnly, Parent};
 pub use types::concurrency::{ConcurrencyTicket, DateOptions, Preemption, QUEUED_RUNS_MAX};
@@ -123,6 +123,7 @@ pub use types::rejection::Rejection;
 pub use types::repair::{KeptTasks, RepairDate, RepairMode, RepairStep, RunValues};
 pub use types::reply::{Answer, Reply};
 pub use types::reuse::{Origin, ReusedTask, ReusedTasks};
+pub use types::rollback::Rollback;
 pub use types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop, Trigger, UNSAVED_VERSION};
 pub use types::run_summary::{RunOutline, RunSummary};
 pub use types::schedule::{
@@ -149,7 +150,8 @@ pub use types::wait::{
     DEPENDENCY_WINDOWS_MAX, DependencyWindow, Lookup, ObservedRun, Progress, WaitState,
 };
 pub use types::worker::{
-    Containment, Drain, LeaseEnd, Quarantine, Registration, Worker, WorkerStatus,
+    Containment, Drain, LeaseEnd, Quarantine, Registration, SLOTS_MAX, Worker, WorkerProfile,
+    WorkerStatus,
 };
 pub use types::worker_credential::{
     CredentialId, CredentialVerifier, WORKER_CREDENTIALS_MAX, WorkerCredential,

@@ -139,13 +139,14 @@ impl Inner {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Whether this node can be a candidate: it is a voter, and has disk space.
+    /// Whether this node can be a candidate: it is a voter, and can write to its disk.
     pub(crate) fn may_stand(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
         memberships.iter().any(|stored| stored.voter_ids().any(|voter| voter == self.id))
             && self.raft.runtime_config().is_elect_enabled()
+            && self.storage.stalled_for().is_none()
     }
 
     /// Answers a pre-vote, which changes nothing.

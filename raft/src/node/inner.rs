@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::codec::Endpoint;
 use crate::node::election::Contact;
+use crate::node::fitness::Probed;
 use crate::node::forward::Forwarder;
 use crate::node::leadership::Leadership;
 use crate::node::proposals::Proposals;
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
     pub(crate) forwarder: Forwarder,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) probed: Arc<Probed>,
     pub(crate) agreement: Mutex<ConsistencyCheck>,
     /// The ids of learners added for nodes that have not started yet, by address. Kept only in
     /// memory, so that each id is given to at most one node.
@@ -99,6 +101,7 @@ impl Inner {
             delays,
             leadership: watch::Sender::default(),
             contact,
+            probed: Arc::default(),
             agreement: Mutex::default(),
             announced: Mutex::default(),
             is_stepping_down: AtomicBool::new(false),

@@ -20,6 +20,7 @@
 
 mod bundles;
 mod election;
+mod fitness;
 pub(crate) mod formation;
 pub(crate) mod forward;
 mod inner;

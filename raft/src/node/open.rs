@@ -17,9 +17,10 @@ use crate::error::OpenError;
 use crate::node::formation::record::begin_log;
 use crate::node::leadership::watch_leadership;
 use crate::node::proposals::run_batcher;
-use crate::node::tasks::address::announce_address;
+use crate::node::tasks::address::{announce_address, keep_addresses};
 use crate::node::tasks::disk_full::watch_disk_space;
 use crate::node::tasks::divergence::watch_divergence;
+use crate::node::tasks::handover::hand_over_when_unfit;
 use crate::node::tasks::history_repair::repair_history;
 use crate::node::tasks::maintenance::maintain;
 use crate::node::tasks::probe::probe_peers;
@@ -32,6 +33,7 @@ use crate::replica::Raft;
 use crate::replica::digests::Digests;
 use crate::replica::state_machine::{Replica, StateMachine};
 use crate::store::bundles::BundleStore;
+use crate::store::founding::Founding;
 use crate::store::identity::{Identity, IdentityError};
 use crate::store::log_store::LogStore;
 use crate::store::peers::Peers;
@@ -112,7 +114,16 @@ fn open_identity(dir: &Path, start: Start) -> Result<Identity, OpenError> {
 ///
 /// Fails if another process has the directory open, or if its contents cannot be trusted.
 pub fn existing_identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
-    Identity::open(dir).map_err(|error| identity_error(&error))
+    let opened = Identity::open(dir);
+    if !matches!(opened, Err(IdentityError::Locked { .. }))
+        && let Some(founding) = Founding::read(dir)?
+    {
+        if !matches!(&opened, Ok(Some(identity)) if identity.cluster() == founding.cluster) {
+            return Err(OpenError::Refused(founding.refusal(dir)));
+        }
+        Founding::remove(dir)?;
+    }
+    opened.map_err(|error| identity_error(&error))
 }
 
 /// Whether `dir` holds a node, which must then be opened with [`Start::Resume`].
@@ -178,6 +189,7 @@ async fn bootstrap_cluster(raft: &Raft, address: &str) -> Result<(), OpenError> 
 fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     let raft = || inner.raft.clone();
     let replica = Arc::clone(&inner.replica);
+    inner.spawn(keep_addresses(Arc::downgrade(inner), &options.dir));
     inner.spawn(run_batcher(
         Arc::clone(&inner.proposals),
         raft(),
@@ -190,6 +202,7 @@ fn start_tasks(inner: &Arc<Inner>, options: &Options) {
     inner.spawn(watch_disk_space(Arc::downgrade(inner)));
     inner.spawn(watch_divergence(Arc::downgrade(inner)));
     inner.spawn(probe_peers(Arc::downgrade(inner)));
+    inner.spawn(hand_over_when_unfit(Arc::downgrade(inner)));
     inner.spawn(announce_address(Arc::downgrade(inner), options.advertise_address.clone()));
     let (after_bytes, look_back) = (options.snapshot_after_bytes, options.snapshot_after_entries);
     inner.spawn(maintain(Arc::downgrade(inner), after_bytes, look_back));

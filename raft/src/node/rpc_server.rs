@@ -95,7 +95,7 @@ where
     let mut session = PeerSession {
         inner: Arc::clone(inner),
         frames,
-        is_greeted: false,
+        greeted: None,
         appends: None,
         incoming: None,
     };
@@ -111,8 +111,8 @@ where
 struct PeerSession {
     inner: Arc<Inner>,
     frames: Frames,
-    /// Whether the peer has completed the handshake.
-    is_greeted: bool,
+    /// The peer's id, once it has completed the handshake.
+    greeted: Option<u64>,
     /// The queue of pipelined appends, started by the first one and again after a failure.
     appends: Option<AppendStream>,
     /// The snapshot that is being received.
@@ -138,8 +138,8 @@ impl PeerSession {
             return false;
         }
         if let Some((other, is_receiver)) = message.as_greeting(inner.id) {
-            let greeted = inner.peers.record_claim(other).await.map(|()| inner.peers.claim());
-            self.is_greeted = greeted.is_ok() && is_receiver;
+            let greeted = inner.greet(other).await;
+            self.greeted = (greeted.is_ok() && is_receiver).then_some(other.node);
             let reply = match (greeted, inner.replica.absent_as_of(other.node)) {
                 (Ok(claim), Some(entry)) => PeerResponse::GreetedAbsent(claim, entry),
                 (greeted, _) => PeerResponse::Greeted(greeted),
@@ -148,9 +148,7 @@ impl PeerSession {
             // Closing the connection here would cut off the response.
             return true;
         }
-        if !self.is_greeted {
-            return false;
-        }
+        let Some(peer) = self.greeted else { return false };
         if let PeerRequest::Stream(append) | PeerRequest::Append(append) = &message {
             // On arrival, because the answer may wait for this node's disk.
             inner.contact.note(append.vote, inner.vote());
@@ -179,7 +177,7 @@ impl PeerSession {
                 });
             }
             PeerRequest::Forgot(watermark) => {
-                inner.peers.check_own_watermark(&watermark);
+                inner.peers.check_own_watermark(peer, &watermark);
                 return false;
             }
             PeerRequest::Vote(request) => {
@@ -353,7 +351,7 @@ where
             } else {
                 let response = node.inner.handle_forwarded(&forwarded, until).await;
                 node.inner.replica.awaited.send_replace(());
-                response
+                response.map(|response| response.in_format(frames.format))
             };
             send_response(&frames, number, &response).await;
             drop(slot);

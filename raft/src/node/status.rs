@@ -67,7 +67,8 @@ pub struct Member {
     pub wants_vote: bool,
     /// The last index replicated to the node. Known only to the leader.
     pub matched_index: Option<u64>,
-    /// The time since the node last responded to the current leader. Known only to that leader.
+    /// The time since the node last responded to the current leader, or since its disk stalled.
+    /// Known only to that leader.
     pub last_contact: Option<Duration>,
 }
 
@@ -95,17 +96,19 @@ impl Inner {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id));
             let responded_at = metrics.heartbeat.as_ref().and_then(|all| all.get(&id)?.as_ref());
             let is_leading = id == self.id && metrics.state.is_leader();
+            // openraft's value for the leader itself dates from the start of its term.
+            let silence = match is_leading {
+                true => Some(Duration::ZERO),
+                false => responded_at.map(|responded_at| responded_at.elapsed()),
+            };
             Member {
                 id,
                 address: node.address.clone(),
                 voter: votes(&id),
                 wants_vote: node.wants_vote,
                 matched_index: matched.and_then(|matched| matched.as_ref().map(|id| id.index)),
-                // openraft's value for the leader itself dates from the start of its term.
-                last_contact: match is_leading {
-                    true => Some(Duration::ZERO),
-                    false => responded_at.map(|responded_at| responded_at.elapsed()),
-                },
+                // A node that completes no write is of no more use than a silent one.
+                last_contact: silence.map(|it| it.max(self.stall_of(id).unwrap_or_default())),
             }
         });
         Status {

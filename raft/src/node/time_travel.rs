@@ -97,6 +97,26 @@ impl Node {
         platform::blocking(move || read(&log, from.0, to)).await.map_err(io::Error::other)?
     }
 
+    /// Returns the term and the index of the last applied entry.
+    #[must_use]
+    pub fn last_applied(&self) -> (u64, LogIndex) {
+        let last = self.inner.replica.last();
+        last.map_or((0, LogIndex(0)), |id| (id.leader_id.term, LogIndex(id.index)))
+    }
+
+    /// Whether this node has applied an entry of `term` at `index`. A purged entry counts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read.
+    pub async fn has_applied(&self, term: u64, index: LogIndex) -> Result<bool, LogReadError> {
+        match self.entries(Some(index), 1).await {
+            Ok(found) => Ok(found.first().is_some_and(|entry| entry.term == term)),
+            Err(LogReadError::NotKept { first, .. }) => Ok(index < first),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Streams a backup from this node, which keeps running. It has everything committed before
     /// this call, or the state at index `at`. An error item ends the stream, for example if a
     /// bundle is missing from [`bundles`](Self::bundles).

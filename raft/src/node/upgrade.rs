@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
-use quorate_model::{Command, FormatVersion, Request};
+use quorate_model::{Command, Feature, FormatVersion, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -162,7 +162,7 @@ impl Inner {
         let deadline = self.delays.for_network(PROBE_DEADLINE);
         let client = RpcClient::open(address, &self.endpoint, Service::Forward, deadline).await;
         let client = client.ok()?;
-        if client.format() == FormatVersion::V1 {
+        if !client.format().has(Feature::ReleaseProbe) {
             return Some(Release::first());
         }
         let request = (0_u64, ForwardRequest::Release(()));

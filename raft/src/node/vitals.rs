@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::UnixMs;
+use quorate_model::format::Since;
 use serde::{Deserialize, Serialize};
 
+use crate::node::fitness::Fitness;
 use crate::node::{Inner, Node};
 use crate::replica::wall_clock::ClockReading;
 
@@ -24,19 +26,22 @@ pub struct Vitals {
 }
 
 /// A node's answer to a probe.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct VitalsReport {
     pub(crate) node: u64,
     pub(crate) clock: ClockReading,
     /// Whether the time that the node follows continues one that a quorum agreed on.
     pub(crate) is_agreed: bool,
     pub(crate) sync: Option<Duration>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) fitness: Since<5, Option<Fitness>>,
 }
 
 impl Inner {
     pub(crate) fn vitals_report(&self) -> VitalsReport {
         let (clock, sync) = (&self.replica.clock, Some(self.delays.own_sync()));
-        VitalsReport { node: self.id, clock: clock.reading(), is_agreed: clock.is_agreed(), sync }
+        let (is_agreed, fitness) = (clock.is_agreed(), Since(Some(self.fitness())));
+        VitalsReport { node: self.id, clock: clock.reading(), is_agreed, sync, fitness }
     }
 }
 

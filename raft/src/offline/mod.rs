@@ -6,5 +6,6 @@
 //! Invariant: each tool locks the directory whose node it reads, so it fails if that node is
 //! running. No tool uses the network.
 
+mod placement;
 pub(crate) mod restore;
 pub(crate) mod verify;

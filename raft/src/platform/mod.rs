@@ -12,6 +12,7 @@ pub mod disk;
 pub(crate) mod disk_space;
 pub(crate) mod kv;
 pub(crate) mod linux;
+mod names;
 pub mod runtime;
 
 use std::any::Any;
@@ -20,7 +21,7 @@ use std::fmt;
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read as _};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -32,19 +33,19 @@ use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 
 use crate::error::HistoryError;
 use disk::{Directory, Disk};
 use disk_space::DiskUsage;
 use kv::Store;
+pub use names::{
+    ADDRESSES_FILE, AddressBook, keep_addresses, recall_addresses, resolve, resolve_or_recall,
+};
 
 /// The channel capacity in a simulation, where no other thread drains it while the producer runs.
 const SIMULATED_ITEMS_MAX: usize = 1024;
-
-/// Timeout of a DNS lookup. The resolver waits 5 s before it asks the next name server.
-const RESOLVE_DEADLINE: Duration = Duration::from_secs(12);
 
 /// A raw byte stream, before any handshake.
 pub trait Stream: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {}
@@ -68,6 +69,11 @@ pub trait Machine {
     fn random(&self) -> u64;
     /// The gate that decides when a newly spawned task may run.
     fn turns(&self) -> Turns;
+    /// Like [`turns`](Self::turns), for a task that stands for a thread of this name. The tasks
+    /// that it spawns belong to that thread too.
+    fn thread_turns(&self, _name: &str) -> Turns {
+        self.turns()
+    }
     /// Connects to `host:port`.
     fn connect(&self, address: &str) -> Connecting;
     /// The addresses of the name in `host:port`, each with that port.
@@ -77,6 +83,18 @@ pub trait Machine {
     /// Fails if the name has no address.
     fn resolve(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(vec![address.to_owned()])
+    }
+    /// How long a lookup takes.
+    fn lookup_time(&self) -> Duration {
+        Duration::ZERO
+    }
+    /// The address book of the calling process. By default, no answer is remembered.
+    fn address_book(&self) -> Arc<AddressBook> {
+        Arc::default()
+    }
+    /// A number that changes whenever the machine boots.
+    fn boot(&self) -> u64 {
+        0
     }
     /// The disk that holds the log in `dir`.
     ///
@@ -149,39 +167,25 @@ pub(crate) fn secret() -> io::Result<[u8; 16]> {
     Ok(bytes)
 }
 
-/// Returns the distinct addresses of the name in `host:port`, each with that port. Never empty.
-///
-/// # Errors
-///
-/// Fails if the name has no address, or with [`io::ErrorKind::InvalidInput`] if it has no port.
-pub async fn resolve(address: &str) -> io::Result<Vec<String>> {
-    if let Some(resolved) = simulated().map(|machine| machine.resolve(address)) {
-        return resolved;
-    }
-    if address.parse::<SocketAddr>().is_ok() {
-        return Ok(vec![address.to_owned()]);
-    }
-    // A lookup cannot be cancelled, and the process would wait for the blocking pool at exit.
-    let (name, (sender, receiver)) = (address.to_owned(), oneshot::channel());
-    let thread = std::thread::Builder::new().name("resolve".to_owned());
-    thread.spawn(move || drop(sender.send(name.to_socket_addrs())))?;
-    let found = tokio::time::timeout(RESOLVE_DEADLINE, receiver).await?;
-    let mut addresses = Vec::new();
-    for found in found.map_err(io::Error::other)??.map(|found| found.to_string()) {
-        if !addresses.contains(&found) {
-            addresses.push(found);
+/// Connects to `host:port` with `TCP_NODELAY`. A name's addresses are tried in turn.
+pub(crate) async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
+    let mut result = Err(io::ErrorKind::NotFound.into());
+    for address in resolve_or_recall(address).await? {
+        result = connect_to(&address).await;
+        if result.is_ok() {
+            break;
         }
     }
-    if addresses.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(addresses) }
+    result
 }
 
-/// Connects to `host:port` with `TCP_NODELAY`.
-pub(crate) async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
+async fn connect_to(address: &str) -> io::Result<Box<dyn Stream>> {
     let simulated = simulated().map(|machine| machine.connect(address));
     if let Some(connecting) = simulated {
         return connecting.await;
     }
-    let stream = TcpStream::connect(address).await?;
+    let stream =
+        TcpStream::connect(address.parse::<SocketAddr>().map_err(io::Error::other)?).await?;
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
 }
@@ -214,11 +218,23 @@ pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) 
 /// Wraps `work` so that it makes no progress while a simulation has paused its process.
 pub fn task<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let Some(machine) = simulated() else { return Either::Left(work) };
-    let (gate, mut work) = (machine.turns(), Box::pin(work));
-    Either::Right(std::future::poll_fn(move |context| {
+    Either::Right(gated(machine.turns(), work))
+}
+
+/// Like [`spawn`], for work that has its own thread outside a simulation, and so pauses by itself.
+pub fn spawn_as_thread(name: &str, work: impl Future<Output = ()> + Send + 'static) {
+    match simulated() {
+        Some(machine) => drop(tokio::spawn(gated(machine.thread_turns(name), work).boxed())),
+        None => drop(spawn(work)),
+    }
+}
+
+fn gated<F: Future>(gate: Turns, work: F) -> impl Future<Output = F::Output> {
+    let mut work = Box::pin(work);
+    std::future::poll_fn(move |context| {
         ready!(gate(context));
         work.as_mut().poll(context)
-    }))
+    })
 }
 
 /// Runs blocking or slow work on the blocking thread pool. A simulation runs it inline, where it

@@ -12,6 +12,8 @@
 //!
 //! All functions that touch the disk block.
 
+mod usage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -54,6 +56,7 @@ struct Shared {
     next_partial: AtomicU64,
     /// Held while an archive is renamed or deleted.
     marks: Mutex<Marks>,
+    usage: usage::Usage,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +79,13 @@ impl BundleStore {
         let (next_partial, marks) = (AtomicU64::new(0), Mutex::default());
         let folder = data_dir.join(FOLDER);
         let split = ChunkStore::new(folder.join(SPLIT));
-        Self(Arc::new(Shared { folder, split, next_partial, marks }))
+        Self(Arc::new(Shared {
+            folder,
+            split,
+            next_partial,
+            marks,
+            usage: usage::Usage::default(),
+        }))
     }
 
     fn path(&self, id: BundleId) -> PathBuf {

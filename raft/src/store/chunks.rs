@@ -74,7 +74,11 @@ impl ChunkStore {
         self.hashes(LIST)
     }
 
-    fn chunks_of(&self, id: BundleId) -> io::Result<Option<Vec<BundleId>>> {
+    pub(super) fn size_of(&self, chunk: BundleId) -> io::Result<u64> {
+        Ok(fs::metadata(self.path(chunk, CHUNK))?.len())
+    }
+
+    pub(super) fn chunks_of(&self, id: BundleId) -> io::Result<Option<Vec<BundleId>>> {
         let list = if_found(fs::read(self.path(id, LIST)))?;
         Ok(list.map(|list| list.as_chunks().0.iter().copied().map(BundleId).collect()))
     }
@@ -93,8 +97,7 @@ impl ChunkStore {
         create_directory(&self.folder)?;
         let (mut archive, mut list) = (BufReader::new(archive), Vec::new());
         while let Some(chunk) = next_chunk(&mut archive)? {
-            let mut hash = BundleId([0; 32]);
-            hash.0.copy_from_slice(digest(&SHA256, &chunk).as_ref());
+            let hash = hash_of(&chunk);
             let path = self.path(hash, CHUNK);
             if !fs::read(&path).is_ok_and(|stored| stored == chunk) {
                 self.write(&path, &chunk)?;
@@ -176,6 +179,21 @@ pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
+}
+
+/// Returns the hash and the size of each chunk that an archive would be split into.
+pub(super) fn measure(archive: File) -> io::Result<Vec<(BundleId, u64)>> {
+    let (mut archive, mut chunks) = (BufReader::new(archive), Vec::new());
+    while let Some(chunk) = next_chunk(&mut archive)? {
+        chunks.push((hash_of(&chunk), chunk.len() as u64));
+    }
+    Ok(chunks)
+}
+
+fn hash_of(chunk: &[u8]) -> BundleId {
+    let mut hash = BundleId([0; 32]);
+    hash.0.copy_from_slice(digest(&SHA256, chunk).as_ref());
+    hash
 }
 
 fn next_chunk(archive: &mut impl Read) -> io::Result<Option<Vec<u8>>> {

@@ -20,6 +20,7 @@
 
 pub(crate) mod bundles;
 mod chunks;
+pub(crate) mod founding;
 pub(crate) mod health;
 pub(crate) mod history;
 pub mod identity;

@@ -12,11 +12,12 @@
 //!   before an index that it reported earlier.
 //!
 //! The peer sends back what it remembers, and the node verifies the conflict and stops. Until
-//! then, no peer sends it a vote request or any other request.
+//! then, no peer sends it a vote request or any other request. A node in a working quorum does not
+//! stop for a peer outside of it, because that peer may be the one with another history.
 //!
 //! A node learns of its removal in the same way, because it never receives the removing entry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,11 +58,19 @@ pub(crate) struct PeerClaim {
 }
 
 impl PeerWatermark {
+    /// A watermark with the same start number, which stops the node that this one belongs to.
+    pub(crate) fn of_another_process(self) -> Self {
+        Self { mark: !self.mark, ..self }
+    }
+
     /// Describes how the claim `now` contradicts this watermark, if it does.
     fn conflict_with(&self, now: &PeerClaim) -> Option<String> {
         let Self { incarnation, mark, floor } = *self;
         let start = now.past.incarnation;
-        if start < incarnation || (start == incarnation && now.past.mark != mark) {
+        if start == incarnation && now.past.mark != mark {
+            return Some("another copy of this node is running, or has run since".to_owned());
+        }
+        if start < incarnation {
             return Some(format!(
                 "the cluster has seen start number {incarnation} of this node, which conflicts \
                  with this start, number {start}"
@@ -93,6 +102,8 @@ struct Known {
     latest: BTreeMap<u64, PeerWatermark>,
     stored: BTreeMap<u64, PeerWatermark>,
     floors_due: Instant,
+    /// The peers that have no quorum, while this node has one without them.
+    outsiders: BTreeSet<u64>,
 }
 
 impl Peers {
@@ -112,6 +123,7 @@ impl Peers {
                 latest: known.clone(),
                 stored: known,
                 floors_due: Instant::now(),
+                outsiders: BTreeSet::new(),
             }),
             writing: Mutex::default(),
         })
@@ -205,11 +217,29 @@ impl Peers {
         self.known().latest.get(&node).map(|past| PeerWatermark { floor: acknowledged, ..*past })
     }
 
+    /// Records whether a peer has no quorum, while this node has one without it.
+    pub(crate) fn set_outsider(&self, peer: u64, is_outsider: bool) {
+        let outsiders = &mut self.known().outsiders;
+        if is_outsider {
+            outsiders.insert(peer)
+        } else {
+            outsiders.remove(&peer)
+        };
+    }
+
     /// Checks a watermark that a peer has for this node. On a conflict this node stops: it has lost
     /// acknowledged data, and must no longer vote or count towards a quorum.
-    pub(crate) fn check_own_watermark(&self, past: &PeerWatermark) {
+    pub(crate) fn check_own_watermark(&self, peer: u64, past: &PeerWatermark) {
         // Use the current claim. The one that the peer saw may have been reordered in transit.
-        if let Some(conflict) = past.conflict_with(&self.claim()) {
+        let Some(conflict) = past.conflict_with(&self.claim()) else { return };
+        if self.known().outsiders.contains(&peer) {
+            // The peer refuses this node meanwhile, and repeats its objection on each connection.
+            tracing::error!(
+                node = peer,
+                conflict,
+                "a peer without a quorum knows another history; stop that peer and replace it"
+            );
+        } else {
             self.storage.fail(|| {
                 format!("this data directory is an old copy: {conflict}; {REJOIN_ADVICE}")
             });
@@ -320,9 +350,12 @@ mod tests {
         let identity =
             Identity::create(dir.path(), crate::platform::cluster_id::ClusterId(1), 1).unwrap();
         let peers = Peers::open(&identity).unwrap();
-        peers.check_own_watermark(&peers.claim().past);
+        peers.check_own_watermark(2, &peers.claim().past);
+        peers.set_outsider(2, true);
+        peers.check_own_watermark(2, &WATERMARK);
         assert!(!peers.storage.has_failed());
-        peers.check_own_watermark(&WATERMARK);
+        peers.set_outsider(2, false);
+        peers.check_own_watermark(2, &WATERMARK);
         assert!(peers.storage.cause().unwrap().contains("is an old copy"));
     }
 

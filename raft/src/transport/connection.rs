@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::FormatVersion;
+use quorate_model::Feature;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -100,10 +100,10 @@ pub(super) async fn greet(
     deadline: Duration,
 ) -> Result<(), String> {
     let Network { peers, replica, .. } = network;
-    let greeting = if client.format() == FormatVersion::V1 {
-        PeerRequest::Greet(peers.claim())
-    } else {
+    let greeting = if client.format().has(Feature::AddressedGreeting) {
         PeerRequest::GreetNode((peers.claim(), node))
+    } else {
+        PeerRequest::Greet(peers.claim())
     };
     let response = client.call(&greeting, deadline).await;
     let response = response.map_err(|error| error.to_string())?;
@@ -121,7 +121,7 @@ pub(super) async fn greet(
         greeted
     };
     let other = greeted.map_err(|past| {
-        peers.check_own_watermark(&past);
+        peers.check_own_watermark(node, &past);
         "the peer's record of this node does not match this data directory".to_owned()
     })?;
     if other.node != node {

@@ -5,8 +5,8 @@ use openraft::raft::{
     AppendError, AppendResult, ConflictHint, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_model::FormatVersion;
 use quorate_model::format::since;
+use quorate_model::{Feature, FormatVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::store::peers::{PeerClaim, PeerWatermark};
@@ -111,7 +111,7 @@ impl PeerResponse {
     pub(crate) fn of_stream(result: AppendResult<TypeConfig>, format: FormatVersion) -> Self {
         match result {
             Err(AppendError::Conflict { log_id, hint: Some(hint) })
-                if format >= FormatVersion::V4 =>
+                if format.has(Feature::DivergenceHints) =>
             {
                 Self::Diverged((log_id, hint.log_ids))
             }

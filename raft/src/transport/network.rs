@@ -21,7 +21,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_model::FormatVersion;
+use quorate_model::{Feature, FormatVersion};
 use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::time::Instant;
 
@@ -151,8 +151,12 @@ impl Network {
     /// Opens the connection for votes, or repeats its greeting.
     pub(crate) async fn keep_ready(&self, peer: u64, address: &str) {
         self.discard_prepared();
-        let age_max = |format| {
-            if format < FormatVersion::V4 { OLD_GREETING_EVERY } else { GREETING_AGE_MAX / 3 }
+        let age_max = |format: FormatVersion| {
+            if format.has(Feature::QuickGreetings) {
+                GREETING_AGE_MAX / 3
+            } else {
+                OLD_GREETING_EVERY
+            }
         };
         if let Err(error) = self.greeted((peer, address), age_max).await {
             tracing::debug!(peer, %error, "could not greet a voter");

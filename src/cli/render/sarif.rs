@@ -32,7 +32,7 @@ pub(crate) fn log<'a>(files: impl IntoIterator<Item = (&'a str, &'a [Diagnostic]
 }
 
 fn result(file: &str, finding: &Diagnostic) -> Value {
-    let Diagnostic { severity, code, message, span, pointer: _, labels, help } = finding;
+    let Diagnostic { severity, code, name, message, span, pointer: _, labels, help } = finding;
     let text = match help {
         Some(help) => format!("{message}; {help}"),
         None => message.clone(),
@@ -48,6 +48,9 @@ fn result(file: &str, finding: &Diagnostic) -> Value {
         "message": {"text": text},
         "locations": [location(file, *span)],
     });
+    if let Some(name) = name {
+        result["properties"] = json!({"name": name});
+    }
     if !labels.is_empty() {
         result["relatedLocations"] = labels.iter().map(|label| related(file, label)).collect();
     }
@@ -88,22 +91,23 @@ fn uri(file: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_spec::Code;
+    use quorate_spec::Warning;
 
     use super::*;
 
     #[test]
     fn a_finding_has_its_rule_its_place_and_the_places_beside() {
         let at = |line| Span { line, column: 2, end_line: line, end_column: 5 };
-        let found = Diagnostic::new(Severity::Warning, Code::Cycle, "round and round")
+        let found = Diagnostic::remark(Warning::UnreachableTask, "round and round")
             .with_help("stop")
             .at(at(3), "/tasks/0")
             .with_label(at(7), "and back");
         let log = log([("a b.yaml", &[found.clone(), found][..])]);
         let run = &log["runs"][0];
-        assert_eq!(run["tool"]["driver"]["rules"], json!([{"id": "cycle"}]));
+        assert_eq!(run["tool"]["driver"]["rules"], json!([{"id": "unreachable"}]));
         let result = &run["results"][1];
-        assert_eq!(result["ruleId"], "cycle");
+        assert_eq!(result["ruleId"], "unreachable");
+        assert_eq!(result["properties"]["name"], "unreachable-task");
         assert_eq!(result["level"], "warning");
         assert_eq!(result["message"]["text"], "round and round; stop");
         let place = &result["locations"][0]["physicalLocation"];

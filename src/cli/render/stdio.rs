@@ -6,18 +6,43 @@
 
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
+use std::sync::OnceLock;
 
 use quorate_runtime::logging::Level;
 use quorate_runtime::{escape, logging};
+use quorate_spec::Warning;
+use quorate_wire::error::ValidationIssue;
 
 /// Prints a line to stderr, ignoring write errors. Line breaks in it are escaped.
 pub fn eprint_line(line: impl fmt::Display) {
     eprint_text(escape::styled_line(&line.to_string()));
 }
 
-/// Like [`eprint_line`], for a warning.
-pub fn eprint_warning(line: impl fmt::Display) {
-    eprint_labelled(Level::WARN, "warning: ", &escape::styled_line(&line.to_string()));
+/// Tells whether the user's files accept a warning. The session installs it.
+pub(crate) static IS_ACCEPTED: OnceLock<fn(Warning) -> bool> = OnceLock::new();
+
+/// Like [`eprint_line`], for a warning or a note. Prints nothing if it is accepted.
+pub fn eprint_warning(name: Warning, line: impl fmt::Display) {
+    eprint_issue(&ValidationIssue::remark(name, line.to_string()));
+}
+
+/// Prints a warning or a note and its hint, unless it is accepted.
+pub(crate) fn eprint_issue(issue: &ValidationIssue) {
+    if !issue.warning().zip(IS_ACCEPTED.get()).is_some_and(|(name, accepts)| accepts(name)) {
+        eprint_unfiltered(issue);
+    }
+}
+
+/// Prints a warning or a note even if it is accepted. An older server sends no name.
+pub(crate) fn eprint_unfiltered(issue: &ValidationIssue) {
+    let ValidationIssue { severity, name, message, help, .. } = issue;
+    let name = name.as_ref().map(|name| format!(" [{name}]")).unwrap_or_default();
+    let (level, label) =
+        if severity == "note" { (Level::INFO, "note: ") } else { (Level::WARN, "warning: ") };
+    eprint_labelled(level, label, &escape::styled_line(&format!("{message}{name}")));
+    if let Some(help) = help {
+        eprint_line(format_args!("hint: {help}"));
+    }
 }
 
 /// Like [`eprint_line`], for several lines.

@@ -32,6 +32,9 @@ const FOLLOW_MAX: Duration = Duration::from_secs(60);
 /// Timeout for opening a TCP connection.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
+/// Timeout for looking up a name. The system tries its second name server only after 5 s.
+const LOOKUP_MAX: Duration = Duration::from_secs(12);
+
 /// How long a member has to say whether it requires HTTPS.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
@@ -223,7 +226,9 @@ pub(crate) fn with_follow_timeout(client: &Client) -> Client {
 }
 
 async fn probe(address: String) -> std::io::Result<()> {
-    let connect = tokio::net::TcpStream::connect(host_and_port(&address));
+    let lookup = tokio::net::lookup_host(host_and_port(&address));
+    let found: Vec<_> = tokio::time::timeout(LOOKUP_MAX, lookup).await??.collect();
+    let connect = tokio::net::TcpStream::connect(found.as_slice());
     tokio::time::timeout(CONNECT_MAX, connect).await??;
     Ok(())
 }

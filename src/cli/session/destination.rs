@@ -70,7 +70,11 @@ impl Root {
             Ok(project) if project.namespace.is_some() || !project.targets.is_empty() => {
                 Ok(Some(Arc::new(Self { document, project })))
             }
-            Err(found) if has_key(&document.source) || found.iter().any(suggests_key) => {
+            Err(found)
+                if has_key(&document.source)
+                    || found.iter().any(suggests_key)
+                    || super::accepted::has_invalid_list(&document) =>
+            {
                 Err(document.reject(&found, "project file"))
             }
             Ok(_) | Err(_) => Ok(None),

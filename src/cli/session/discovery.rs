@@ -13,13 +13,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use quorate_import::Format;
 use quorate_spec::project::{FileKind, PROJECT_FILE};
-use quorate_spec::{self as spec, DOCUMENT_BYTES_MAX};
+use quorate_spec::{self as spec, DOCUMENT_BYTES_MAX, Warning};
 
+use super::accepted;
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
 use super::{parallel, python_file, transfer};
-use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::render::stdio::eprint_warning;
 
 /// How many skipped files or directories a message lists.
 const PATHS_SHOWN: usize = 5;
@@ -77,7 +78,10 @@ pub(crate) fn find_yaml(paths: &[String], recursion: Recursion) -> anyhow::Resul
         .cloned()
         .partition(|path| python_file::is_workflow(Path::new(python_file::split_name(path).0)));
     for path in python {
-        eprint_line(format_args!("note: skipped {path}: not YAML or JSON"));
+        eprint_warning(
+            Warning::SkippedPythonFile,
+            format_args!("skipped {path}: not YAML or JSON"),
+        );
     }
     find_into(Found { skips_python: true, ..Found::default() }, &others, recursion)
 }
@@ -88,10 +92,14 @@ fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow
         |path: &String| (!Path::new(path).is_dir()).then(|| document::read_all(path).map(parsed));
     for (path, document) in paths.iter().zip(parallel::map(paths, read)) {
         if let Some(documents) = document {
-            documents?.into_iter().for_each(|document| found.add(document));
+            for document in documents? {
+                accepted::add_dir(document.dir());
+                found.add(document);
+            }
             continue;
         }
         let dir = Path::new(path);
+        accepted::add_dir(dir);
         let real = dir.canonicalize().with_context(|| format!("could not read {path}"))?;
         if found.add_dir(dir, &real, &IgnoreRules::of(&real)?, recursion)? == 0 {
             empty = Some(path);
@@ -109,6 +117,13 @@ fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow
 }
 
 impl Found {
+    /// Adds the project files above the workflows whose `accept_warnings` has an error to report.
+    pub(crate) fn add_invalid_projects(&mut self) {
+        let dirs: BTreeSet<_> = self.workflows.iter().map(|it| it.dir().to_owned()).collect();
+        let projects = dirs.iter().filter_map(|dir| accepted::project_file(dir));
+        projects.filter(accepted::has_invalid_list).for_each(|project| self.add(project));
+    }
+
     fn add(&mut self, document: Document) {
         let path = Path::new(&document.file);
         if let Some(real) = path.canonicalize().ok().filter(|_| !document.is_stdin) {
@@ -237,22 +252,34 @@ impl Found {
     }
 
     fn report(&self) {
-        if !self.unrelated.is_empty() {
-            eprint_line(format_args!("note: skipped {}: not a workflow", listed(&self.unrelated)));
+        if self.workflows.is_empty() && !self.skips_python && !self.unrelated.is_empty() {
+            eprint_warning(
+                Warning::SkippedFile,
+                format_args!("skipped {}: not a workflow", listed(&self.unrelated)),
+            );
         }
         if let Some((path, format)) = &self.foreign {
             let path = path.display();
-            eprint_line(format_args!("note: {path} is {format}; convert it with `quorate import`"));
+            eprint_warning(
+                Warning::ImportableFile,
+                format_args!("{path} is {format}; convert it with `quorate import`"),
+            );
         }
         if !self.unreadable.is_empty() {
             let paths = listed(&self.unreadable);
-            eprint_warning(format_args!("could not read {paths} to look for workflows"));
+            eprint_warning(
+                Warning::UnreadablePath,
+                format_args!("could not read {paths} to look for workflows"),
+            );
         }
         if !self.subdirectories.is_empty() {
-            eprint_warning(format_args!(
-                "skipped the workflows in {}; pass -R to include subdirectories",
-                listed(&self.subdirectories)
-            ));
+            eprint_warning(
+                Warning::SkippedSubdirectory,
+                format_args!(
+                    "skipped the workflows in {}; pass -R to include subdirectories",
+                    listed(&self.subdirectories)
+                ),
+            );
         }
     }
 

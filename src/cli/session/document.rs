@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use anyhow::Context as _;
 use quorate_import::Format;
 use quorate_spec::project::{self, Inspection};
-use quorate_spec::{self as spec, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, Severity, text};
+use quorate_spec::{self as spec, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, text};
 
 use super::exit::{Exit, Failure};
 use super::python_file::{self, Generated, PythonFile};
@@ -124,7 +124,7 @@ impl Document {
         input.take(READ_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
         let decoded = if bytes.len() > READ_BYTES_MAX {
             let message = format!("the file is too large: the limit is {DOCUMENT_BYTES_MAX} bytes");
-            Err(Diagnostic::new(Severity::Error, Code::Limit, message))
+            Err(Diagnostic::error(Code::Limit, message))
         } else {
             text::decode(&bytes).map_err(|error| error.diagnostic())
         };
@@ -165,6 +165,11 @@ impl Document {
     /// Returns the runtime of Python tasks, if the bundle must include it.
     pub(super) fn python_runtime(&self) -> Option<super::python::Runtime> {
         self.python.as_ref()?.runtime
+    }
+
+    /// For a Python workflow, returns the project's code that it imports.
+    pub(super) fn imports(&self) -> Option<&super::package::Imports> {
+        self.python.as_ref()?.imports.as_ref()
     }
 
     /// For a Python workflow, returns a `PATH` that starts with the folder of its interpreter.
@@ -215,7 +220,7 @@ impl Document {
             {
                 let message = format!("this is {format}, not a Quorate workflow");
                 let file = if self.is_stdin { STDIN } else { &self.file };
-                let error = Diagnostic::new(Severity::Error, Code::Syntax, message)
+                let error = Diagnostic::error(Code::Syntax, message)
                     .with_help(format!("convert it with `quorate import {file} --out DIR`"));
                 (found.declared, found.compiled) = (Vec::new(), Err(vec![error]));
             }
@@ -251,6 +256,9 @@ impl Document {
     /// Prints diagnostics to stderr.
     pub(crate) fn print_diagnostics(&self, found: &[Diagnostic]) {
         let mut found = found.to_vec();
+        if !found.is_empty() {
+            super::accepted::by_project(self.dir()).remove_from(&mut found);
+        }
         self.relocate(&mut found);
         let text = spec::render_ansi(&found, &self.file, self.written());
         if !text.is_empty() {

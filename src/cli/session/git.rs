@@ -6,6 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_spec::Warning;
+
 use super::ignore_rules::GIT;
 use super::selection::Selection;
 use crate::render::stdio::eprint_warning;
@@ -33,6 +35,11 @@ fn paths(dir: &Path, arguments: &[&str]) -> Result<BTreeSet<PathBuf>, String> {
 /// Lists the tracked files under `dir`, relative to it.
 pub(super) fn tracked(dir: &Path) -> Result<BTreeSet<PathBuf>, String> {
     paths(dir, &["ls-files", "-z", "--recurse-submodules"])
+}
+
+/// Lists the files under `dir` that git tracks or would add, relative to it.
+pub(super) fn not_ignored(dir: &Path) -> Result<BTreeSet<PathBuf>, String> {
+    paths(dir, &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
 }
 
 /// A working tree, compared with its commit. Paths are relative to its root.
@@ -85,7 +92,12 @@ impl<'a> Commits<'a> {
         let is_root = |dir: &&Path| dir.join(GIT).is_file() || dir.join(GIT).join("HEAD").exists();
         let root = file.ancestors().find(is_root)?;
         let checkout = self.checkouts.entry(root.to_owned()).or_insert_with(|| {
-            let warn = |reason| eprint_warning(format_args!("no git commit is recorded: {reason}"));
+            let warn = |reason| {
+                eprint_warning(
+                    Warning::UnrecordedCommit,
+                    format_args!("no git commit is recorded: {reason}"),
+                )
+            };
             Checkout::read(root).map_err(warn).ok()?
         });
         let checkout = checkout.as_ref()?;

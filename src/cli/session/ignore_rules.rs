@@ -2,6 +2,7 @@
 //!
 //! Only files that are checked in with a project count. The user's global ignore file and
 //! `.git/info/exclude` differ between machines, and would make one commit deploy different files.
+//! They apply only to unlisted files; see [`super::package`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -80,6 +81,12 @@ impl IgnoreRules {
     pub(crate) fn ignores(&self, path: &Path, is_dir: bool) -> bool {
         let mut matches = self.0.iter().rev().map(|file| file.rules.matched(path, is_dir));
         matches.find(|found| !found.is_none()).is_some_and(|found| found.is_ignore())
+    }
+
+    /// Returns whether a `.quorateignore` asks for a path with `!`.
+    pub(super) fn is_kept_on_purpose(&self, path: &Path, is_dir: bool) -> bool {
+        let mut own = self.0.iter().filter(|it| it.is_own && path.starts_with(it.rules.path()));
+        own.any(|file| file.rules.matched(path, is_dir).is_whitelist())
     }
 
     /// Returns whether a `.quorateignore` matches a file under the directory, or a folder above it.

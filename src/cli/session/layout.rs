@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_spec::project::layout::{self, beside_python_project};
 use quorate_spec::project::{DeclaredFile, Origin, PROJECT_FILE};
-use quorate_spec::{Diagnostic, Severity};
+use quorate_spec::{Diagnostic, Warning};
 
 use super::destination::STICKY;
 use super::document::ENDINGS;
@@ -50,7 +50,7 @@ pub(super) fn bundle_root(
             ),
         };
         let message = format!("{:?} leaves the project", highest.pattern);
-        return Err(Box::new(highest.diagnostic(Severity::Error, message).with_help(help)));
+        return Err(Box::new(highest.error(message).with_help(help)));
     };
     Ok((root.to_owned(), folder.to_string_lossy().into_owned()))
 }
@@ -75,7 +75,7 @@ pub(super) fn with_locks(
                 folders.flat_map(|it| LOCKS.map(|name| it.join(name))).find(|it| it.exists());
             found.extend(lock.map(|lock| {
                 let message = format!("the versions in {} are not used", lock.display());
-                file.diagnostic(Severity::Warning, message).with_help(
+                file.remark(Warning::UnusedLockFile, message).with_help(
                     "only a uv.lock beside the pyproject.toml counts; name that pyproject.toml, or \
                      export the lock as a requirements file",
                 )

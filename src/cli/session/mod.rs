@@ -4,12 +4,15 @@
 //! A context's token is sent only to that context's addresses, and to verified members of their
 //! cluster. This layer defines no commands.
 
+pub mod accepted;
 pub mod archive;
 mod committed;
 pub mod confirm;
 pub mod connect;
 pub mod context;
+pub(crate) mod credential_files;
 pub(crate) mod day_list;
+mod der;
 pub mod destination;
 pub(crate) mod discovery;
 pub mod document;
@@ -25,6 +28,7 @@ pub(crate) mod live_list;
 pub(crate) mod members;
 pub mod namespace;
 pub mod options;
+pub(crate) mod package;
 pub(crate) mod parallel;
 pub mod params;
 pub(crate) mod params_file;

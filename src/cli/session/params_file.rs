@@ -5,7 +5,7 @@ use std::path::Path;
 
 use quorate_model::workflow::{Definition, ParamKind};
 use quorate_runtime::text_file::describe;
-use quorate_spec::{Diagnostic, json_text_of, text};
+use quorate_spec::{Diagnostic, Warning, json_text_of, text};
 use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::Value;
@@ -38,18 +38,27 @@ pub(crate) fn read(path: &Path, definition: &Definition) -> anyhow::Result<Vec<(
         let hint = text::likely_cause(&text).map_or_else(|| hint.to_owned(), describe);
         Failure::new(Exit::Usage, message).hint(hint)
     })?;
-    if params.is_empty() {
-        eprint_warning(format_args!("{} sets no parameters", path.display()));
+    // `{}` says that there are none, but a blank file may be the result of a failed command.
+    if is_blank(&text) {
+        eprint_warning(
+            Warning::EmptyParamsFile,
+            format_args!("{} sets no parameters", path.display()),
+        );
     }
     Ok(params)
+}
+
+fn is_blank(text: &str) -> bool {
+    text.lines()
+        .map(str::trim)
+        .all(|line| line.is_empty() || line == "---" || line.starts_with('#'))
 }
 
 fn mapping(
     text: &str,
     definition: &Definition,
 ) -> Result<Vec<(String, String)>, serde_saphyr::Error> {
-    let mut lines = text.lines().map(str::trim);
-    if lines.all(|line| line.is_empty() || line == "---" || line.starts_with('#')) {
+    if is_blank(text) {
         return Ok(Vec::new());
     }
     // As in workflow files, `no` is a string.

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use quorate_runtime::text_file;
 use quorate_spec::project::{self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles};
-use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, uses};
+use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, Warning, uses};
 use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 
+use super::credential_files::{self, has_private_key, is_credential_name};
 use super::document::Document;
 use super::selection::Selection;
-use super::{layout, python};
+use super::{accepted, layout, python};
 use crate::render::output::size;
 
 /// How many files a message lists.
@@ -23,18 +24,6 @@ const LEFT_OUT_SHOWN: usize = 100;
 
 /// Files up to this size are searched for a private key.
 const KEY_BYTES_MAX: u64 = 16 * 1024;
-
-/// Names of files that usually hold credentials.
-const CREDENTIALS: [&str; 8] = [
-    ".env",
-    ".envrc",
-    ".netrc",
-    ".pgpass",
-    ".pypirc",
-    ".git-credentials",
-    "admin.token",
-    ".my.cnf",
-];
 
 /// A valid workflow and its project files.
 #[derive(Clone, Debug)]
@@ -64,6 +53,8 @@ struct Entry {
     pattern: String,
     is_one_file: bool,
     ignored: &'static str,
+    /// For a package that only an import has added, its imported modules.
+    modules: Option<BTreeSet<PathBuf>>,
 }
 
 /// The files of one entry, and their problems.
@@ -83,11 +74,16 @@ impl Scan {
         let added = Selection::new(&entry.dir).and_then(|empty| {
             files = empty;
             files.default_rules = entry.ignored;
+            if let Some(modules) = &entry.modules {
+                files.filter_package(&entry.pattern, modules.clone());
+            }
             add(&mut files, &entry.pattern)?;
             Ok(files.files.keys().try_for_each(|path| bundle::check_path(path))?)
         });
         let private = files.files.iter().filter(|(path, file)| {
-            is_credential_name(path) || file.size <= KEY_BYTES_MAX && has_private_key(&file.source)
+            is_credential_name(path)
+                || file.size <= KEY_BYTES_MAX
+                    && has_private_key(&credential_files::read(&file.source))
         });
         Self {
             error: added.err().map(|error| format!("{error:#}")),
@@ -131,17 +127,17 @@ pub(crate) fn check(
             // An entry that is wrong as written needs no second error from the file system.
             found.retain(|found| errors.iter().all(|error| error.span != found.span));
             errors.append(&mut found);
-            return Err(in_order(errors));
+            return Err(to_report(document, errors));
         }
     };
     let compiler_warnings = parsed.warnings.clone();
     found.append(&mut parsed.warnings);
     found.extend_from_slice(&document.findings);
     if !is_complete {
-        return Err(in_order(found));
+        return Err(to_report(document, found));
     }
     found.extend(unshipped(document, files.as_deref()));
-    parsed.warnings = in_order(found);
+    parsed.warnings = to_report(document, found);
     Ok(LocalWorkflow { parsed, files, compiler_warnings })
 }
 
@@ -160,11 +156,13 @@ pub(crate) fn load_with(
     cache: &mut FileCache,
 ) -> anyhow::Result<LocalWorkflow> {
     let workflow = check(document, cache).map_err(|found| document.reject(&found, "workflow"))?;
+    accepted::add_workflow(&workflow.parsed.name, accepted::by_file(document));
     document.print_diagnostics(&workflow.parsed.warnings);
     Ok(workflow)
 }
 
-fn in_order(mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
+fn to_report(document: &Document, mut found: Vec<Diagnostic>) -> Vec<Diagnostic> {
+    accepted::by_file(document).remove_from(&mut found);
     found.sort_by_key(|found| found.span.map(|span| (span.line, span.column)));
     found
 }
@@ -185,10 +183,17 @@ fn select(
             continue;
         }
         let ignored = document.python_runtime().unwrap_or_default().ignored;
-        let entry =
-            Entry { dir: dir.clone(), pattern, is_one_file: origin != Origin::Files, ignored };
+        let modules =
+            document.imports().and_then(|it| it.of_package(document.dir(), &file.pattern));
+        let entry = Entry {
+            dir: dir.clone(),
+            pattern,
+            is_one_file: origin != Origin::Files,
+            ignored,
+            modules,
+        };
         let scan = cache.scans.entry(entry.clone()).or_insert_with_key(Scan::of);
-        found.extend(scan.error.iter().map(|error| file.diagnostic(Severity::Error, error)));
+        found.extend(scan.error.iter().map(|error| file.error(error)));
         entries.insert(entry);
     }
     let scans: Vec<&Scan> = entries.iter().map(|entry| &cache.scans[entry]).collect();
@@ -203,60 +208,70 @@ fn select(
         }
         Ok(Arc::new(files))
     });
-    let files =
-        merged.clone().map_err(|why| found.push(first.diagnostic(Severity::Error, why))).ok()?;
+    let files = merged.clone().map_err(|why| found.push(first.error(why))).ok()?;
     let private: BTreeSet<&String> = scans.iter().flat_map(|scan| &scan.private).collect();
     let private: Vec<&str> = private.into_iter().map(String::as_str).collect();
     if !private.is_empty() {
         let more = if private.len() > FILES_SHOWN { " and more" } else { "" };
         let names = private[..private.len().min(FILES_SHOWN)].join("`, `");
         let message = format!("`files` would ship `{names}`{more}, which may hold credentials");
-        found.push(first.diagnostic(Severity::Warning, message).with_help(
+        found.push(first.remark(Warning::ShippedCredentials, message).with_help(
             "everyone who can read the workflow can read its files; leave the file out with \
              .quorateignore, and use `quorate secret set`",
         ));
     }
     let entry = declared.iter().find(|entry| entry.origin == Origin::Files).unwrap_or(first);
-    let ignored = scans.iter().flat_map(|scan| &scan.committed_but_ignored);
-    let ignored = ignored.filter(|path| !files.files.contains_key(&*path.to_string_lossy()));
-    let ignored = ignored.cloned().collect();
-    found.extend(left_out(entry, "committed files that .gitignore matches", &ignored).map(|it| {
-        it.with_help("to ship a file, name it in `files`; otherwise list it in .quorateignore")
-    }));
-    let unusable =
-        left_out(entry, "sockets, pipes and links that leave the project", &files.unusable);
-    found.extend(unusable.map(|it| it.with_help("replace them, or list them in .quorateignore")));
+    found.extend(omissions(entry, &scans, &files));
     Some(files)
 }
 
+/// Reports the files that the author may expect on the workers.
+fn omissions(entry: &DeclaredFile, scans: &[&Scan], files: &Selection) -> Vec<Diagnostic> {
+    let is_missing = |path: &&PathBuf| !files.files.contains_key(&*path.to_string_lossy());
+    let ignored = scans.iter().flat_map(|scan| &scan.committed_but_ignored).filter(is_missing);
+    let withheld = scans.iter().flat_map(|scan| scan.files.withheld()).filter(is_missing);
+    let name_it = "to ship a file, name it in `files`; otherwise list it in .quorateignore";
+    let kinds = [
+        (
+            Warning::IgnoredCommittedFile,
+            "committed files that .gitignore matches",
+            ignored.cloned().collect(),
+            name_it,
+        ),
+        (
+            Warning::WithheldFile,
+            "an imported package's keys and ignored data",
+            withheld.cloned().collect(),
+            name_it,
+        ),
+        (
+            Warning::UnshippableFile,
+            "sockets, pipes and links that leave the project",
+            files.unusable.clone(),
+            "replace them, or list them in .quorateignore",
+        ),
+    ];
+    kinds
+        .into_iter()
+        .filter_map(|(name, kind, paths, help)| {
+            Some(left_out(entry, name, kind, &paths)?.with_help(help))
+        })
+        .collect()
+}
+
 /// Names the paths that `files` seems to select but does not ship.
-fn left_out(entry: &DeclaredFile, kind: &str, paths: &BTreeSet<PathBuf>) -> Option<Diagnostic> {
+fn left_out(
+    entry: &DeclaredFile,
+    name: Warning,
+    kind: &str,
+    paths: &BTreeSet<PathBuf>,
+) -> Option<Diagnostic> {
     let mut names: Vec<_> = paths.iter().take(LEFT_OUT_SHOWN).map(|it| format!("{it:?}")).collect();
     if paths.len() > LEFT_OUT_SHOWN {
         names.push(format!("and {} more", paths.len() - LEFT_OUT_SHOWN));
     }
     let message = format!("`files` leaves out {kind}: {}", names.join(", "));
-    (!paths.is_empty()).then(|| entry.diagnostic(Severity::Warning, message))
-}
-
-fn is_credential_name(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or(path);
-    let is_template = ["example", "sample", "template", "dist"]
-        .iter()
-        .any(|word| name.split('.').any(|part| part == *word));
-    let has_ending = [".env", ".p12", ".pfx", ".keytab"].iter().any(|end| name.ends_with(end));
-    let is_known = CREDENTIALS.contains(&name) || path.ends_with(".aws/credentials");
-    !is_template && (is_known || has_ending || name.starts_with(".env."))
-}
-
-/// Finds PEM and OpenSSH keys, also inside the JSON key of a service account.
-fn has_private_key(path: &Path) -> bool {
-    let text = super::text_file::read_lossy(path).unwrap_or_default();
-    text.split("PRIVATE KEY-----").skip(1).any(|rest| {
-        let body = rest.trim_start_matches("\\n").trim_start();
-        let is_base64 = |c: &char| c.is_ascii_alphanumeric() || "+/".contains(*c);
-        body.starts_with("Proc-Type:") || body.chars().take_while(is_base64).count() >= 40
-    })
+    (!paths.is_empty()).then(|| entry.remark(name, message))
 }
 
 /// Warns about scripts that name a file beside the workflow which tasks will not have.
@@ -275,7 +290,7 @@ impl LocalWorkflow {
     pub(crate) fn size_warning(&self, document: &Document) -> Option<Diagnostic> {
         let excess = excess(self.files.as_ref()?, SIZE_MAX_DEFAULT)?;
         let first = document.inspection().declared.first()?;
-        Some(first.diagnostic(Severity::Warning, excess).with_help(SIZE_ADVICE))
+        Some(first.remark(Warning::OversizedFiles, excess).with_help(SIZE_ADVICE))
     }
 }
 
@@ -305,20 +320,5 @@ pub(crate) fn excess(files: &Selection, size_max: u64) -> Option<String> {
 impl ProjectFiles for Selection {
     fn read(&self, path: &str) -> io::Result<String> {
         text_file::decode(&text_file::bytes(self.open(path)?, project::READ_BYTES_MAX)?)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn templates_of_credential_files_are_harmless() {
-        for path in [".env", "conf/.env.production", "prod.env", "home/.aws/credentials"] {
-            assert!(is_credential_name(path), "{path}");
-        }
-        for path in [".env.example", "sample.env", "env.py", "credentials"] {
-            assert!(!is_credential_name(path), "{path}");
-        }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_spec::{Code, Diagnostic, Severity, Span};
+use quorate_spec::{Code, Diagnostic, Span, Warning};
 use serde::Deserialize;
 
+use super::package::Imports;
 use super::python::{self, Runtime};
 
 /// Returns whether a path names a workflow in Python.
@@ -28,6 +29,7 @@ pub(crate) struct PythonFile {
     pub(crate) dir: Option<PathBuf>,
     /// The Python line behind each line of the YAML. Empty if the file did not compile.
     pub(crate) lines: Vec<u32>,
+    pub(crate) imports: Option<Imports>,
 }
 
 #[derive(Deserialize)]
@@ -37,11 +39,13 @@ struct Compiled {
     lines: Vec<u32>,
     needs_runtime: bool,
     findings: Vec<Finding>,
+    #[serde(flatten)]
+    imports: Imports,
 }
 
 #[derive(Deserialize)]
 struct Finding {
-    severity: String,
+    name: Warning,
     message: String,
     help: String,
     line: u32,
@@ -65,7 +69,7 @@ struct Mistake {
 
 impl PythonFile {
     pub(super) fn of(text: String) -> Self {
-        Self { text, runtime: None, dir: None, lines: Vec::new() }
+        Self { text, runtime: None, dir: None, lines: Vec::new(), imports: None }
     }
 
     /// Executes this file, which is at `path`. Returns its workflows, of which there is at least one.
@@ -75,7 +79,7 @@ impl PythonFile {
                 Err(Mistake { message: format!("{error:#}"), help: None, line: None })
             });
         let all = result.map_err(|Mistake { message, help, line }| {
-            let mut error = Diagnostic::new(Severity::Error, Code::Syntax, message);
+            let mut error = Diagnostic::error(Code::Syntax, message);
             (error.help, error.span) = (help, line.map(|line| span_of(&self.text, line)));
             error
         })?;
@@ -83,17 +87,21 @@ impl PythonFile {
     }
 
     fn generated(&self, compiled: Compiled) -> Generated {
-        let Compiled { name, yaml, mut lines, needs_runtime, findings } = compiled;
+        let Compiled { name, yaml, mut lines, needs_runtime, findings, imports } = compiled;
         // Each finding gets a line of its own after the end of the YAML.
-        let diagnostic = |Finding { severity, message, help, line }| {
+        let diagnostic = |Finding { name, message, help, line }| {
             lines.push(line);
-            let severity = if severity == "note" { Severity::Note } else { Severity::Warning };
-            let mut found = Diagnostic::new(severity, Code::Conflict, message).with_help(help);
+            let mut found = Diagnostic::remark(name, message).with_help(help);
             found.span = Some(span_of("", u32::try_from(lines.len()).unwrap_or(u32::MAX)));
             found
         };
         let findings = findings.into_iter().map(diagnostic).collect();
-        let python = Self { lines, runtime: needs_runtime.then(Runtime::default), ..self.clone() };
+        let python = Self {
+            lines,
+            imports: Some(imports),
+            runtime: needs_runtime.then(Runtime::default),
+            ..self.clone()
+        };
         Generated { name, yaml, python, findings }
     }
 

@@ -13,10 +13,11 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context as _, bail};
 use quorate_runtime::glob::{Cursor, Hidden, Pattern};
 use quorate_spec::project::layout::{FOLDER_FILE, FOLDER_PREFIX, in_bundle};
-use quorate_wire::bundle::FILES_MAX;
+use quorate_wire::bundle::{FILES_MAX, check_path};
 
 use super::committed;
 use super::ignore_rules::{GIT, IgnoreRules};
+use super::package::{self, Package};
 
 /// The characters that make a path a glob.
 const GLOB: [char; 4] = ['*', '?', '[', '{'];
@@ -52,6 +53,7 @@ pub(crate) struct Selection {
     ignored: BTreeMap<PathBuf, IgnoreRules>,
     /// The entries that were expanded: a directory, and the glob if there is one.
     expanded: Vec<(PathBuf, Option<Pattern>)>,
+    package: Option<Package>,
 }
 
 /// The state of the search for one entry.
@@ -73,6 +75,16 @@ impl Selection {
     pub(crate) fn new(root: &Path) -> anyhow::Result<Self> {
         let context = || format!("could not read {}", root.display());
         Ok(Self { root: root.canonicalize().with_context(context)?, ..Self::default() })
+    }
+
+    /// Treats the folder `entry` as a package that is imported, but not listed.
+    pub(super) fn filter_package(&mut self, entry: &str, modules: BTreeSet<PathBuf>) {
+        self.package = Some(Package::new(self.root.clone(), entry, modules));
+    }
+
+    /// Returns the omitted files of such a package that its author may expect on the workers.
+    pub(super) fn withheld(&self) -> impl Iterator<Item = &PathBuf> {
+        self.package.iter().flat_map(|package| &package.withheld)
     }
 
     /// Records the folder of the workflow, also as a file for the server.
@@ -214,7 +226,12 @@ impl Selection {
             if rules.ignores(&absolute, is_dir) {
                 self.ignored.insert(path.clone(), rules.clone());
                 search.ignored = search.ignored.take().or_else(|| is_match.then_some(path));
-            } else if is_dir && is_match {
+                continue;
+            }
+            if self.package.is_some() && !self.is_part_of_package(&path, rules, search) {
+                continue;
+            }
+            if is_dir && is_match {
                 self.walk(&path, &rules.enter(&absolute)?, None, search)?;
             } else if is_dir {
                 // A link that cannot be followed is an error only if it is selected.
@@ -235,6 +252,20 @@ impl Selection {
         }
         search.open.pop();
         Ok(())
+    }
+
+    /// A package's data is unlisted, so an entry that cannot be packed is no error.
+    fn is_part_of_package(&mut self, path: &Path, rules: &IgnoreRules, search: &Search) -> bool {
+        let has_valid_name = path.to_str().is_some_and(|name| check_path(name).is_ok());
+        let Some((real, found)) = self.resolve(path).ok().filter(|_| has_valid_name) else {
+            return package::is_code(path);
+        };
+        if found.is_dir() {
+            // Bytecode holds the constants of modules that stay on the client.
+            return !path.ends_with("__pycache__") && !search.open.contains(&real);
+        }
+        let file = self.root.join(path);
+        found.is_file() && self.package.as_mut().is_some_and(|it| it.admits(&file, &real, rules))
     }
 
     /// Follows the links in a path, and checks that it stays in the project.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_client::{Client, Error, RunQuery, TaskDecision};
 use quorate_model::{ManualAction, RunId};
 use quorate_runtime::escape;
+use quorate_spec::Warning;
 use quorate_wire::request::AbandonJobRequest;
 use quorate_wire::view::{JobView, RunState, TaskView};
 use tokio::time::{Instant, sleep};
@@ -68,12 +69,15 @@ async fn abandon(client: &Client, run: RunId, task: &TaskView, job: &JobView) ->
     let (id, request) =
         (task.id.as_str(), AbandonJobRequest { by, comment, job: job.name.clone() });
     client.abandon_job(run, id, &request).await?;
-    eprint_warning(format_args!(
-        "gave up on job {} of task {id} ({}); it may still be running, so check its engine before \
-         you run the task again",
-        escape::line(job.id.as_ref().unwrap_or(&job.name)),
-        escape::line(job.status.as_deref().unwrap_or_default()),
-    ));
+    eprint_warning(
+        Warning::AbandonedJob,
+        format_args!(
+            "gave up on job {} of task {id} ({}); it may still be running, so check its engine \
+             before you run the task again",
+            escape::line(job.id.as_ref().unwrap_or(&job.name)),
+            escape::line(job.status.as_deref().unwrap_or_default()),
+        ),
+    );
     if client.task(run, id).await?.held {
         // A forced result uses no retry, which could overlap with the job.
         let (AbandonJobRequest { by, comment, .. }, verdict) = (request, ManualAction::Failed);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorate_runtime::text_file::{self, BYTES_MAX};
-use quorate_spec::text;
+use quorate_spec::{Warning, text};
 
 use crate::render::stdio::eprint_warning;
 
@@ -43,9 +43,12 @@ pub(crate) fn read_value(file: &str) -> anyhow::Result<String> {
         return Ok(text);
     }
     if line.is_empty() {
-        eprint_warning(format_args!("{file} is empty"));
+        eprint_warning(Warning::EmptyValueFile, format_args!("{file} is empty"));
     } else if line.ends_with(char::is_whitespace) {
-        eprint_warning(format_args!("the value in {file} ends with whitespace, which is kept"));
+        eprint_warning(
+            Warning::TrailingWhitespace,
+            format_args!("the value in {file} ends with whitespace, which is kept"),
+        );
     }
     Ok(line.to_owned())
 }

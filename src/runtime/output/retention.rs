@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use quorate_model::format::Since;
 use quorate_model::plan::RetentionPolicy;
 use quorate_model::workflow::RetentionSpec;
-use quorate_model::{DurationMs, FormatVersion, Name, Namespace, RunId};
+use quorate_model::{DurationMs, Feature, FormatVersion, Name, Namespace, RunId};
 use quorate_raft::{DiskUsage, platform};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -62,7 +62,7 @@ impl Verdicts {
     /// its parent, which may be in another namespace.
     #[must_use]
     pub fn fit_for(mut self, format: FormatVersion) -> Self {
-        for verdict in self.runs.iter_mut().filter(|_| format < FormatVersion::V3) {
+        for verdict in self.runs.iter_mut().filter(|_| !format.has(Feature::Namespaces)) {
             if let Verdict::Finished(limits) = verdict {
                 limits.quota.take_if(|(workflow, _)| workflow.is_full());
                 limits.namespace_bytes = Since(None);

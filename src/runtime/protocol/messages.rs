@@ -9,8 +9,8 @@ use quorate_model::command::{ReportTask, UpdateJob};
 use quorate_model::format::{Since, since};
 use quorate_model::workflow::{OnMasterLoss, Resources};
 use quorate_model::{
-    Containment, Dispatch, DurationMs, Epoch, FormatVersion, Json, Name, Registration, StopReason,
-    WorkerId, WorkerKinds,
+    Containment, Dispatch, DurationMs, Epoch, Feature, FormatVersion, Json, Name, Registration,
+    StopReason, WorkerId, WorkerKinds,
 };
 use quorate_raft::ClusterId;
 use quorate_wire::read::{Chunk, Read, ReadError};
@@ -20,6 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::allowance::Allowances;
 use super::job::{JobOrder, JobVerdict};
+use super::presence::{Position, Presence};
 use super::project::Project;
 use super::secret::Secrets;
 
@@ -46,11 +47,11 @@ impl<const V: u8> Added<V> {
 /// Removes the details of a report that `format` cannot hold. During an upgrade, the outcome must
 /// reach the log without them.
 pub fn fit_report(report: &mut ReportTask, format: FormatVersion) {
-    if format < FormatVersion::V3 {
+    if !format.has(Feature::VerifiedCopies) {
         report.error = Since::default();
         report.files = Since::default();
     }
-    if format < FormatVersion::V2 {
+    if !format.has(Feature::WorkerDetails) {
         report.usage.killed_processes = Since::default();
         report.usage.limit_reached = Since::default();
         report.is_job_over = Since::default();
@@ -152,6 +153,17 @@ pub enum FromWorker {
     /// The state of the worker's machine, every few seconds. It asks for [`ToWorker::Allowances`].
     #[serde(with = "Added::<4>")]
     Machine(Box<MachineView>),
+    /// Precedes every other message on a connection, and has no response of its own.
+    #[serde(with = "Added::<5>")]
+    Present(Box<Presence>),
+    /// The worker's disk is stalled, until the next [`Lacking`](Self::Lacking). It has not begun
+    /// these attempts, and this process never will. Repeated with each renewal.
+    #[serde(with = "Added::<5>")]
+    Stalled(Vec<Dispatch>),
+    /// Like [`Release`](Self::Release), and every report is recorded. An attempt that the leader
+    /// still lists under this registration therefore never began.
+    #[serde(with = "Added::<5>")]
+    Departed(()),
 }
 
 /// The timestamps of a renewal's round trip. The leader uses them to measure clock drift.
@@ -262,6 +274,14 @@ pub enum ToWorker {
     /// The response to [`FromWorker::Machine`].
     #[serde(with = "Added::<4>")]
     Allowances(Allowances),
+    /// The last applied entry. Sent at the start of a session, before each start order, and after
+    /// each renewal.
+    #[serde(with = "Added::<5>")]
+    Position(Position),
+    /// The worker runs these attempts for another cluster. It must kill them before it registers.
+    /// Ends the connection.
+    #[serde(with = "Added::<5>")]
+    Unlisted(Vec<Dispatch>),
 }
 
 /// Everything that a worker needs to run an attempt.

@@ -14,6 +14,7 @@ pub mod lease;
 pub mod link;
 pub mod mask;
 pub mod messages;
+pub mod presence;
 pub mod project;
 pub mod secret;
 pub mod sql;

@@ -7,9 +7,10 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_api::backend::{Backend as _, Chunk, Read, ReadError, StoreError};
 use quorate_model::{
-    Attempt, AttemptRecord, FormatVersion, Outcome, Run, RunId, State, Task, TaskId, WorkerId,
+    Attempt, AttemptRecord, Feature, Outcome, Run, RunId, State, Task, TaskId, WorkerId,
 };
 use quorate_raft::codec::{Connection, FrameError, FrameWriter};
+use quorate_runtime::output::range;
 use quorate_runtime::output::replicas::{FileRequest, Incoming};
 use quorate_runtime::output::retention::{Advisor as _, Part};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,6 +20,9 @@ use super::project::Transfer;
 
 /// Timeout for a node to look up a copy on its disk.
 const COPY_MAX: Duration = Duration::from_secs(5);
+
+/// The longest pause before a follower of a log asks again for one that its worker lacks.
+const ABSENT_LOG_PAUSE: Duration = Duration::from_millis(50);
 
 /// An attempt whose files are read.
 pub(super) enum Origin {
@@ -36,7 +40,7 @@ impl NodeBackend {
             return chunk;
         }
         let found = match self.origin(read.task, read.attempt, &mut None)? {
-            Origin::Running(worker) => return self.copies.ask_worker(worker, read).await,
+            Origin::Running(worker) => return self.read_running(worker, read).await,
             Origin::Ended(it) if it.files.is_some() => {
                 Box::pin(self.copies.chunk(&it, &read)).await
             }
@@ -51,6 +55,23 @@ impl NodeBackend {
         let expiry = self.retainer.expiry(read.task.run, Part::of(read.artifact.as_deref())).await;
         let missing = self.retainer.name_quota(read.task.run, missing).await;
         Err(expiry.map_or(missing, ReadError::NotFound))
+    }
+
+    /// Reads from the worker of a running attempt. The read can overtake the start order, so a log
+    /// that the worker lacks is not over until the state says so.
+    async fn read_running(&self, worker: WorkerId, read: Read) -> Result<Chunk, ReadError> {
+        let (is_log, wait) = (read.artifact.is_none(), Duration::from_millis(read.wait.0));
+        let applied = *self.node.applied().borrow();
+        let answer = self.copies.ask_worker(worker, read).await;
+        let is_absent = match &answer {
+            Ok(chunk) => chunk.complete && chunk.size == 0,
+            Err(error) => matches!(error, ReadError::NotFound(_)),
+        };
+        if !is_log || !is_absent {
+            return answer;
+        }
+        self.node.applied_after(applied, wait.min(ABSENT_LOG_PAUSE)).await;
+        Ok(range::empty(false))
     }
 
     /// Reads a file without a committed checksum, with the requests that every release knows. The
@@ -72,7 +93,7 @@ impl NodeBackend {
             (None, Err(missing)) => self.lost(record.worker, missing),
         };
         // Nodes of earlier releases fail the next search, so only its success counts then.
-        let is_mixed = self.node.cluster_version() < FormatVersion::V3;
+        let is_mixed = !self.node.cluster_version().has(Feature::VerifiedCopies);
         if is_mixed && !self.copies.has_external() {
             return Err(missing);
         }
@@ -151,8 +172,23 @@ impl NodeBackend {
         Ok(())
     }
 
-    /// Answers one request. The caller has checked that the peer may send it.
+    /// Answers one request. The caller has checked that the peer may send it. A stalled disk ends
+    /// the connection, so that the peer turns to another node at once.
     pub(super) async fn serve_file_request<W: AsyncWrite + Unpin>(
+        &self,
+        request: FileRequest,
+        incoming: &mut Option<Incoming>,
+        transfer: &mut Transfer,
+        writer: &mut FrameWriter<W>,
+    ) -> Result<(), FrameError> {
+        tokio::select! {
+            biased;
+            () = self.node.stalled() => Err(FrameError::Left),
+            answered = self.answer_file_request(request, incoming, transfer, writer) => answered,
+        }
+    }
+
+    async fn answer_file_request<W: AsyncWrite + Unpin>(
         &self,
         request: FileRequest,
         incoming: &mut Option<Incoming>,

@@ -22,7 +22,7 @@ use quorate_api::view::{ClusterView, CopiesView, HistoryDamageView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
     AlertKind, ArchivedRun, Attempt, AuditRecord, BundleId, Command, DurationMs, Event, Fence,
-    KeyId, LogIndex, Name, Notification, Request, RunId, RunOutline, RunSummary, Sealed,
+    KeyId, LogIndex, Name, Namespace, Notification, Request, RunId, RunOutline, RunSummary, Sealed,
     SettingKind, State, Subject, TaskId, UnixMs, WorkerId,
 };
 use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node, Release};
@@ -75,6 +75,7 @@ impl FileStores {
             () = self.retainer.run(self.copies.packs()) => {}
             () = self.copies.run(&self.retainer) => {}
             () = self.bundles.compact() => {}
+            () = self.bundles.count() => {}
         }
     }
 }
@@ -214,7 +215,7 @@ impl Backend for NodeBackend {
             last_contact_ms: status.last_contact.map(milliseconds),
             quorate: status.quorate,
             members: status.members.into_iter().map(member).collect(),
-            storage: storage(status.storage),
+            storage: storage(status.storage, self.node.stalled_for()),
             agreement: agreement(status.agreement),
         }
     }
@@ -272,12 +273,21 @@ impl Backend for NodeBackend {
         self.copies.count(age_max).await
     }
 
-    async fn put_bundle(
+    async fn put_bundle_within(
         &self,
         id: BundleId,
         archive: ByteStream,
-    ) -> Result<bundle::Summary, BundleError> {
-        self.bundles.upload(id, archive).await
+        quota: Option<(Namespace, u64)>,
+    ) -> Result<Option<bundle::Summary>, BundleError> {
+        self.bundles.upload(id, archive, quota).await
+    }
+
+    async fn project_bytes(
+        &self,
+        owner: &Namespace,
+        unlisted: Option<&bundle::Summary>,
+    ) -> Result<u64, BundleError> {
+        self.bundles.unique_bytes(owner, unlisted.map(|it| it.id)).await
     }
 
     async fn open_bundle(&self, id: BundleId) -> Result<std::fs::File, BundleError> {
@@ -421,8 +431,16 @@ impl Backend for NodeBackend {
         self.sessions.isolation(worker)
     }
 
+    fn is_stalled(&self, worker: WorkerId) -> bool {
+        self.sessions.is_stalled(worker)
+    }
+
     fn machine(&self, worker: WorkerId) -> Option<quorate_api::view::MachineView> {
         self.sessions.machine(worker).as_deref().cloned()
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.node.is_cut_off()
     }
 
     fn object_store_problem(&self) -> Option<String> {
@@ -482,10 +500,10 @@ pub(crate) fn audit_records(
     history.audit_records(before, limit).map_err(|error| StoreError(error.0))
 }
 
-fn storage(status: quorate_raft::StorageStatus) -> Storage {
-    let longest = status.syncs.longest.as_millis();
+fn storage(status: quorate_raft::StorageStatus, stall: Option<Duration>) -> Storage {
+    let longest = status.syncs.longest.max(stall.unwrap_or_default()).as_millis();
     Storage {
-        state: status.state.as_str().to_owned(),
+        state: stall.map_or(status.state.as_str(), |_| "stalled").to_owned(),
         bytes_total: status.usage.bytes_total,
         bytes_free: status.usage.bytes_free,
         sync_max_ms: u64::try_from(longest).unwrap_or(u64::MAX),

@@ -8,7 +8,7 @@ use futures_util::stream::{self, FuturesUnordered};
 use quorate_api::artifact_list::{self, Stored, has_wildcard};
 use quorate_api::backend::{BundleError, READ_BYTES_MAX, Read, ReadError, ReadFrom};
 use quorate_model::{
-    Attempt, BundleId, Checksum, Dispatch, DurationMs, FormatVersion, Outcome, TaskId,
+    Attempt, BundleId, Checksum, Dispatch, DurationMs, Feature, FormatVersion, Outcome, TaskId,
 };
 use quorate_raft::codec::{FrameError, FrameWriter};
 use quorate_raft::{IncomingBundle, platform};
@@ -86,7 +86,7 @@ impl NodeBackend {
             }
             ProjectRequest::Inputs(dispatch) => {
                 let mut inputs = self.inputs(dispatch).await;
-                if transfer.format < FormatVersion::V3 {
+                if !transfer.format.has(Feature::VerifiedCopies) {
                     inputs.iter_mut().flatten().for_each(|input| input.checksum.0 = None);
                 }
                 writer.send(&inputs).await
@@ -235,7 +235,7 @@ impl NodeBackend {
             return search.await;
         }
         match Box::pin(self.read_unverified(transfer, artifact, offset)).await {
-            Err(_) if self.node.cluster_version() >= FormatVersion::V3 => search.await,
+            Err(_) if self.node.cluster_version().has(Feature::VerifiedCopies) => search.await,
             // Nodes of earlier releases fail the search, so only its success counts.
             Err(missing) if self.copies.has_external() => search.await.map_err(|_| missing),
             read => read,

@@ -150,6 +150,12 @@ impl Writer {
 
     /// Returns the time until the next check.
     async fn back_up_if_due(self: &Arc<Self>) -> io::Result<Duration> {
+        // Newer backups may hold what was lost, and must not be rotated away.
+        let mut rollback = None;
+        self.backend.with_state(&mut |state| rollback = state.rollback().cloned());
+        if let Some(rollback) = rollback {
+            return Err(io::Error::other(format!("the cluster was {rollback}")));
+        }
         if let Some(remote) = &self.schedule.remote {
             return Box::pin(self.upload_if_due(remote)).await;
         }

@@ -1,12 +1,13 @@
 //! Splits the archives of older workflow versions, so that they share their unchanged parts.
 //!
-//! The archive of a latest version stays whole, because it is read often and opens faster.
+//! The archive of a latest version stays whole, because it is read often and opens faster. A quota
+//! counts shared bytes once, so the whole archives of a namespace must fit in that quota too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::backend::BundleError;
-use quorate_model::{BundleId, FormatVersion, State};
+use quorate_model::{BundleId, Feature, State};
 use tracing::warn;
 
 use super::Bundles;
@@ -34,14 +35,18 @@ impl Bundles {
 
     async fn split_superseded(&self) -> Result<(), BundleError> {
         // Below version 3, the node may go back to a release that reads only whole archives.
-        let can_share = |state: &State| {
-            state.cluster_version() >= FormatVersion::V3 && state.bundles().len() > 1
-        };
+        let can_share =
+            |state: &State| state.has(Feature::CompactVersions) && state.bundles().len() > 1;
         if !self.node.with_state(can_share) {
             return Ok(());
         }
         let whole = self.on_disk(|store| store.list_whole()).await?;
-        for id in self.node.with_state(|state| superseded(state, whole)) {
+        let disk = self.node.status().storage.usage.bytes_total;
+        let chosen = self.node.with_state(|state| {
+            let old = superseded(state, whole.clone());
+            &beyond_quota(state, &(&whole - &old), disk) | &old
+        });
+        for id in chosen {
             self.on_disk(move |store| store.split(id)).await?;
         }
         Ok(())
@@ -62,4 +67,24 @@ fn superseded(state: &State, mut ids: BTreeSet<BundleId>) -> BTreeSet<BundleId> 
         }
     }
     ids
+}
+
+/// Returns the oldest archives among `ids` that exceed the limit of their namespace at full size.
+fn beyond_quota(state: &State, ids: &BTreeSet<BundleId>, disk: u64) -> BTreeSet<BundleId> {
+    let limits = state.namespaces().filter_map(|(name, record)| {
+        let share = (!name.is_default() && disk > 0).then_some(disk / 10);
+        Some((record.created.index, record.quotas.stored_bytes.or(share)?))
+    });
+    let mut room: BTreeMap<_, _> = limits.collect();
+    let mut whole: Vec<_> = ids.iter().filter_map(|id| state.bundles().get_key_value(id)).collect();
+    whole.sort_by_key(|(_, bundle)| bundle.created_at);
+    let mut beyond = BTreeSet::new();
+    for (&id, bundle) in whole.into_iter().rev() {
+        match room.get_mut(&*bundle.uploader) {
+            Some(left) if *left >= bundle.bytes => *left -= bundle.bytes,
+            Some(_) => beyond.extend([id]),
+            None => {}
+        }
+    }
+    beyond
 }

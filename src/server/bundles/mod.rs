@@ -5,6 +5,7 @@
 //! - [`upload`] makes an archive durable on a quorum of voters. Only then is it listed.
 //! - [`sync`] fetches the listed bundles that this node lacks, and deletes unlisted ones.
 //! - [`compact`] makes the archives of older versions share their unchanged parts.
+//! - [`usage`] counts the unique bytes of each namespace.
 //! - [`Bundles::get`] verifies an archive each time, and replaces a corrupt one from a peer.
 //!
 //! The files are in the Raft crate's [`BundleStore`], because backups and promotions need them.
@@ -12,6 +13,7 @@
 mod compact;
 mod sync;
 mod upload;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

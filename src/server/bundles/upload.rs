@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_api::backend::{BundleError, ByteStream};
 use quorate_api::bundle::{self, Summary};
-use quorate_model::BundleId;
+use quorate_model::{BundleId, Namespace};
 use quorate_raft::{IncomingBundle, Member, platform};
 use quorate_runtime::output::range;
 use quorate_runtime::output::replicas::ProjectRequest;
@@ -27,7 +27,8 @@ const SLOWER_MAX: u32 = 8;
 
 impl Bundles {
     /// Receives an archive, and returns once a quorum of voters has it on disk. The caller then
-    /// proposes the command that lists it. An archive that is never listed is deleted later.
+    /// proposes the command that lists it. An archive that is never listed is deleted later. Returns
+    /// `None` if the archive does not fit in the `quota` of a namespace.
     ///
     /// # Errors
     ///
@@ -36,7 +37,8 @@ impl Bundles {
         self: &Arc<Self>,
         id: BundleId,
         mut archive: ByteStream,
-    ) -> Result<Summary, BundleError> {
+        quota: Option<(Namespace, u64)>,
+    ) -> Result<Option<Summary>, BundleError> {
         let mut incoming =
             self.unless_stalled(0, self.on_disk(move |store| store.receive(id))).await?;
         while let Some(piece) = archive.recv().await {
@@ -56,9 +58,10 @@ impl Bundles {
         let (path, bytes) = (incoming.path().to_owned(), incoming.bytes());
         let index = self.on_disk(move |_| Ok(bundle::index(BufReader::new(File::open(path)?))));
         let index = index.await?.map_err(|error| BundleError::Invalid(error.to_string()))?;
+        let Some(incoming) = self.admit(incoming, quota).await? else { return Ok(None) };
         self.unless_stalled(bytes, self.commit(incoming)).await?;
         self.replicate(id).await?;
-        Ok(Summary { id, bytes, files: index.len() as u64 })
+        Ok(Some(Summary { id, bytes, files: index.len() as u64 }))
     }
 
     /// Gives up a write if this node's disk is far slower than another node's, so that the client

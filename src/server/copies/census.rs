@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future;
 use quorate_api::backend::ProposeError;
 use quorate_api::view::CopiesView;
-use quorate_model::{DurationMs, FormatVersion, RunId, State, UnixMs};
+use quorate_model::{DurationMs, Feature, RunId, State, UnixMs};
 use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
 use quorate_runtime::output::copies::{CopyRequest, Presence};
 use quorate_runtime::output::replicas::{FileRequest, Peer};
@@ -69,7 +69,7 @@ impl Copies {
         &self,
         age_max: Option<DurationMs>,
     ) -> Result<CopiesView, ProposeError> {
-        if self.node.cluster_version() < FormatVersion::V3 {
+        if !self.node.cluster_version().has(Feature::VerifiedCopies) {
             return Err(ProposeError::UpgradeRequired(
                 "counting copies needs cluster version 3; see `quorate cluster upgrade status`"
                     .to_owned(),
@@ -97,7 +97,8 @@ pub(super) async fn run(copies: &Copies, retainer: &Retainer) {
     let mut leadership = copies.node.leadership();
     loop {
         let seen = leadership.borrow_and_update().clone();
-        if seen.leads && copies.node.with_state(State::cluster_version) >= FormatVersion::V3 {
+        if seen.leads && copies.node.with_state(State::cluster_version).has(Feature::VerifiedCopies)
+        {
             let fresh = Mutex::default();
             let census = Census { copies, retainer, fresh: &fresh, work: Work::default() };
             tokio::select! {

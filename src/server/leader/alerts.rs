@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_model::command::{DropMessage, RecordDelivery};
 use quorate_model::{
-    AlertFacts, AlertKind, Command, DurationMs, FormatVersion, MessageId, Name, Notification,
-    NotificationBatch, Request, State, Subject, UnixMs,
+    AlertFacts, AlertKind, Command, DurationMs, Feature, FormatVersion, MessageId, Name,
+    Notification, NotificationBatch, Request, State, Subject, UnixMs,
 };
 use quorate_raft::{Node, platform};
 use tokio::task::JoinSet;
@@ -196,7 +196,7 @@ fn record(
         Outcome::Delivered => vec![delivery(None)],
         Outcome::Failed { reason, .. } => vec![delivery(Some(reason))],
         // Format 1 can only count the failure and remove the message as if it had been delivered.
-        Outcome::Dropped { reason } if format < FormatVersion::V2 => {
+        Outcome::Dropped { reason } if !format.has(Feature::DroppedMessages) => {
             vec![delivery(Some(reason)), delivery(None)]
         }
         Outcome::Dropped { reason } => {

@@ -8,7 +8,7 @@ use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{
     ChildWork, FailTask, ResolvedParams, StartChild, StartRun, WorkflowSource,
 };
-use quorate_model::plan::{self, PartialRun, Variables};
+use quorate_model::plan::{self, Resumption, Variables};
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, SettingKind, State, Trigger};
 use quorate_raft::{Node, platform};
@@ -49,20 +49,20 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
     }
     let begun_by = |state: &State, command: &Command| {
         let Command::StartChild(start) = command else { return None };
-        plan::partial_run(state, start)
+        Resumption::find(state, start)
     };
-    let earlier: Vec<Option<PartialRun>> =
+    let earlier: Vec<Option<Resumption>> =
         node.with_state(|state| planned.iter().map(|command| begun_by(state, command)).collect());
     if earlier.iter().all(Option::is_none) {
         return planned;
     }
     let node = node.clone();
-    let skip_completed = move |(command, begun): (Command, Option<PartialRun>)| {
+    let skip_completed = move |(command, begun): (Command, Option<Resumption>)| {
         let (Command::StartChild(mut start), Some(begun)) = (command.clone(), begun) else {
             return Some(command);
         };
-        match node.history().decide(|| find_run(&node, begun.run))? {
-            Ok(Some(earlier)) => start.work = plan::reuse_results(start.work, begun, &earlier),
+        match node.history().decide(|| find_run(&node, begun.run()))? {
+            Ok(Some(earlier)) => start.work = begun.apply(start.work, &earlier),
             Ok(None) => {}
             // Its finished tasks run again only after an operator has accepted the loss.
             Err(_) if node.history().is_missing_runs() == Ok(true) => return None,

@@ -135,6 +135,11 @@ impl Leases {
         }
     }
 
+    /// Whether a renewal that was received after `at` has been granted.
+    pub(super) fn was_renewed_after(&self, worker: WorkerId, at: Instant) -> bool {
+        self.heard.get(&worker).is_some_and(|lease| lease.sent_at.is_some() && lease.heard_at > at)
+    }
+
     /// Leaves a period out of every wait, because no worker could renew its lease in it.
     pub(super) fn excuse(&mut self, from: Instant, until: Instant) {
         for lease in self.heard.values_mut() {

@@ -109,6 +109,7 @@ fn begin(
         purge::run(node.clone(), term, stop.clone()).boxed(),
         upgrade::run(node.clone(), term, stop.clone()).boxed(),
         Arc::clone(sessions).dispatch_effects(effects, stop.clone()).boxed(),
+        Arc::clone(sessions).limit_roll_call(stop.clone()).boxed(),
         Arc::clone(sessions).watch_leases(term, stop.clone()).boxed(),
     ];
     for duty in loops {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_model::command::SetWorkerOutdated;
 use quorate_model::plan::Draft;
-use quorate_model::{Command, FormatVersion, Request, RunId, State, WorkerId};
+use quorate_model::{Command, Feature, FormatVersion, Request, RunId, State, WorkerId};
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +81,8 @@ fn changed_releases(
         return Vec::new();
     }
     let changed = state.workers().iter().filter_map(|(&worker, found)| {
-        let is_outdated = outdated.get(&worker).is_some_and(|&format| format < FormatVersion::V3);
+        let is_outdated =
+            outdated.get(&worker).is_some_and(|&format| !format.has(Feature::Namespaces));
         (is_outdated != *found.is_outdated && found.is_live() && available.contains(&worker))
             .then_some(SetWorkerOutdated { worker, epoch: found.epoch, is_outdated })
     });

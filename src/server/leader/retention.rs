@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_model::command::{ExpireRuns, PruneHistory, SetRetention};
 use quorate_model::plan::{Dependents, Headroom, PRUNE_MAX, Retention, Surplus, unused_bundles};
 use quorate_model::workflow::RetentionSettings;
-use quorate_model::{Command, DurationMs, FormatVersion, Name, RunId, State, UnixMs};
+use quorate_model::{Command, DurationMs, Feature, Name, RunId, State, UnixMs};
 use quorate_raft::{HistoryError, Node, platform};
 use tracing::{debug, info, warn};
 
@@ -96,7 +96,7 @@ async fn prune(retainer: &Retainer, term: u64, search: &mut Search) -> bool {
 
 /// Builds the command that prunes runs. From format 3, their dates keep their state. Blocks.
 fn pruning(node: &Node, runs: Vec<RunId>) -> Result<Command, HistoryError> {
-    if node.with_state(State::cluster_version) < FormatVersion::V3 {
+    if !node.with_state(State::cluster_version).has(Feature::CompleteDates) {
         return Ok(Command::PruneHistory(PruneHistory { runs }));
     }
     let exists = |name: &Name| node.with_state(|state| state.workflows().contains_key(name));
@@ -242,7 +242,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
         let node = Node::open(options).await.unwrap();
-        let upgrade = UpgradeCluster { to: FormatVersion::V2, release_hold: false };
+        let upgrade = UpgradeCluster { to: quorate_model::FormatVersion::V2, release_hold: false };
         commit(&node, Command::UpgradeCluster(upgrade)).await;
         let tasks = ["a", "b"].map(|id| TaskDefinition::new(id.parse().unwrap(), Action::Noop));
         let definition = Definition { tasks: tasks.into(), ..Definition::default() };

@@ -4,8 +4,10 @@
 //! is committed, sends it start and stop orders, and proposes its reports. It renews a lease only
 //! after a quorum has confirmed that it is still the leader (R2).
 
+mod admission;
 mod connections;
 mod credentials;
+mod departures;
 mod early;
 mod expiry;
 mod imports;
@@ -13,10 +15,14 @@ mod jobs;
 mod machines;
 mod members;
 mod orders;
+mod profiles;
 mod reads;
+mod reconcile;
 mod renewals;
 mod repeats;
+mod roll_call;
 mod sql;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,10 +31,9 @@ use std::time::Duration;
 
 use quorate_api::backend::{Chunk, ReadError, WorkerLiveness, WorkerOrigin};
 use quorate_api::view::{Isolation, MachineView};
-use quorate_model::command::{RegisterWorker, ReportTask};
-use quorate_model::format::Since;
+use quorate_model::command::ReportTask;
 use quorate_model::plan::ParseCache;
-use quorate_model::{Answer, DurationMs, Epoch, FormatVersion, Rejection, Reply, State, WorkerId};
+use quorate_model::{Dispatch, DurationMs, Epoch, FormatVersion, State, WorkerId};
 use quorate_raft::{Node, platform};
 use quorate_runtime::protocol::link::Link;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker, fit_report};
@@ -45,9 +50,6 @@ use crate::keyring::Keyring;
 use crate::traces::Tracer;
 use imports::ImportOrders;
 use renewals::Renewal;
-
-/// How long a worker may take to send its first message.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WorkerLink = Link<FromWorker, ToWorker>;
 
@@ -77,6 +79,10 @@ struct Open {
     sessions: BTreeMap<WorkerId, Session>,
     leases: Leases,
     clocks: Clocks,
+    /// The workers that have not answered the [`roll_call`].
+    awaited: BTreeSet<WorkerId>,
+    /// The attempts that stalled workers have given up, until that is committed.
+    returning: BTreeSet<Dispatch>,
     /// Keyed by the worker too, so that no worker can answer a read that was sent to another.
     reads: BTreeMap<(WorkerId, u64), oneshot::Sender<Result<Chunk, ReadError>>>,
     /// The number of tasks that were found to have run twice.
@@ -102,6 +108,8 @@ struct Session {
     format: FormatVersion,
     /// The worker cannot start tasks, so it gets none.
     is_lacking: bool,
+    /// The cause of that is a stalled disk.
+    is_stalled: bool,
     /// The worker is draining, so it gets no new tasks.
     is_leaving: bool,
     /// The isolation mode in the worker's latest renewal.
@@ -191,7 +199,11 @@ impl Sessions {
 
     /// Returns the connected workers that accept new tasks.
     pub(super) fn with_queue_space(&self) -> BTreeSet<WorkerId> {
+        let is_rolled_back = self.node.with_state(|state| state.rollback().is_some());
         let open = self.open();
+        if is_rolled_back || !open.awaited.is_empty() {
+            return BTreeSet::new();
+        }
         let takes_more = |session: &Session| !session.is_lacking && !session.is_leaving;
         let with_room = open.sessions.iter().filter(|(_, session)| takes_more(session));
         with_room.map(|(&worker, _)| worker).collect()
@@ -214,6 +226,7 @@ impl Sessions {
         // Leases from an earlier term are stale, because other leaders may have renewed them.
         self.open().leases.clear();
         self.take_over_leases();
+        self.begin_roll_call();
         self.open().term = Some(Term { number, end });
     }
 
@@ -224,174 +237,12 @@ impl Sessions {
         open.leases.clear();
         open.clocks.clear();
         open.reads.clear();
+        open.awaited.clear();
+        open.returning.clear();
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Serves one connection of a worker that has the cluster key, until either side ends it.
-    pub async fn serve(self: Arc<Self>, link: WorkerLink) {
-        self.serve_as(link, None).await;
-    }
-
-    /// Like [`serve`](Self::serve). With a `principal`, the connection acts only as the workers of
-    /// that credential, and ends when the credential is revoked.
-    pub(crate) async fn serve_as(
-        self: Arc<Self>,
-        mut link: WorkerLink,
-        principal: Option<Principal>,
-    ) {
-        let principal = principal.as_ref();
-        let Some(term) = self.open().term.clone() else {
-            return self.redirect_to_leader(&link).await;
-        };
-        let handshake = loop {
-            let message = tokio::time::timeout(HANDSHAKE_TIMEOUT, link.incoming.recv()).await;
-            let Ok(Some(message)) = message else { return };
-            if is_revoked(&self.node, principal) {
-                return;
-            }
-            // A report needs no session: the state machine checks its token and epoch (I9).
-            let FromWorker::Report { sequence, report } = message else { break message };
-            let worker = report.worker;
-            match self.record(term.number, principal, &link.outgoing, sequence, report).await {
-                // More results may follow, and their tasks must not be reassigned meanwhile.
-                Some(true) => self.open().leases.wait_anew(Some(worker), Instant::now()),
-                Some(false) => {}
-                // Without an answer, the worker would wait here while its lease runs out.
-                None => return self.redirect_to_leader(&link).await,
-            }
-        };
-        let admitted = tokio::select! {
-            () = term.end.cancelled() => return self.redirect_to_leader(&link).await,
-            admitted = self.admit(term.number, principal, handshake) => admitted,
-        };
-        match admitted {
-            Ok(admitted) => self.run_session(&term, admitted, principal, link).await,
-            // The worker reads the refusal and disconnects. A send error means it already has.
-            Err(refusal) => drop(link.outgoing.send(refusal).await),
-        }
-    }
-
-    /// Redirects a worker to the leader.
-    async fn redirect_to_leader(&self, link: &WorkerLink) {
-        let leader = self.node.leadership().borrow().leader.clone();
-        // A node that has just joined knows the leader before it knows its address.
-        let leader = leader.map(|(_, address)| address).filter(|address| !address.is_empty());
-        let refusal = ToWorker::NotLeader { leader };
-        drop(link.outgoing.send(refusal).await);
-    }
-
-    async fn admit(
-        &self,
-        term: u64,
-        principal: Option<&Principal>,
-        handshake: FromWorker,
-    ) -> Result<Admitted, ToWorker> {
-        match handshake {
-            FromWorker::Register {
-                key,
-                last,
-                name,
-                labels,
-                slots,
-                resources,
-                containment,
-                kinds,
-            } => {
-                let lease = self.lease;
-                // During an upgrade, a later renewal records the kinds.
-                let is_upgraded = self.node.cluster_version() >= FormatVersion::V2;
-                let kinds = if is_upgraded { kinds } else { Since::default() };
-                #[rustfmt::skip]
-                let register = RegisterWorker {
-                    last, name, labels, slots, resources, containment, lease, kinds,
-                };
-                self.register(term, principal, key, register).await
-            }
-            FromWorker::Resume { worker, epoch } => {
-                self.resume(term, principal, worker, epoch).await
-            }
-            FromWorker::Renew { .. }
-            | FromWorker::Report { .. }
-            | FromWorker::Leaving
-            | FromWorker::Restarting(())
-            | FromWorker::Release
-            | FromWorker::Lacking(_)
-            | FromWorker::Machine(_)
-            | FromWorker::UpdateJob { .. }
-            | FromWorker::FindUnusedJobs { .. }
-            | FromWorker::ReadDone { .. } => Err(ToWorker::Refused {
-                reason: "a worker must register or resume first".to_owned(),
-                forget_id: false,
-            }),
-        }
-    }
-
-    async fn register(
-        &self,
-        term: u64,
-        principal: Option<&Principal>,
-        key: String,
-        command: RegisterWorker,
-    ) -> Result<Admitted, ToWorker> {
-        let lease = command.lease;
-        let request = credentials::registration(key, command, principal);
-        let committed = self.node.propose_as(term, &[request], DEADLINE).await;
-        let answer = committed.ok().and_then(|mut committed| committed.pop()).map(|one| one.answer);
-        let Some(Answer { reply, replayed }) = answer else {
-            return Err(ToWorker::NotLeader { leader: None });
-        };
-        match reply {
-            Ok(Reply::Registered { worker, epoch }) if replayed => {
-                Err(ToWorker::Known { worker, epoch })
-            }
-            Ok(Reply::Registered { worker, epoch }) => {
-                self.open().leases.begin(worker, epoch, lease, Instant::now());
-                info!(%worker, %epoch, "worker registered");
-                Ok(Admitted { worker, epoch, lease })
-            }
-            Err(rejection) => {
-                // The id was removed, or another process now holds its registration. The worker can
-                // register at once under a new id. The old id's attempts wait for the lease to
-                // expire, or for an operator.
-                let forget_id = matches!(
-                    rejection,
-                    Rejection::NoSuchWorker { .. } | Rejection::StaleEpoch { .. }
-                );
-                Err(ToWorker::Refused { reason: rejection.to_string(), forget_id })
-            }
-            Ok(_) => Err(ToWorker::NotLeader { leader: None }),
-        }
-    }
-
-    async fn resume(
-        &self,
-        term: u64,
-        principal: Option<&Principal>,
-        worker: WorkerId,
-        epoch: Epoch,
-    ) -> Result<Admitted, ToWorker> {
-        // A resuming worker may have forgotten what it ran, so no attempt may be started from a
-        // state older than its request (R10). That rules out a deposed leader, and a new leader
-        // that has not yet applied its whole log.
-        let confirmed = self.node.confirm_leadership(term, DEADLINE).await;
-        confirmed.map_err(|_| ToWorker::NotLeader { leader: None })?;
-        let held = self.node.with_state(|state| {
-            let found = state.workers().get(&worker);
-            // A worker that changes its credential registers again, which records the new owner.
-            let credential = principal.map(|principal| &principal.name);
-            let found = found.filter(|found| found.credential.as_ref() == credential);
-            // Registering again also checks the labels, and names one that is not allowed.
-            let found =
-                found.filter(|_| principal.is_none_or(|one| one.may_resume(state, worker, epoch)));
-            found.filter(|found| found.is_live() && found.epoch == epoch).map(|found| found.lease)
-        });
-        held.map(|lease| Admitted { worker, epoch, lease }).ok_or_else(|| ToWorker::Refused {
-            reason: format!("{worker} no longer holds {epoch}"),
-            forget_id: false,
-        })
     }
 
     async fn run_session(
@@ -410,9 +261,10 @@ impl Sessions {
             return self.redirect_to_leader(&link).await;
         };
         let mut announcing = std::pin::pin!(members::announce(&self.node, &link));
+        self.send_position(&session);
         let outstanding = self.node.with_state(|state| state.outstanding_of(worker));
         outstanding.iter().for_each(|effect| self.order(effect));
-        self.arrivals.send_modify(|count| *count += 1);
+        self.account_for(worker);
         let mut revocation = std::pin::pin!(revoked(&self.node, principal));
         loop {
             tokio::select! {
@@ -461,6 +313,7 @@ impl Sessions {
             principal,
             format,
             is_lacking,
+            is_stalled: false,
             is_leaving,
             isolation: None,
             version: None,
@@ -534,7 +387,13 @@ impl Sessions {
             FromWorker::Release => {
                 platform::spawn(async move { sessions.release(term, from).await });
             }
+            FromWorker::Departed(()) => {
+                platform::spawn(async move { sessions.see_off(term, from).await });
+            }
             FromWorker::Lacking(is_lacking) => self.set_lacking(from, is_lacking),
+            FromWorker::Stalled(unbegun) => {
+                sessions.note_stall(term, from.worker, &outgoing, unbegun)
+            }
             FromWorker::Machine(machine) => self.note_machine(from.worker, *machine, &outgoing),
             FromWorker::ReadDone { request, result } => {
                 let waiting = self.open().reads.remove(&(from.worker, request));
@@ -543,7 +402,7 @@ impl Sessions {
                     drop(waiting.send(result));
                 }
             }
-            FromWorker::Register { .. } | FromWorker::Resume { .. } => {
+            FromWorker::Register { .. } | FromWorker::Resume { .. } | FromWorker::Present(_) => {
                 warn!(worker = %from.worker, "worker sent a second handshake in one session");
             }
         }

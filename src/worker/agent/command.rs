@@ -22,6 +22,13 @@ pub(crate) enum AgentCommand {
         /// Notified when the tasks are gone.
         done: oneshot::Sender<()>,
     },
+    /// As in [`ToWorker::Unlisted`](quorate_runtime::protocol::messages::ToWorker::Unlisted).
+    Kill {
+        /// The attempts to kill.
+        attempts: Vec<Dispatch>,
+        /// Notified when they are gone.
+        done: oneshot::Sender<()>,
+    },
     /// Exit and leave running tasks for the next agent to adopt.
     Detach,
     /// Start no more tasks, and stop those that are still running after `patience`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::workflow::OnMasterLoss;
-use quorate_model::{Dispatch, FencingToken, Outcome, StopReason, TaskId, Usage};
+use quorate_model::{Dispatch, DurationMs, FencingToken, Outcome, TaskId, Usage};
 use quorate_raft::platform;
 use quorate_runtime::protocol::job::JobOrder;
 use quorate_runtime::protocol::messages::StartTask;
@@ -19,6 +19,7 @@ use crate::attempt::controls::{Controls, Drain, Dropped};
 use crate::attempt::driver::{Done, drive};
 use crate::attempt::remote::Files;
 use crate::env::BaseEnv;
+use crate::lifecycle::Event;
 use crate::project::Plan;
 use crate::remote::{
     Chore, Engine, Janitor, JanitorHandle, JobContext, Leftover, ProgramOrder, Requests, Services,
@@ -112,11 +113,6 @@ impl Jobs {
         &self.services
     }
 
-    /// Returns whether this exact attempt is running.
-    pub(super) fn has(&self, dispatch: &Dispatch) -> bool {
-        self.live.contains_key(&(dispatch.task, dispatch.token))
-    }
-
     /// Returns whether an attempt of an ended registration is still running.
     pub(super) fn has_outdated(&self) -> bool {
         self.live.values().any(|live| live.controls.borrow().dropped == Some(Dropped::LeaseOver))
@@ -135,20 +131,11 @@ impl Jobs {
         }
     }
 
-    /// Asks an attempt to cancel its job. Returns `false` if the attempt is not running here.
-    pub(super) fn stop(&self, dispatch: &Dispatch, reason: StopReason) -> bool {
-        let grace = self.grace(reason);
-        let live = self.live.get(&(dispatch.task, dispatch.token));
-        live.map(|live| live.control(|controls| controls.stop = controls.stop.or(Some(grace))))
-            .is_some()
-    }
-
-    fn grace(&self, reason: StopReason) -> Duration {
-        match reason {
-            StopReason::CancelledWithin(grace) => Duration::from_millis(grace.0),
-            StopReason::Cancelled | StopReason::TimedOut | StopReason::Preempted => {
-                self.services.kill_after
-            }
+    /// Asks an attempt to cancel its job.
+    pub(super) fn stop(&self, dispatch: &Dispatch, grace: DurationMs) {
+        let grace = Some(Duration::from_millis(grace.0));
+        if let Some(live) = self.live.get(&(dispatch.task, dispatch.token)) {
+            live.control(|controls| controls.stop = controls.stop.or(grace));
         }
     }
 
@@ -189,14 +176,9 @@ impl Live {
 }
 
 impl Agent {
-    /// Returns the number of running attempts, local and remote.
-    pub(super) fn running(&self) -> usize {
-        self.attempts.count() + self.jobs.live.len()
-    }
-
     pub(super) async fn handle_job_event(&mut self, event: JobEvent) {
         match event {
-            JobEvent::Done(done) => self.finish_job(*done),
+            JobEvent::Done(done) => self.finish_job(*done).await,
             JobEvent::Order(order) => self.handle_program_order(order).await,
             JobEvent::Unused(name) => {
                 self.jobs.live.values().filter(|live| live.name == name).for_each(Live::abandon);
@@ -204,26 +186,19 @@ impl Agent {
         }
     }
 
-    /// Ends an attempt whose job an operator has abandoned. A `sql` task is a local process.
-    pub(super) async fn abandon(&mut self, dispatch: &Dispatch) {
-        self.jobs.abandon(dispatch);
-        if let Some(key) = self.attempts.key_of(dispatch) {
-            self.stop_if_running(key, self.setup.kill_after).await;
-        }
-    }
-
     /// Starts the driver of an admitted attempt.
-    pub(super) fn start_job(&mut self, start: StartTask, order: JobOrder) {
+    pub(super) async fn start_job(&mut self, start: StartTask, order: JobOrder) {
+        let stop = order.stop.map(|reason| Duration::from_millis(self.grace(reason).0));
         let (dispatch, host, jobs) = (start.dispatch, &self.setup.host, &mut self.jobs);
-        if !self.ended.admits(&dispatch) {
-            // A deposed leader has repeated an old request, or the attempt must be taken over.
-            tracing::error!(%dispatch, "refusing to start an attempt with an old fencing token");
-            return self.report_outcome(dispatch, Outcome::Lost, Usage::default());
-        }
         let older = (dispatch.task, FencingToken::default())..(dispatch.task, dispatch.token);
         jobs.live.range(older).for_each(|(_, live)| live.abandon());
         // The driver deals with a directory that cannot be written.
         let _ = AttemptDir::of(&host.attempts, dispatch.task, dispatch.attempt).prepare();
+        if !self.setup.starts.claim(dispatch) {
+            let returned = attempt::report(dispatch, Outcome::Returned, Usage::default());
+            self.apply(Event::Finished(dispatch, Some(Box::new(returned)))).await;
+            return;
+        }
         let engine = jobs.engines.iter().find(|engine| engine.kind() == start.kind.as_str());
         let engine = engine.cloned().ok_or_else(|| {
             format!("this worker cannot run {} tasks; upgrade it, or check --kinds", start.kind)
@@ -232,30 +207,31 @@ impl Agent {
             // The next job of the kind repeats this if the queue is full.
             let _ = jobs.janitor.try_send(Chore::Used(engine.kind()));
         }
-        let stop = order.stop.map(|reason| jobs.grace(reason));
         let (controls, watched) = watch::channel(Controls { stop, ..Controls::default() });
         let files = Files::new(Plan::of(&start), host);
         let context = JobContext::new(start, order, Arc::clone(&jobs.services));
         let live = Live { name: context.name().to_owned(), controls };
         jobs.live.insert((dispatch.task, dispatch.token), live);
         jobs.drivers.spawn(platform::task(Box::pin(drive(context, engine, files, watched))));
-        self.setup.counters.started(self.running());
+        self.setup.counters.started(self.table.running());
     }
 
-    fn finish_job(&mut self, done: Done) {
+    async fn finish_job(&mut self, done: Done) {
         let Done { context, report, is_over, finished, submission: _submission } = done;
         let dispatch = context.dispatch();
         self.jobs.live.remove(&(dispatch.task, dispatch.token));
         let files = self.setup.host.logs.end(dispatch.task, dispatch.attempt);
-        self.setup.counters.ended(self.running());
         tracing::debug!(%dispatch, ?report, is_over, "attempt of a job finished");
         // The next registration implies nothing about such an attempt, so it is always reported.
         let is_lasting = context.on_master_loss == OnMasterLoss::Continue;
         let report = report.or_else(|| is_lasting.then(|| (Outcome::Returned, Usage::default())));
-        let Some((outcome, usage)) = report else { return self.ended.insert(&dispatch) };
-        let report = attempt::job_report(dispatch, outcome, usage, is_over, files);
-        let sequence = self.report(dispatch, &report);
-        if is_over {
+        let report = report.map(|(outcome, usage)| {
+            Box::new(attempt::job_report(dispatch, outcome, usage, is_over, files))
+        });
+        let (sequence, is_reported) = (self.setup.outbox.next_sequence(), report.is_some());
+        self.apply(Event::Finished(dispatch, report)).await;
+        self.setup.counters.ended(self.table.running());
+        if is_reported && is_over {
             let leftover = Leftover { name: context.name().to_owned(), sequence, job: finished };
             // If the queue is full, a sweep removes the job.
             let _ = self.jobs.janitor.try_send(Chore::Remove(leftover));

@@ -61,7 +61,7 @@ impl Agent {
         {
             return;
         }
-        let (key, abilities) = (self.attempts.new_key(), self.setup.keepers.abilities(LEASED));
+        let (key, abilities) = (self.table.new_key(), self.setup.keepers.abilities(LEASED));
         let prepared = prepare_program(&context, (argv, env), key, abilities, &self.setup.host);
         let prepared = prepared.and_then(|spawn| Ok((spawn, attempt::pipe()?, attempt::pipe()?)));
         let (spawn, (stdout, stdout_writer), (stderr, stderr_writer)) = match prepared {
@@ -111,8 +111,7 @@ impl Agent {
                 false
             }
             KeeperEvent::Held { key, memo, exit } if memo.0 == PROGRAM_MEMO => {
-                // Reserves the key.
-                self.attempts.confirm(*key);
+                self.table.reserve_key(*key);
                 let inherited =
                     Live { ended: None, is_held: true, stop: Some(self.setup.kill_after) };
                 self.programs.0.entry(*key).or_insert(inherited).is_held = true;

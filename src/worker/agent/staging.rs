@@ -3,7 +3,7 @@
 
 use std::io;
 
-use quorate_model::{Dispatch, Outcome, Usage};
+use quorate_model::{Dispatch, Outcome};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::StartTask;
 use tokio::task::{JoinError, JoinSet};
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Agent, WAIT_MAX, Waiting};
 use crate::attempt::{Host, WorkspaceGuard};
+use crate::lifecycle::Event;
 use crate::project::Plan;
 use crate::workspace::AttemptDir;
 
@@ -30,14 +31,6 @@ pub(super) struct Staged {
 }
 
 impl Staging {
-    pub(super) fn count(&self) -> usize {
-        self.attempts.len()
-    }
-
-    pub(super) fn has(&self, dispatch: &Dispatch) -> bool {
-        self.attempts.iter().any(|(start, _)| start.dispatch == *dispatch)
-    }
-
     /// Waits for the next job to end. Returns `None` if there is no job. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<Result<Staged, JoinError>> {
         self.jobs.join_next().await
@@ -83,7 +76,7 @@ impl Agent {
         let Some(plan) = plan else { return self.launch(start, staged).await };
         let dispatch = start.dispatch;
         if let Err(error) = self.staging.begin(start, plan, &self.setup.host) {
-            self.put_back(dispatch, &error);
+            self.put_back(dispatch, &error).await;
         }
     }
 
@@ -95,46 +88,38 @@ impl Agent {
         let Some(start) = self.staging.remove(&dispatch) else { return };
         match workspace {
             _ if self.setup.lease_handle.admits(&dispatch).is_err() => {
-                self.end_unstarted(dispatch, Outcome::Returned);
+                self.give_back(vec![dispatch]).await;
             }
             Ok(workspace) => {
                 let until = Instant::now() + WAIT_MAX;
-                self.grant_start(Waiting { start, until, staged: Some(workspace) }).await;
+                self.start(Waiting { start, until, staged: Some(workspace) }, Event::Retry).await;
             }
             Err(reason) => {
                 tracing::info!(%dispatch, reason, "cannot stage the attempt's files");
-                self.end_unstarted(dispatch, Outcome::Broken { reason });
+                self.apply(Event::Refuse(dispatch, Outcome::Broken { reason })).await;
             }
         }
     }
 
-    /// Returns every attempt that has no process yet to the leader.
-    pub(super) fn return_unstarted(&mut self) {
-        self.return_waiting(|_| true);
-        for (start, cancel) in std::mem::take(&mut self.staging.attempts) {
-            cancel.cancel();
-            self.end_unstarted(start.dispatch, Outcome::Returned);
-        }
+    /// Drops the attempts that the session gave back during a stall, which frees their slots.
+    pub(super) async fn return_withdrawn(&mut self) {
+        let waiting = self.waiting.iter().map(|waiting| &waiting.start);
+        let all = waiting.chain(self.staging.attempts.iter().map(|(start, _)| start));
+        let withdrawn = all.map(|it| it.dispatch).filter(|it| self.setup.starts.is_withdrawn(it));
+        self.give_back(withdrawn.collect()).await;
     }
 
     /// Tries again to start the waiting attempts.
     pub(super) async fn grant_waiting(&mut self) {
         for waiting in std::mem::take(&mut self.waiting) {
-            self.grant_start(waiting).await;
+            self.start(waiting, Event::Retry).await;
         }
     }
 
-    /// Returns waiting attempts to the leader. They never started, so they can run elsewhere.
-    pub(super) fn return_waiting(&mut self, is_due: impl Fn(&Waiting) -> bool) {
-        let due: Vec<Waiting> = self.waiting.extract_if(.., |waiting| is_due(waiting)).collect();
-        for Waiting { start, .. } in due {
-            tracing::info!(dispatch = %start.dispatch, "returning a waiting attempt to the leader");
-            self.end_unstarted(start.dispatch, Outcome::Returned);
+    /// Returns unstarted attempts to the leader, so that they can run elsewhere.
+    pub(super) async fn give_back(&mut self, attempts: Vec<Dispatch>) {
+        for dispatch in attempts {
+            self.apply(Event::Refuse(dispatch, Outcome::Returned)).await;
         }
-    }
-
-    fn end_unstarted(&mut self, dispatch: Dispatch, outcome: Outcome) {
-        self.setup.host.logs.end(dispatch.task, dispatch.attempt);
-        self.report_outcome(dispatch, outcome, Usage::default());
     }
 }

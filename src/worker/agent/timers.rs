@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use super::{Agent, Setup};
 use crate::attempt::controls::Drain;
+use crate::lifecycle::Event;
 
 impl Agent {
     pub(super) fn next_timer(&self) -> Option<Instant> {
@@ -25,14 +26,12 @@ impl Agent {
             self.sync();
             self.forget_settled().await;
         }
-        self.return_waiting(|waiting| waiting.until <= now);
+        let overdue = self.waiting.iter().filter(|waiting| waiting.until <= now);
+        self.give_back(overdue.map(|waiting| waiting.start.dispatch).collect()).await;
         if is_due(self.drain_until()) {
             self.drain.as_mut().map(|drain| drain.until.take());
             self.jobs.drain(Drain::Due);
-            let grace = self.setup.kill_after;
-            for key in self.attempts.keys() {
-                self.stop_if_running(key, grace).await;
-            }
+            self.apply(Event::DrainOver(self.setup.kill_after)).await;
         }
     }
 
@@ -51,13 +50,13 @@ impl Agent {
 
     pub(super) fn notify_waiters(&mut self) {
         // The receivers may have been dropped.
-        if !self.quiesce.is_empty() && !self.attempts.has_killed() && !self.jobs.has_outdated() {
+        if !self.quiesce.is_empty() && !self.table.has_condemned() && !self.jobs.has_outdated() {
             for done in self.quiesce.drain(..) {
                 let _ = done.send(());
             }
         }
         if self.has_reconciled
-            && self.running() == 0
+            && self.table.running() == 0
             && self.programs.is_empty()
             && let Some(done) = self.drain.as_mut().and_then(|drain| drain.done.take())
         {

@@ -12,6 +12,7 @@ use quorate_model::workflow::OnMasterLoss;
 use quorate_runtime::protocol::mask::Masks;
 use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use super::replication::Replication;
 use super::{Attempt, Finished, Host, Memo, MemoExtension, job_report};
@@ -127,6 +128,7 @@ fn adopt(
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
         protected, limits, built_in, exit_codes, replication: None, saved: None,
+        interrupt: CancellationToken::new(),
     };
     Ok(attempt)
 }

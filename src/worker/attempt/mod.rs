@@ -4,6 +4,7 @@ mod adopt;
 pub(crate) mod controls;
 pub(crate) mod driver;
 mod exit;
+mod gather;
 mod grace;
 mod hint;
 pub(crate) mod launch;
@@ -23,7 +24,6 @@ use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{KindFacts, Limits, OnMasterLoss, WorkKind};
 use quorate_model::{AttemptFiles, Dispatch, ExitCodes, Namespace, Outcome, Usage};
-use quorate_raft::platform;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::Project;
@@ -33,7 +33,6 @@ use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::artifacts::{self, Origin};
 use super::env::BaseEnv;
 use super::error::Refusal;
 use super::isolation::{Isolated, Isolator, Protected};
@@ -143,6 +142,8 @@ pub(crate) struct Attempt {
     replication: Option<Replication>,
     /// The result that was saved before this agent adopted the attempt.
     saved: Option<(Outcome, Usage)>,
+    /// Ends the waits for the disk and for a copy of the artifacts.
+    interrupt: CancellationToken,
 }
 
 /// The memo's data about project settings. It follows the [`Memo`] as JSON, and only if it is not
@@ -321,12 +322,12 @@ fn prepare_with(
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
     let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
         .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
-    let (artifacts, masks) = (memo.artifacts, masks.clone());
+    let (artifacts, masks, interrupt) = (memo.artifacts, masks.clone(), CancellationToken::new());
     let (replication, workdir) = (Replication::of(&extension, host), extension.workdir);
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected, limits: extension.limits, saved: None, built_in, exit_codes,
+        replication, protected, limits, saved: None, built_in, exit_codes, interrupt,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -415,24 +416,20 @@ impl Attempt {
         self.dispatch
     }
 
-    /// What happens to the attempt when the lease expires.
-    pub(crate) fn on_master_loss(&self) -> OnMasterLoss {
-        self.on_master_loss
-    }
-
     /// The read ends of the task's stdout and stderr.
     pub(crate) fn pipes(&self) -> [BorrowedFd<'_>; 2] {
         self.capture.pipes()
     }
 
-    /// Returns the token that ends the wait for a copy of the artifacts, if there is such a wait.
-    pub(crate) fn interrupt(&self) -> Option<CancellationToken> {
-        self.replication.as_ref().map(|replication| replication.interrupt.clone())
+    /// Returns the token that ends the waits that delay the result.
+    pub(crate) fn interrupt(&self) -> CancellationToken {
+        self.interrupt.clone()
     }
 
     /// Captures the attempt's output until it ends, then determines its outcome.
     pub(crate) async fn watch(mut self, departure: oneshot::Receiver<Termination>) -> Finished {
         let mut termination = self.capture_until(departure).await;
+        self.await_log().await;
         let ending = self.interpret(&mut termination);
         let (mut outcome, usage) = match termination {
             _ if let Some(saved) = self.saved.take() => saved,
@@ -463,7 +460,10 @@ impl Attempt {
             Termination::NotBegun => (Outcome::Returned, Usage::default()),
             Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
-        let Self { dispatch, on_master_loss, place, workspace, capture, replication, .. } = self;
+        #[rustfmt::skip]
+        let Self {
+            dispatch, on_master_loss, place, workspace, capture, replication, interrupt, ..
+        } = self;
         let replication = replication.filter(|_| {
             matches!(outcome, Outcome::Succeeded { .. })
                 || exit::is_declared(&outcome) && place.artifacts().exists()
@@ -471,74 +471,12 @@ impl Attempt {
         let files = capture.seal(replication.is_some()).await;
         if let Some(replication) = replication {
             let success = job_report(dispatch, outcome.clone(), usage, ending.is_some(), files);
-            let copied =
-                Box::pin(replication.copy(dispatch, &place, on_master_loss, success)).await;
+            let copy = replication.copy(&place, on_master_loss, success, &interrupt);
+            let copied = Box::pin(copy).await;
             outcome = copied.map_or_else(broken, |()| outcome);
         }
         let is_job_over = permits::is_job_over(ending, &outcome);
         Finished { dispatch, outcome, usage, is_job_over, workspace }
-    }
-
-    /// Collects the outputs and artifacts of a process that succeeded.
-    async fn collect(&mut self) -> Result<Outcome, String> {
-        let mut outputs = std::mem::take(&mut self.capture.outputs);
-        if let Some(printed) = self.printed {
-            if self.capture.has_lost_stdout {
-                return Err(format!(
-                    "cannot capture stdout: the task log exceeded {} or could not be written; \
-                     print less, or write the outputs to $QUORATE_OUTPUT",
-                    self.capture.size_limit()
-                ));
-            }
-            outputs.take_printed(printed, &self.place.log());
-        } else if let Some(warning) = outputs.take_mid_line() {
-            self.capture.note(&warning);
-        }
-        let outputs = outputs.finish_checked(&self.workspace.output(), &self.masks)?;
-        self.save_artifacts(artifacts::keep).await?;
-        Ok(Outcome::Succeeded { outputs })
-    }
-
-    /// Saves the artifacts of a process that did not succeed, and interprets its status.
-    async fn fail(&mut self, status: Status) -> Outcome {
-        if let Some(reason) = self.invalid_poll(status) {
-            return broken(reason);
-        }
-        // The failure of the task is the one to report.
-        let _ = self.save_artifacts(artifacts::save_existing).await;
-        match status {
-            Status::Code(code) if let Some(outcome) = self.declared_exit(code) => outcome,
-            Status::Code(code) => {
-                let work = self.workspace.work();
-                let directory = hint::Directory::of(&work, &work, self.workdir.as_deref());
-                if let Some(hint) = hint::failure(code, &self.place.log(), &directory) {
-                    self.capture.note(&hint);
-                }
-                Outcome::Exited { code }
-            }
-            Status::Signal(signal) => Outcome::Signalled { signal },
-        }
-    }
-
-    /// Runs `save` and logs its warnings. It can take long, so it leaves the agent's thread.
-    async fn save_artifacts(
-        &mut self,
-        save: fn(&Origin, &AttemptDir, &[String]) -> artifacts::Saved,
-    ) -> Result<(), String> {
-        let paths = std::mem::take(&mut self.artifacts);
-        if paths.is_empty() {
-            return Ok(());
-        }
-        let (workspace, place) = (self.workspace.clone(), self.place.clone());
-        let (workdir, protected) = (self.workdir.clone(), Arc::clone(&self.protected));
-        let saved = platform::blocking(move || match workdir {
-            Some(workdir) => save(&Origin::at(&workspace, &workdir, protected), &place, &paths),
-            None => save(&Origin::of(&workspace), &place, &paths),
-        });
-        for warning in saved.await.map_err(|error| format!("cannot save artifacts: {error}"))?? {
-            self.capture.note(&self.masks.text(&warning));
-        }
-        Ok(())
     }
 
     async fn capture_until(&mut self, departure: oneshot::Receiver<Termination>) -> Termination {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::future::ready;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Attempt, Host, broken, hint};
 use crate::artifacts;
 use crate::attempt::launch;
+use crate::disk_fault::{Fault, patiently};
 use crate::error::Refusal;
 use crate::keeper::{self, Abilities, Key, Spawn};
 use crate::project::{Plan, Stager};
@@ -54,22 +56,27 @@ impl Files {
         is_in_use: bool,
         cancel: CancellationToken,
     ) -> Result<(), String> {
-        let failed = |error| format!("cannot prepare the job's workspace: {error}");
-        let workspace = context.workspace().clone();
-        let marker = workspace.directory().join(STAGED);
-        if marker.exists() || is_in_use && workspace.work().exists() {
+        let failed = |error| Fault::new("cannot prepare the job's workspace", &error);
+        let workspace = context.workspace();
+        let (marker, work) = (workspace.directory().join(STAGED), workspace.work());
+        if marker.exists() || is_in_use && work.exists() {
             return Ok(());
         }
-        let work = workspace.work();
         let Some(plan) = self.plan.clone().filter(|_| needs_files) else {
-            return fs::create_dir_all(context.project().folder_in(work)).map_err(failed);
+            let folder = context.project().folder_in(work);
+            return patiently(&cancel, || ready(fs::create_dir_all(&folder).map_err(failed))).await;
         };
-        let renewed = platform::blocking(move || {
-            remove_all(workspace.directory()).and_then(|()| fs::create_dir_all(workspace.work()))
-        });
-        renewed.await.map_err(|error| error.to_string())?.map_err(failed)?;
-        self.stager.stage(plan, work, cancel).await?;
-        fs::write(marker, "").map_err(failed)
+        let renew = || {
+            let workspace = workspace.clone();
+            let renewed = platform::blocking(move || {
+                remove_all(workspace.directory())
+                    .and_then(|()| fs::create_dir_all(workspace.work()))
+            });
+            async move { renewed.await.map_err(|error| error.to_string())?.map_err(failed) }
+        };
+        patiently(&cancel, renew).await?;
+        self.stager.stage(plan, work, cancel.clone()).await?;
+        patiently(&cancel, || ready(fs::write(&marker, "").map_err(failed))).await
     }
 
     /// Turns the end of a job into the outcome of its attempt, and completes the log. `interrupt`
@@ -105,7 +112,9 @@ impl Files {
             protected: context.services.boundaries.closed_to_artifacts(&context.namespace()),
             replication: None,
             saved: None,
+            interrupt: CancellationToken::new(),
         };
+        attempt.await_log().await;
         let mut outcome = match end {
             End::Exited(0) => {
                 attempt.collect().await.unwrap_or_else(|reason| broken(context.mask(&reason)))

@@ -4,14 +4,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::Dispatch;
 use quorate_model::command::ReportTask;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_raft::platform;
 use tokio_util::sync::CancellationToken;
 
 use super::{Host, MemoExtension};
-use crate::outbox::SavedResults;
+use crate::outbox::{SavedResults, reported_dispatch};
 use crate::replicator::DurableCopier;
 use crate::workspace::AttemptDir;
 
@@ -22,28 +21,26 @@ const SAVE_AFTER: Duration = Duration::from_millis(250);
 pub(super) struct Replication {
     copier: Arc<DurableCopier>,
     results: SavedResults,
-    pub(super) interrupt: CancellationToken,
 }
 
 impl Replication {
     /// Returns `None` if the attempt needs no copy.
     pub(super) fn of(extension: &MemoExtension, host: &Host) -> Option<Self> {
-        extension.replicate_artifacts.then(|| Self {
-            copier: Arc::clone(&host.copier),
-            results: host.results.clone(),
-            interrupt: CancellationToken::new(),
-        })
+        extension
+            .replicate_artifacts
+            .then(|| Self { copier: Arc::clone(&host.copier), results: host.results.clone() })
     }
 
     /// Copies the artifacts, and keeps `success` on disk meanwhile.
     pub(super) async fn copy(
         self,
-        dispatch: Dispatch,
         place: &AttemptDir,
         of: OnMasterLoss,
         success: ReportTask,
+        interrupt: &CancellationToken,
     ) -> Result<(), String> {
-        let mut copy = pin!(self.copier.copy(dispatch, place, of, self.interrupt.cancelled()));
+        let dispatch = reported_dispatch(&success);
+        let mut copy = pin!(self.copier.copy(dispatch, place, of, interrupt.cancelled()));
         if let Ok(copied) = tokio::time::timeout(SAVE_AFTER, &mut copy).await {
             return copied;
         }

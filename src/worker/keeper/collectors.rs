@@ -12,10 +12,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use quorate_model::DurationMs;
-use quorate_model::workflow::{LimitReached, OnMasterLoss};
+use quorate_model::workflow::OnMasterLoss;
 
 use super::containment::end;
-use super::wire::{Cause, Exit, Key, Memo, Status};
+use super::interruption::is_terminated;
+use super::wire::{Cause, Exit, Key, Memo};
 use crate::sys::{self, Fork, Namespaces, Poll};
 
 /// How long to wait for killed collectors. One that takes longer is in an fsync, and changes no
@@ -37,8 +38,6 @@ pub(super) struct Collectors {
     running: BTreeMap<u32, OwnedFd>,
     /// The tasks that got a collector since the last agent left.
     begun: BTreeSet<Key>,
-    /// The tasks that were running when the keeper was last asked to terminate.
-    signalled: BTreeSet<Key>,
 }
 
 impl Collectors {
@@ -48,24 +47,17 @@ impl Collectors {
             Some(worker) => (worker, OnMasterLoss::Continue),
             None => (dir, OnMasterLoss::Stop),
         };
-        let (running, begun, signalled) = Default::default();
-        Self { collect, dir: dir.to_owned(), of, running, begun, signalled }
+        let (running, begun) = Default::default();
+        Self { collect, dir: dir.to_owned(), of, running, begun }
     }
 
     pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
         self.running.keys().copied()
     }
 
-    /// Excludes tasks that a shutdown may have signalled with the keeper. They can exit with any
-    /// code, even 0, without having finished.
-    pub(super) fn distrust(&mut self, running: impl Iterator<Item = Key>) {
-        self.signalled.extend(running);
-    }
-
     /// Starts a collector for a task that has exited, unless it had one or was cut short.
     pub(super) fn begin(&mut self, memo: &Memo, exit: &Exit, pipes: &[OwnedFd; 2]) {
         if has_finished(exit)
-            && !self.signalled.contains(&exit.key)
             && self.begun.insert(exit.key)
             && let Err(error) = self.fork(memo, exit, pipes)
         {
@@ -120,12 +112,5 @@ impl Collectors {
 /// Whether an exit is the task's own result. A task that is terminated from outside while its
 /// agent is gone too has lost its machine, and has not failed.
 fn has_finished(exit: &Exit) -> bool {
-    let signal = match exit.status {
-        Status::Signal(signal) => signal,
-        // This is how a shell reports a signal.
-        Status::Code(code) => code - 128,
-    };
-    let is_terminated = [libc::SIGHUP, libc::SIGTERM, libc::SIGKILL].contains(&signal)
-        && *exit.usage.limit_reached != Some(LimitReached::Memory);
-    exit.cause == Cause::Itself && !is_terminated
+    exit.cause == Cause::Itself && !is_terminated(exit)
 }

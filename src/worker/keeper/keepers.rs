@@ -86,10 +86,10 @@ impl Keepers {
         }
     }
 
-    /// Returns whether the keeper for `of` tasks is ready and of an older release.
+    /// Returns whether the keeper for `of` tasks is ready, and of an older release or setting.
     pub(crate) fn is_outdated(&self, of: OnMasterLoss) -> bool {
-        self.get(of).is_some_and(|keeper| {
-            keeper.is_ready() && keeper.abilities().is_none_or(|it| !*it.has_grace)
+        self.get(of).filter(|keeper| keeper.is_ready()).is_some_and(|keeper| {
+            keeper.abilities().is_none_or(|it| !*it.has_grace) || keeper.has_other_containment()
         })
     }
 

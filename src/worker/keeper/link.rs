@@ -56,6 +56,8 @@ pub(crate) struct Keeper {
     /// Despite its type, this socket preserves message boundaries. Use it only through [`sys`].
     socket: Arc<UnixStream>,
     buffer: Vec<u8>,
+    /// An earlier agent started it, perhaps with other settings.
+    pub(super) is_inherited: bool,
 }
 
 /// Returns whether no keeper is listening, as opposed to a temporary failure to connect.
@@ -76,7 +78,7 @@ impl Keeper {
         match sys::connect(dir, SOCKET) {
             Ok(socket) => {
                 tracing::info!("found the keeper of a previous worker process");
-                Self::over(socket)
+                Ok(Self { is_inherited: true, ..Self::over(socket)? })
             }
             Err(error) if is_absence(&error) => Self::start(program, dir),
             Err(error) => Err(error),
@@ -110,7 +112,7 @@ impl Keeper {
 
     fn over(socket: OwnedFd) -> io::Result<Self> {
         let socket = Arc::new(UnixStream::from_std(StdUnixStream::from(socket))?);
-        Ok(Self { socket, buffer: vec![0; MESSAGE_BYTES_MAX] })
+        Ok(Self { socket, buffer: vec![0; MESSAGE_BYTES_MAX], is_inherited: false })
     }
 
     /// Returns a sender for requests that must not wait.

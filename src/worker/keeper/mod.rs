@@ -35,6 +35,7 @@ mod containment;
 #[cfg(test)]
 mod fuzz;
 mod grace;
+mod interruption;
 mod isolation;
 mod keepers;
 mod limits;
@@ -271,7 +272,7 @@ impl EventLoop {
         wanted.extend(self.sandboxes.warm.sockets().map(Poll::readable));
         let ready = sys::poll(&wanted, -1);
         if sys::take_ignored_signal() {
-            self.sandboxes.distrust_running();
+            self.sandboxes.note_signal(sys::boottime());
         }
 
         // Read a sandbox's messages before reaping it.

@@ -69,6 +69,12 @@ impl Respawner {
         self.welcome.map(|(containment, _)| containment)
     }
 
+    /// Returns whether a keeper that this agent starts might contain tasks in another way.
+    pub(super) fn has_other_containment(&self) -> bool {
+        self.keeper.as_ref().is_some_and(|keeper| keeper.is_inherited)
+            && self.containment() != Some(self.program.containment)
+    }
+
     /// Returns what the latest keeper can do, or `None` if it is of an older release.
     pub(super) fn abilities(&self) -> Option<Abilities> {
         self.abilities
@@ -166,7 +172,7 @@ impl Respawner {
     /// Ends the keeper, which must have no tasks, and starts another.
     pub(super) async fn replace(&mut self) {
         let Some(keeper) = self.keeper.take() else { return };
-        tracing::info!(dir = %self.dir.display(), "replacing the keeper of an older release");
+        tracing::info!(dir = %self.dir.display(), "replacing an outdated keeper");
         // A keeper that does not exit is found and replaced again.
         let _ = timeout(SILENCE, keeper.end()).await;
         self.retry_at = Instant::now() + RETRY;

@@ -12,6 +12,7 @@ use quorate_model::{Containment, DurationMs, Usage};
 use super::super::sys::{self, FileLimit, Reaped, SharedDeadline};
 use super::collectors::Collectors;
 use super::containment::{Opened, SandboxSettings};
+use super::interruption::Interruption;
 use super::isolation::{Abilities, Confinement};
 use super::limits::Limiter;
 use super::peer::is_retryable;
@@ -79,6 +80,7 @@ struct Task {
     stop: Option<(Cause, BootNs)>,
     /// Its sandbox was killed.
     is_killed: bool,
+    interruption: Option<Interruption>,
 }
 
 /// The state of a task that the next agent needs to adopt it.
@@ -182,9 +184,12 @@ impl Sandboxes {
     }
 
     /// Notes that the running tasks may have been signalled from outside.
-    pub(super) fn distrust_running(&mut self) {
-        let running = self.held.iter().filter(|(_, held)| held.exit.is_none());
-        self.collectors.distrust(running.map(|(key, _)| *key));
+    pub(super) fn note_signal(&mut self, now: BootNs) {
+        for (&pid, sandbox) in &mut self.sandboxes {
+            if let Some(task) = &mut sandbox.task {
+                task.interruption = Some(Interruption::of(pid, now));
+            }
+        }
     }
 
     /// Drops the records of these tasks if they have exited.
@@ -225,7 +230,7 @@ impl Sandboxes {
             program,
             settings,
             &streams,
-            Task { key, started, stop: None, is_killed: false },
+            Task { key, started, stop: None, is_killed: false, interruption: None },
         )
         .inspect_err(|_| {
             self.warm.release(key);
@@ -439,7 +444,10 @@ impl Sandboxes {
         // With cgroup v1, the other processes may have exited before they could be killed.
         let is_out_of_memory = reached == Some(LimitReached::Memory);
         let status = if is_out_of_memory { Status::Signal(libc::SIGKILL) } else { status };
-        Exit { key: task.key, status, cause, usage, killed_names: Since(killed) }
+        let exit = Exit { key: task.key, status, cause, usage, killed_names: Since(killed) };
+        let is_interrupted = cause == Cause::Itself
+            && task.interruption.is_some_and(|it| it.explains(&exit, sys::boottime()));
+        if is_interrupted { Exit { cause: Cause::LeaseOver, ..exit } } else { exit }
     }
 
     /// Records and returns an exit, unless it has to wait for the end of a fork.

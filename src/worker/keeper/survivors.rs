@@ -13,7 +13,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,8 +27,9 @@ const FILE: &str = "keeper.cells";
 /// The file that holds the path of the sandboxes' cgroup, if there is one.
 const GROUP_FILE: &str = "keeper.cgroup";
 
-/// The header is the boot id, padded with zeros.
+/// The header is the boot id, padded with zeros, and then the [`place`] of the folder.
 const HEADER_BYTES: usize = 64;
+const PLACE_BYTES: usize = 16;
 
 /// A record is a pid and its start time, both little-endian u64. A free record is all zeros.
 const RECORD_BYTES: usize = 16;
@@ -66,7 +67,8 @@ impl SandboxRegistry {
         let file =
             OpenOptions::new().write(true).create(true).truncate(true).open(dir.join(FILE))?;
         let mut header = boot_id().into_bytes();
-        header.resize(HEADER_BYTES, 0);
+        header.resize(HEADER_BYTES - PLACE_BYTES, 0);
+        header.extend(place(dir)?);
         file.write_all_at(&header, 0)?;
         Ok(Self { file, free: BTreeSet::new(), records: 0 })
     }
@@ -141,8 +143,12 @@ pub(super) fn kill(dir: &Path, attempts: &str) {
     if !path.exists() {
         return; // There was no earlier keeper.
     }
-    kill_group(dir);
-    let noted = read_noted(&path).unwrap_or_default();
+    // The records in a copy of the folder name the processes of the original, which may be live.
+    let is_own = !is_copy(dir, &path);
+    if is_own {
+        kill_group(dir);
+    }
+    let noted = read_noted(&path).ok().filter(|_| is_own).unwrap_or_default();
     let mut killed = BTreeSet::new();
     // A single scan can miss a process that is in the middle of an exec.
     let mut clean_looks = 0;
@@ -158,6 +164,20 @@ pub(super) fn kill(dir: &Path, attempts: &str) {
         }
         std::thread::sleep(RECHECK);
     }
+}
+
+/// Identifies a folder within one boot, by its device and its inode.
+fn place(dir: &Path) -> io::Result<Vec<u8>> {
+    let folder = dir.metadata()?;
+    Ok([folder.dev(), folder.ino()].map(u64::to_le_bytes).concat())
+}
+
+/// Returns whether the ledger was written in another folder. Before 0.5.0, it records no folder.
+fn is_copy(dir: &Path, ledger: &Path) -> bool {
+    let bytes = fs::read(ledger).unwrap_or_default();
+    let written = bytes.get(HEADER_BYTES - PLACE_BYTES..HEADER_BYTES);
+    let written = written.filter(|it| **it != [0; PLACE_BYTES]);
+    written.is_some_and(|written| place(dir).is_ok_and(|own| own != written))
 }
 
 /// Returns every process that is in the ledger or carries the environment marker.

@@ -3,7 +3,7 @@
 use super::wire::Exit;
 
 /// How an attempt ended.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Termination {
     /// Its process exited.
     Exited(Exit),

@@ -231,7 +231,7 @@ pub enum Cause {
     Itself,
     /// It was stopped by [`KeeperRequest::Stop`].
     Stopped,
-    /// The lease was expiring, or the agent had all tasks killed.
+    /// The lease was expiring, the agent had all tasks killed, or the whole service was signalled.
     LeaseOver,
 }
 

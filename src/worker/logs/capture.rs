@@ -1,5 +1,6 @@
 //! Captures a running task's stdout and stderr into its log file, line by line.
 
+mod backlog;
 mod checkpoint;
 mod fed;
 mod progress;
@@ -24,6 +25,7 @@ use crate::sys;
 use crate::workspace::mid_line::MidLine;
 use crate::workspace::outputs::{LINE_PREFIX, Outputs};
 use crate::workspace::{AttemptDir, open_plain};
+use backlog::Backlog;
 
 pub(crate) use checkpoint::Checkpoints;
 
@@ -108,7 +110,8 @@ impl Capture {
         masks: &Masks,
     ) -> Self {
         let (bytes_max, state) = (follow.bytes_max, Writing::Open);
-        let log = Log { place, file: None, bytes: 0, bytes_max, state, end: Vec::new(), follow };
+        let (end, backlog) = Default::default();
+        let log = Log { place, file: None, bytes: 0, bytes_max, state, end, backlog, follow };
         let stream = |name, pipe| Stream::new(name, pipe, Masked::new(masks.clone()));
         let (stdout, stderr) = (stream("stdout", stdout), stream("stderr", stderr));
         let (outputs, has_lost_stdout) = (Outputs::default(), false);
@@ -227,7 +230,8 @@ impl Capture {
     /// Reads until both pipes are closed. Cancel-safe.
     pub(crate) async fn pump(&mut self) {
         loop {
-            let ready = match self.show_due_progress() {
+            let due = self.show_due_progress().into_iter().chain(self.log.write_due_backlog());
+            let ready = match due.min() {
                 Some(due) => match tokio::time::timeout_at(due, self.readable()).await {
                     Ok(ready) => ready,
                     Err(_) => continue,
@@ -318,7 +322,9 @@ impl Drop for Capture {
             self.log.write(&pieces);
         }
         self.log.write_end();
-        self.log.follow.has_failed.store(self.log.state == Writing::Over, Ordering::Release);
+        self.log.write_backlog();
+        let has_failed = self.log.state == Writing::Over || self.log.backlog.has_missing_lines();
+        self.log.follow.has_failed.store(has_failed, Ordering::Release);
         self.log.follow.end();
     }
 }
@@ -461,6 +467,7 @@ struct Log {
     state: Writing,
     /// The most recent lines, buffered once the log is full.
     end: Vec<u8>,
+    backlog: Backlog,
     follow: Arc<Follow>,
 }
 
@@ -469,7 +476,7 @@ enum Writing {
     Open,
     /// The size limit is reached. Only outputs and the tail are still kept.
     Full,
-    /// The log cannot be written. Output is read and discarded, so that the task does not block.
+    /// The log cannot be continued. Output is read and discarded, so that the task does not block.
     Over,
 }
 
@@ -481,6 +488,7 @@ impl Log {
             Writing::Over => return,
         }
         let room = usize::try_from(self.bytes_max.saturating_sub(self.bytes)).unwrap_or(usize::MAX);
+        let room = room.saturating_sub(self.backlog.len());
         if lines.len() <= room {
             self.append(lines);
             return;
@@ -530,17 +538,6 @@ impl Log {
         let end = std::mem::take(&mut self.end);
         if !end.is_empty() {
             self.append(&end);
-        }
-    }
-
-    fn append(&mut self, bytes: &[u8]) {
-        if let Err(error) = self.try_append(bytes) {
-            let path = self.place.log();
-            tracing::warn!(
-                path = %path.display(), %error,
-                "cannot write the task log; discarding output"
-            );
-            self.state = Writing::Over;
         }
     }
 

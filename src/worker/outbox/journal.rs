@@ -11,12 +11,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_model::Dispatch;
 use quorate_model::command::ReportTask;
-use quorate_model::{Dispatch, Outcome};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Outbox, reported_dispatch};
+use super::{Outbox, is_saved_first, reported_dispatch};
+use crate::disk_fault::is_of_disk;
 use crate::local_format;
 
 pub(super) const FILE: &str = "outbox";
@@ -70,20 +71,18 @@ impl Journal {
             Err(error) => return Err(error),
         };
         let (pending, inherited) = (read(&found), attempts(&found));
-        let (file, bytes) = rewrite(dir, &path, &pending)?;
+        let (file, bytes) = match rewrite(dir, &path, &pending) {
+            // A worker must adopt its tasks on a full disk too.
+            Err(error) if is_of_disk(&error) && found.starts_with(MAGIC) => reuse(&path, &found)?,
+            rewritten => rewritten?,
+        };
         let held = pending.keys().copied().collect();
         Ok((Self { file, bytes, held, is_behind: false, sync_due: None, inherited }, pending))
     }
 
     /// Saves a report and adds it to the outbox. Returns its sequence number.
     pub(crate) fn report(&mut self, outbox: &Outbox, report: &ReportTask) -> u64 {
-        // A result does not wait for the disk, because its keeper still has the attempt. But if the
-        // attempt may not have started, only this file stops the next agent from starting it while
-        // the report frees its task.
-        let may_be_unstarted = matches!(
-            report.outcome,
-            Outcome::Returned | Outcome::Stopped | Outcome::Lost | Outcome::Broken { .. }
-        );
+        let may_be_unstarted = is_saved_first(&report.outcome);
         let sequence = outbox.next_sequence();
         if !may_be_unstarted {
             outbox.add(report.clone());
@@ -208,6 +207,18 @@ fn rewrite(
     Ok((file, bytes.len() as u64))
 }
 
+/// Continues the file, whose contents are `bytes`, after its last intact record.
+fn reuse(path: &Path, bytes: &[u8]) -> io::Result<(File, u64)> {
+    let mut rest = &bytes[MAGIC.len()..];
+    while let Some((_, after)) = decode(rest) {
+        rest = after;
+    }
+    let (file, intact) = (File::options().write(true).open(path)?, bytes.len() - rest.len());
+    file.set_len(intact as u64)?;
+    file.sync_data()?;
+    Ok((file, intact as u64))
+}
+
 pub(super) fn encode(record: &Record, into: &mut Vec<u8>) -> io::Result<()> {
     let payload = local_format::encode(record).map_err(io::Error::other)?;
     let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
@@ -287,6 +298,8 @@ mod tests {
     use std::task::{Context, Wake, Waker};
 
     use quorate_model::{Attempt, Epoch, FencingToken, TaskId, Usage, WorkerId};
+
+    use quorate_model::Outcome;
 
     use super::*;
 
@@ -395,6 +408,18 @@ mod tests {
         drop((outbox, journal));
         let (outbox, _) = Outbox::open(dir.path()).unwrap();
         assert_eq!(tokens(&outbox), [1, 2]);
+    }
+
+    #[test]
+    fn opens_on_a_full_disk_and_drops_a_torn_tail() {
+        let dir = tempfile::tempdir().unwrap();
+        let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
+        add(&outbox, &mut journal, 1);
+        journal.file.write_all_at(b"torn", journal.bytes).unwrap();
+        std::os::unix::fs::symlink("/dev/full", dir.path().join("outbox.new")).unwrap();
+        let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
+        add(&outbox, &mut journal, 2);
+        assert_eq!(tokens(&Outbox::open(dir.path()).unwrap().0), [1, 2]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::source::{FetchError, Source};
 use super::{BUFFER_BYTES, Cancellable, blocking, check};
+use crate::disk_fault::Fault;
 use crate::workspace::directory::open_to_read;
 use crate::workspace::remove_all;
 
@@ -106,7 +107,7 @@ impl BundleCache {
         id: BundleId,
         root: &Path,
         source: &mut Source,
-    ) -> Result<(), String> {
+    ) -> Result<(), Fault> {
         let slot = self.shared.slot(id);
         for _ in 0..TRIES_MAX {
             match self.try_copy(id, &slot, root, source).await {
@@ -115,15 +116,20 @@ impl BundleCache {
                 Err(error @ FetchError::NotFound(_)) => {
                     return Err(format!(
                         "cannot fetch the project files: {error}; apply the workflow again"
-                    ));
+                    )
+                    .into());
                 }
                 Err(error @ FetchError::Unavailable(_)) => {
                     return Err(format!(
                         "cannot fetch the project files: {error}; check `quorate cluster health`"
-                    ));
+                    )
+                    .into());
                 }
                 Err(FetchError::Local(error)) => {
-                    return Err(format!("cannot write the project files on this worker: {error}"));
+                    return Err(Fault::new(
+                        "cannot write the project files on this worker",
+                        &error,
+                    ));
                 }
             }
         }
@@ -131,7 +137,8 @@ impl BundleCache {
             "the project files (bundle {id}) were corrupt in {TRIES_MAX} tries; check the disk \
              of this worker, and that no task writes to {}",
             self.shared.folder.display()
-        ))
+        )
+        .into())
     }
 
     /// Returns `false`, and leaves `root` empty, if the archive was corrupt.

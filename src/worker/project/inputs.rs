@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::source::{FetchError, Source};
 use super::{BUFFER_BYTES, Cancellable, blocking, check};
 use crate::artifacts;
+use crate::disk_fault::Fault;
 use crate::isolation::{CheckedPath, Protected};
 use crate::workspace::AttemptDir;
 use crate::workspace::directory::open_to_read;
@@ -28,22 +29,22 @@ pub(super) async fn fetch(
     protected: Option<&Arc<Protected>>,
     attempts: &Path,
     source: &mut Source,
-) -> Result<(), String> {
+) -> Result<(), Fault> {
     let inputs: Vec<InputFile> = match source.ask(ProjectRequest::Inputs(dispatch)).await {
         Ok(inputs) => inputs,
-        Err(FetchError::NotFound(reason)) => return Err(reason),
-        Err(error) => return Err(format!("cannot list the task's inputs: {error}")),
+        Err(FetchError::NotFound(reason)) => return Err(reason.into()),
+        Err(error) => return Err(error.fault("cannot list the task's inputs")),
     };
     for input in inputs {
         fetch_one(&input, directory, protected, attempts, source).await.map_err(
             |error| match error {
                 FetchError::NotFound(reason) | FetchError::Unavailable(reason) => {
-                    input.lost(&reason)
+                    input.lost(&reason).into()
                 }
-                FetchError::Local(error) => format!(
-                    "cannot write input {:?} from task {} on this worker: {error}",
+                FetchError::Local(_) => error.fault(&format!(
+                    "cannot write input {:?} from task {} on this worker",
                     input.destination, input.producer
-                ),
+                )),
             },
         )?;
     }

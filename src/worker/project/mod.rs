@@ -22,7 +22,9 @@ use quorate_runtime::protocol::messages::StartTask;
 use tokio_util::sync::CancellationToken;
 
 use super::isolation::{Boundaries, Protected};
+use crate::disk_fault::{Fault, patiently};
 use crate::servers::Servers;
+use crate::workspace::remove_all;
 use bundles::BundleCache;
 use source::{FetchError, Source};
 
@@ -105,6 +107,26 @@ impl Stager {
         root: PathBuf,
         cancel: CancellationToken,
     ) -> Result<(), String> {
+        let mut is_first = true;
+        let step = || {
+            let is_empty = std::mem::take(&mut is_first);
+            self.fill(plan.clone(), root.clone(), is_empty, cancel.clone())
+        };
+        patiently(&cancel, step).await
+    }
+
+    async fn fill(
+        &self,
+        plan: Plan,
+        root: PathBuf,
+        is_empty: bool,
+        cancel: CancellationToken,
+    ) -> Result<(), Fault> {
+        if !is_empty {
+            let root = root.clone();
+            let emptied = blocking(move || remove_all(&root).and_then(|()| fs::create_dir(&root)));
+            emptied.await.map_err(|error| Fault::new("cannot empty the workspace", &error))?;
+        }
         let Plan { dispatch, bundle, workdir, has_inputs, resumes, has_artifacts, namespace } =
             plan;
         let mut source = Source::new(Arc::clone(&self.servers), cancel);
@@ -112,8 +134,9 @@ impl Stager {
             self.bundles.copy_to(id, &root, &mut source).await?;
         }
         if resumes {
-            let failed =
-                |error| format!("cannot get the `::resume` lines of the last attempt: {error}");
+            let failed = |error: FetchError| {
+                error.fault("cannot get the `::resume` lines of the last attempt")
+            };
             fetch_resume_lines(dispatch, root.join(RESUME_FILE), &mut source)
                 .await
                 .map_err(failed)?;
@@ -126,7 +149,8 @@ impl Stager {
             return Err(format!(
                 "namespace {namespace} has its own user, so a task with `artifacts` or `inputs` \
                  cannot have an absolute `workdir`; remove it, and copy the files in the script"
-            ));
+            )
+            .into());
         }
         let protected = self.boundaries.protected(&namespace);
         let directory = match workdir {
@@ -156,18 +180,19 @@ async fn fetch_resume_lines(
 }
 
 /// Creates a relative `workdir`. An absolute one must exist, since it may be a missing mount.
-fn working_directory(root: &Path, workdir: &str, protected: &Protected) -> Result<PathBuf, String> {
+fn working_directory(root: &Path, workdir: &str, protected: &Protected) -> Result<PathBuf, Fault> {
     let directory = root.join(workdir);
     if !Path::new(workdir).is_absolute() {
         fs::create_dir_all(&directory)
-            .map_err(|error| format!("cannot create workdir {workdir:?}: {error}"))?;
+            .map_err(|error| Fault::new(&format!("cannot create workdir {workdir:?}"), &error))?;
     } else if !directory.is_dir() {
         return Err(format!(
             "workdir {workdir:?} is not a directory on this worker; create it, or use a path \
              relative to the project"
-        ));
+        )
+        .into());
     } else if let Err(error) = protected.open_folder(&directory) {
-        return Err(format!("cannot use workdir {workdir:?}: {error}"));
+        return Err(format!("cannot use workdir {workdir:?}: {error}").into());
     }
     Ok(directory)
 }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::blocking;
+use crate::disk_fault::Fault;
 use crate::servers::{Servers, any_server};
 
 /// How long one request is retried. It covers an election and the restart of a node.
@@ -36,6 +37,16 @@ pub(super) enum FetchError {
     Unavailable(String),
     /// It cannot be written here, or the staging was cancelled.
     Local(io::Error),
+}
+
+impl FetchError {
+    /// Describes the error. `context` precedes its message.
+    pub(super) fn fault(&self, context: &str) -> Fault {
+        match self {
+            Self::Local(error) => Fault::new(context, error),
+            Self::NotFound(_) | Self::Unavailable(_) => format!("{context}: {self}").into(),
+        }
+    }
 }
 
 impl From<io::Error> for FetchError {

@@ -12,8 +12,10 @@ use quorate_model::Dispatch;
 use quorate_model::workflow::OnMasterLoss;
 use quorate_raft::platform;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::{PeerSet, ReplicationError};
+use crate::disk_fault::{Fault, is_of_disk, patiently};
 use crate::servers::Servers;
 use crate::workspace::directory::AttemptDir;
 
@@ -56,10 +58,12 @@ impl DurableCopier {
         if platform::simulated().is_some() || place.copied().exists() {
             return Ok(());
         }
-        let own = place.clone();
-        let synced =
-            platform::blocking(move || own.sync_artifacts()).await.map_err(io::Error::other);
-        synced.flatten().map_err(|error| unreadable(&error))?;
+        let sync = || {
+            let own = place.clone();
+            let synced = platform::blocking(move || own.sync_artifacts());
+            async { synced.await.map_err(io::Error::other).flatten().map_err(|it| unreadable(&it)) }
+        };
+        patiently(&CancellationToken::new(), sync).await?;
         let given_up = async {
             interrupt.await;
             tokio::time::sleep(LAST_CHANCE).await;
@@ -82,7 +86,8 @@ impl DurableCopier {
         loop {
             let reason = match self.send(dispatch, place).await {
                 Ok(()) => return Ok(()),
-                Err(ReplicationError::Unreadable(error)) => return Err(unreadable(&error)),
+                Err(ReplicationError::Unreadable(error)) if is_of_disk(&error) => error.to_string(),
+                Err(ReplicationError::Unreadable(error)) => return Err(unreadable(&error).reason),
                 Err(ReplicationError::Refused(reason)) => reason,
                 Err(error @ ReplicationError::Foreign) => error.to_string(),
             };
@@ -117,6 +122,6 @@ impl DurableCopier {
     }
 }
 
-fn unreadable(error: &io::Error) -> String {
-    format!("cannot save artifacts: {error}")
+fn unreadable(error: &io::Error) -> Fault {
+    Fault::new("cannot save artifacts", error)
 }

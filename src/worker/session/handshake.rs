@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use quorate_model::format::Since;
-use quorate_model::{DurationMs, Epoch, Registration, WorkerId};
+use quorate_model::{Dispatch, DurationMs, Epoch, Feature, Registration, WorkerId, WorkerProfile};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
+use quorate_runtime::protocol::presence::Presence;
+use tokio::sync::oneshot;
 
 use super::{End, Session};
+use crate::agent::AgentCommand;
 use crate::identity::Profile;
 use crate::lease::Lease;
 use crate::servers::Link;
@@ -19,30 +22,26 @@ impl Session {
         link: &mut Link,
         limit: Duration,
     ) -> Result<DurationMs, End> {
+        if self.is_ephemeral && !link.format.has(Feature::WorkerLifeCycle) {
+            tracing::error!("--ephemeral needs servers of 0.5.0 or later; upgrade them");
+            return Err(End::Closed);
+        }
+        self.containment.mark_unchanged();
         let held = self.lease_handle.held(sys::boottime());
         if held.is_none() {
             // The lease may have ended, or a task may have finished, while connecting.
             self.revoke_and_quiesce().await?;
         }
+        if link.format.has(Feature::Reconciliation) {
+            self.present(link, held.is_some()).await;
+        }
         if held.is_none() && !self.is_early_report_refused {
             self.report_before_registering(link, limit).await?;
         }
         let sent_at = sys::boottime();
-        let Profile { name, labels, slots, resources } = self.profile.clone();
-        let containment =
-            (*self.containment.borrow()).expect("the keeper is ready before a session starts");
         let message = match held {
             Some(lease) => FromWorker::Resume { worker: lease.worker, epoch: lease.epoch },
-            None => {
-                let (key, last) =
-                    (self.identity.idempotency_key().to_owned(), self.identity.known());
-                let kinds = Since(self.kinds.clone());
-                #[rustfmt::skip]
-                let register = FromWorker::Register {
-                    key, last, name, labels, slots, resources, containment, kinds,
-                };
-                register
-            }
+            None => self.registration(),
         };
         match exchange(link, message, limit).await? {
             ToWorker::Registered { worker, epoch, lease } => match held {
@@ -71,9 +70,13 @@ impl Session {
                     "recovered an earlier registration whose response was lost"
                 );
                 self.identity.store(Registration { worker, epoch });
+                // Even a known registration must not be answered from the cache again.
+                self.identity.rotate_key();
                 Err(End::Closed)
             }
+            ToWorker::Unlisted(attempts) => self.kill(attempts).await.and(Err(End::Closed)),
             ToWorker::Renewed { .. }
+            | ToWorker::Position(_)
             | ToWorker::Start(_)
             | ToWorker::Extended(_)
             | ToWorker::Members(_)
@@ -88,6 +91,45 @@ impl Session {
                 Err(End::Closed)
             }
         }
+    }
+
+    async fn present(&mut self, link: &Link, has_lease: bool) {
+        let presence = Presence {
+            profile: self.current_profile(),
+            position: self.position.get(),
+            has_moved: self.identity.has_moved(),
+            attempts: if has_lease { Vec::new() } else { self.starts.begun() },
+        };
+        // The next exchange notices a closed connection.
+        let _ = link.to_leader.send(FromWorker::Present(Box::new(presence))).await;
+        // Such a leader refuses a report only when it refuses the whole worker.
+        self.is_early_report_refused = false;
+    }
+
+    fn current_profile(&self) -> WorkerProfile {
+        let Profile { name, labels, slots, resources } = self.profile.clone();
+        let containment =
+            (*self.containment.borrow()).expect("the keeper is ready before a session starts");
+        let is_ephemeral = self.is_ephemeral;
+        WorkerProfile { name, labels, slots, resources, containment, is_ephemeral }
+    }
+
+    fn registration(&self) -> FromWorker {
+        let WorkerProfile { name, labels, slots, resources, containment, .. } =
+            self.current_profile();
+        let (key, last) = (self.identity.idempotency_key().to_owned(), self.identity.known());
+        let kinds = Since(self.kinds.clone());
+        FromWorker::Register { key, last, name, labels, slots, resources, containment, kinds }
+    }
+
+    /// Kills attempts, and waits until they are gone.
+    async fn kill(&self, attempts: Vec<Dispatch>) -> Result<(), End> {
+        let (done, gone) = oneshot::channel();
+        self.commands
+            .send(AgentCommand::Kill { attempts, done })
+            .await
+            .map_err(|_| End::Stopped)?;
+        gone.await.map_err(|_| End::Stopped)
     }
 
     /// Commits the pending reports. A registration marks every unreported attempt of the previous

@@ -1,6 +1,6 @@
 //! Carries the steward's reports to the leader.
 
-use quorate_model::FormatVersion;
+use quorate_model::{Feature, FormatVersion};
 use quorate_runtime::protocol::allowance::Allowances;
 use quorate_runtime::protocol::messages::FromWorker;
 use quorate_wire::view::MachineView;
@@ -17,7 +17,7 @@ impl MachineLink {
     pub(super) async fn send_reports(&self, to: mpsc::Sender<FromWorker>, format: FormatVersion) {
         let mut reports = self.report.clone();
         reports.mark_changed();
-        while format >= FormatVersion::V4 && reports.changed().await.is_ok() {
+        while format.has(Feature::StorageAlerts) && reports.changed().await.is_ok() {
             if let Some(report) = reports.borrow_and_update().clone() {
                 // The next report replaces one that finds no room.
                 let _ = to.try_send(FromWorker::Machine(Box::new(report)));

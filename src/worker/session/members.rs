@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_model::FormatVersion;
+use quorate_model::{Feature, FormatVersion};
 use quorate_runtime::output::replicas::{FileRequest, Peer, ask};
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 pub(super) async fn follow(servers: &KnownServers, address: &str, format: FormatVersion) {
     let mut checked: Option<(Vec<String>, Instant)> = None;
     loop {
-        if format >= FormatVersion::V4 {
+        if format.has(Feature::MemberLists) {
             tokio::time::sleep(FIRST_CHECK_AFTER).await;
         } else {
             ask_for(servers, address).await;

@@ -42,7 +42,11 @@ fn with_uv(node: &Node, harness: &Harness, requirements: &str, other: &str) -> P
     Project {
         requirements: Some("requirements.txt".to_owned()),
         path: vec!["bin".to_owned()],
-        setup: Some(format!("LEDGER={} GATE={}", harness.path("ledger"), harness.path("gate"))),
+        setup: Some(format!(
+            "LEDGER={} GATE={} PIP_CONFIG_FILE=/dev/null",
+            harness.path("ledger"),
+            harness.path("gate")
+        )),
         ..node.project(&files)
     }
 }

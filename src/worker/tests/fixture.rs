@@ -131,6 +131,9 @@ impl Connection {
         loop {
             let message = tokio::time::timeout(PATIENCE, self.said.recv()).await;
             let message = message.expect("the worker sent no message")?;
+            if matches!(message, FromWorker::Present(_)) {
+                continue;
+            }
             if std::mem::take(&mut self.refuses_reports)
                 && matches!(message, FromWorker::Report { .. })
             {

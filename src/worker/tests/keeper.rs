@@ -81,7 +81,7 @@ async fn keeper_drops_the_registration_before_it_is_released() {
     if message == Some(FromWorker::Leaving) {
         message = line.next().await;
     }
-    assert_eq!(message, Some(FromWorker::Release));
+    assert_eq!(message, Some(FromWorker::Departed(())));
     let mut next = Keeper::find_or_start(&keeper_program(), &harness.worker_dir()).unwrap();
     let welcome = note(&mut next).await;
     assert!(matches!(welcome, KeeperEvent::Welcome { term: None, .. }), "{welcome:?}");

@@ -160,7 +160,7 @@ async fn takes_no_more_than_its_slots() {
     }
     line.start(harness.recording(dispatch(4, 1, 12), "")).await;
     let (_, report) = line.report().await;
-    assert_eq!((report.task, report.outcome), (dispatch(4, 1, 12).task, Outcome::Lost));
+    assert_eq!((report.task, report.outcome), (dispatch(4, 1, 12).task, Outcome::Returned));
 }
 
 #[tokio::test]
@@ -317,7 +317,7 @@ async fn graceful_stop_drains_tasks_and_releases_the_lease() {
     assert_eq!(line.outcome().await, Outcome::Returned);
     harness.open_gate();
     assert_eq!(line.outcome().await, succeeded());
-    assert_eq!(line.next().await, Some(FromWorker::Release));
+    assert_eq!(line.next().await, Some(FromWorker::Departed(())));
     drop(line);
     stopping.await.unwrap();
     assert_eq!(harness.written().len(), 1);
@@ -336,7 +336,7 @@ async fn graceful_stop_terminates_tasks_that_outlast_the_drain() {
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
     // The gate stays closed, so only the drain timeout can end the task.
     assert_eq!(line.outcome().await, Outcome::Stopped);
-    assert_eq!(line.next().await, Some(FromWorker::Release));
+    assert_eq!(line.next().await, Some(FromWorker::Departed(())));
     drop(line);
     stopping.await.unwrap();
 }
@@ -354,7 +354,7 @@ async fn stopping_worker_announces_it_in_every_session() {
     assert_eq!(line.next().await, Some(FromWorker::Leaving));
     harness.open_gate();
     assert_eq!(line.outcome().await, succeeded());
-    assert_eq!(line.next().await, Some(FromWorker::Release));
+    assert_eq!(line.next().await, Some(FromWorker::Departed(())));
     drop(line);
     stopping.await.unwrap();
 }

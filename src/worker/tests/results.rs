@@ -12,7 +12,7 @@ use quorate_runtime::protocol::project::Project;
 use quorate_runtime::protocol::secret::{Secret, Secrets};
 use serde_json::json;
 
-use super::fixture::{Harness, LONG, dispatch, processes_with, until};
+use super::fixture::{Harness, LONG, dispatch, processes_with, task, until};
 use crate::keeper::{LASTING, LOCK};
 use crate::outbox::{Outbox, SavedResults};
 use crate::workspace::AttemptDir;
@@ -182,11 +182,16 @@ async fn reported_attempt_is_neither_collected_nor_adopted() {
 #[tokio::test]
 async fn exit_after_the_keeper_was_signalled_is_not_saved() {
     let mut harness = Harness::new(DurationMs(3_000));
-    let tasks = vec![gated(&harness, 0, "exit 0")];
+    // Only the first task could have survived the same signal.
+    let trap = "trap 'exit 0' TERM; echo trapped >>$LEDGER";
+    let trap = trap.replace("$LEDGER", &harness.ledger().display().to_string());
+    let trapping = task(dispatch(0, 1, 20), &format!("{trap}\n{}", harness.wait_at_gate()));
+    let tasks = vec![trapping, gated(&harness, 1, "exit 0")];
     orphan(&mut harness, tasks).await;
     signal_keepers(&harness, libc::SIGTERM);
     harness.open_gate();
     await_keeper_exit(&harness).await;
     harness.start_worker();
-    assert_eq!(reported_before_registering(&mut harness).await, []);
+    let reported = reported_before_registering(&mut harness).await;
+    assert_eq!(reported, [Outcome::Succeeded { outputs: None }]);
 }

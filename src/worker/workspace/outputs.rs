@@ -26,6 +26,7 @@ use serde_json::Value;
 use super::directory::open_plain;
 use super::mid_line::MidLine;
 use super::printed::{self, Printed};
+use crate::disk_fault::Fault;
 
 /// The prefix of a stdout line that sets an output.
 pub(crate) const LINE_PREFIX: &[u8] = b"::output ";
@@ -94,13 +95,18 @@ impl Outputs {
     ///
     /// A human-readable reason if the outputs are malformed, too large or contain a secret. The
     /// reason itself is not masked.
-    pub(crate) fn finish_checked(
+    pub(crate) fn finish_checked(self, file: &Path, masks: &Masks) -> Result<Option<Json>, String> {
+        self.finish_with(read(file).map_err(|fault| fault.reason)?, masks)
+    }
+
+    /// Like [`Self::finish_checked`], with the result of [`read`].
+    pub(crate) fn finish_with(
         mut self,
-        file: &Path,
+        file: Option<String>,
         masks: &Masks,
     ) -> Result<Option<Json>, String> {
         self.from_stdout = self.values.keys().cloned().collect();
-        if let Some(text) = read(file)? {
+        if let Some(text) = file {
             self.parse(&text)?;
         }
         if let Some(fault) = self.fault {
@@ -204,8 +210,9 @@ fn without_cr(line: &str) -> &str {
     line.strip_suffix('\r').unwrap_or(line)
 }
 
-fn read(path: &Path) -> Result<Option<String>, String> {
-    let failed = |error: io::Error| format!("cannot read $QUORATE_OUTPUT: {error}");
+/// Reads the output file, if it exists.
+pub(crate) fn read(path: &Path) -> Result<Option<String>, Fault> {
+    let failed = |error: io::Error| Fault::new("cannot read $QUORATE_OUTPUT", &error);
     let file = match open_plain(File::options().read(true), path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -214,7 +221,7 @@ fn read(path: &Path) -> Result<Option<String>, String> {
     let mut text = String::new();
     file.take(FILE_BYTES_MAX as u64 + 1).read_to_string(&mut text).map_err(failed)?;
     let bytes = text.len();
-    if bytes > FILE_BYTES_MAX { Err(too_large(bytes)) } else { Ok(Some(text)) }
+    if bytes > FILE_BYTES_MAX { Err(too_large(bytes).into()) } else { Ok(Some(text)) }
 }
 
 fn too_large(bytes: usize) -> String {

@@ -27,7 +27,8 @@ fn subdirectories_need_the_recursive_flag() {
         COMPOSE,
     ]);
     std::os::unix::fs::symlink("..", repo.dir.join("team/up")).unwrap();
-    let flat = repo.run("quorate apply .").exits(0).prints_stderr("skipped ./docker-compose.yml");
+    let flat = repo.run("quorate apply .").exits(0);
+    assert!(!flat.err.contains("docker-compose"), "{flat:#?}");
     flat.prints_stderr("skipped the workflows in ./team; pass -R");
     assert_eq!(repo.stored(), "top");
     repo.run("quorate validate . --strict").exits(1);
@@ -89,7 +90,9 @@ fn data_that_a_workflow_ships_is_not_a_workflow() {
         ("conf/job.yaml", "name: job\ntimeout: 5\n"),
     ]);
     assert_eq!(repo.run("quorate validate . --strict").exits(0).err, "");
-    repo.run("quorate validate -R .").exits(0).prints_stderr("skipped ./conf/empty.json");
+    assert!(!repo.run("quorate validate -R .").exits(0).has_no_remark().out.contains("conf/"));
+    repo.write("other/compose.yml", COMPOSE.1);
+    repo.run("quorate validate other").exits(1).prints_stderr("skipped other/compose.yml");
     repo.write("conf/job.yaml", "name: job\ntasks: 5\n");
     repo.run("quorate validate -R .").exits(1);
 }

@@ -1,5 +1,6 @@
 //! Running and deploying a project: its files, its directories and its settings.
 
+mod accepted;
 mod directories;
 mod files;
 mod missing;

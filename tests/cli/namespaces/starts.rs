@@ -80,7 +80,7 @@ fn attack(
             json!([{"name": "hook", "webhook": "KEY", "params": {"v": "${{ event.body.v }}"}}])
         }
         "file" => {
-            json!([{"file": {"path": pattern, "unchanged_for": "0s"}, "params": {"v": "${{ event.path }}"}}])
+            json!([{"file": {"path": pattern, "unchanged_for": "0s"}, "params": {"v": "${{ event.path | split('/') | last }}"}}])
         }
         _ => json!([]),
     };

@@ -136,7 +136,7 @@ impl Cluster {
         self.nodes.push(node);
     }
 
-    fn setup(&self, position: usize, options: &Options) -> Setup {
+    pub(crate) fn setup(&self, position: usize, options: &Options) -> Setup {
         let name = format!("node{position}");
         let mut flags = options.flags();
         if let Some(first) = self.nodes.first() {
@@ -146,7 +146,7 @@ impl Cluster {
         self.place(name, Role::Server, flags, home, position)
     }
 
-    fn place(
+    pub(crate) fn place(
         &self,
         name: String,
         role: Role,
@@ -165,7 +165,7 @@ impl Cluster {
         let (home, listen) = (home.unwrap_or_else(|| folder.join("data")), (address, 0).into());
         let env = self.env.iter().map(|(key, value)| (key.clone(), value.replace("{}", &name)));
         let env = env.collect();
-        Setup { name, role, folder, home, namespace, flags, env, listen }
+        Setup { name, role, folder, home, namespace, mounts: Vec::new(), flags, env, listen }
     }
 
     /// Starts a standalone worker, on its own host if the cluster has a network. It gets the address

@@ -26,7 +26,7 @@ const STOP: Duration = Duration::from_secs(30);
 const LOG_LINES_SHOWN: usize = 80;
 
 /// The line that a node prints when it is ready.
-const LISTENING: &str = "listening on http://";
+const LISTENING: &str = "listening on ";
 
 /// The kind of process to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub(crate) struct Setup {
     pub(crate) home: PathBuf,
     /// The network namespace to start it in.
     pub(crate) namespace: Option<String>,
+    /// Files that it sees in place of those at the given paths.
+    pub(crate) mounts: Vec<(PathBuf, &'static str)>,
     /// Flags other than `--data` and `--listen`.
     pub(crate) flags: Vec<String>,
     /// Extra environment variables.
@@ -125,10 +127,13 @@ impl Process {
         if self.setup.role == Role::Worker {
             return Ok(());
         }
+        let advertises = self.setup.flags.iter().any(|flag| flag == "--advertise");
         match lines_of(child).recv_timeout(START) {
+            // The line would give the advertised address, and the setup has the real one.
+            Ok(_) if advertises && self.setup.role == Role::Server => Ok(()),
             Ok(line) => {
-                let address =
-                    line.strip_prefix(LISTENING).and_then(|rest| rest.trim().parse().ok());
+                let url = line.strip_prefix(LISTENING).and_then(|url| url.split_once("://"));
+                let address = url.and_then(|(_, rest)| rest.trim().parse().ok());
                 self.setup.listen =
                     address.ok_or_else(|| format!("unexpected output: {line:?}"))?;
                 Ok(())
@@ -260,15 +265,19 @@ fn open_log(path: &Path) -> File {
 
 fn command(setup: &Setup) -> Command {
     let binary = binary();
-    let mut command = match &setup.namespace {
-        None => Command::new(binary),
-        Some(namespace) => {
-            // `ip netns exec` would mount its own /sys, which has no cgroups.
-            let mut command = Command::new("nsenter");
-            command.arg(format!("--net=/var/run/netns/{namespace}")).arg(binary);
-            command
-        }
-    };
+    let mut words = Vec::new();
+    if let Some(namespace) = &setup.namespace {
+        // `ip netns exec` would mount its own /sys, which has no cgroups.
+        words.extend(["nsenter".to_owned(), format!("--net=/var/run/netns/{namespace}")]);
+    }
+    for (file, path) in &setup.mounts {
+        let script = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
+        words.extend(["unshare", "--mount", "sh", "-c", script].map(str::to_owned));
+        words.extend([file.display().to_string(), (*path).to_owned()]);
+    }
+    words.push(binary.display().to_string());
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
     isolate(&mut command, &setup.folder);
     // A node with a small disk of its own keeps the default, which the disk tests depend on.
     let device = |path: &Path| path.ancestors().find_map(|path| Some(path.metadata().ok()?.dev()));
@@ -278,8 +287,9 @@ fn command(setup: &Setup) -> Command {
     let level = std::env::var("QUORATE_TESTS_LOG").unwrap_or_else(|_| "info".to_owned());
     match setup.role {
         Role::Server => {
+            command.args(["server", "--no-tokens"]);
             // Some nodes listen on a non-loopback address in a test network.
-            command.args(["server", "--no-tokens", "--insecure"]);
+            command.args(setup.flags.iter().all(|flag| flag != "--tls").then_some("--insecure"));
             command.args(["--listen", &setup.listen.to_string()]).arg("--data").arg(&setup.home)
         }
         Role::Worker => command.args(["worker", "--data"]).arg(&setup.home),
@@ -294,7 +304,7 @@ fn command(setup: &Setup) -> Command {
 }
 
 /// All descendants of a process, excluding the process itself.
-fn descendants(root: u32) -> Vec<u32> {
+pub(crate) fn descendants(root: u32) -> Vec<u32> {
     let parents: Vec<(u32, u32)> = fs::read_dir("/proc")
         .expect("/proc is mounted")
         .filter_map(|entry| {

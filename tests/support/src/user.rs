@@ -192,6 +192,14 @@ impl Ran {
         self
     }
 
+    /// Checks that the command printed no warning and no note.
+    #[track_caller]
+    pub fn has_no_remark(self) -> Self {
+        let mut words = self.out.split_whitespace().chain(self.err.split_whitespace());
+        assert!(!words.any(|word| matches!(word, "warning:" | "note:")), "{self:#?}");
+        self
+    }
+
     pub fn word(&self) -> String {
         self.out.split_whitespace().next().unwrap_or_default().to_owned()
     }

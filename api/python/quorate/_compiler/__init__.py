@@ -27,9 +27,9 @@ class Mistake(BaseException):
 
 
 class Finding(NamedTuple):
-    """A `warning` or a `note` about a line of the workflow file."""
+    """A remark about a line of the workflow file, with its name in the catalog of warnings."""
 
-    severity: str
+    name: str
     message: str
     help: str
     line: int

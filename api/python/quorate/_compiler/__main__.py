@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .. import _api, _runtime, _scopes
-from . import Finding, Mistake, control, document, emit, imports, stability, variables
+from . import Finding, Mistake, control, document, emit, imports, intervals, stability, variables
 from .graph import Graph, made_tasks, top_level
 from .source import Source
 
@@ -38,6 +38,8 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
         comment = f"Generated from {path.name}. Do not edit."
         text, lines = emit.write(comment, keys, graph.first_line)
         findings = [*graph.findings, *control.check_order(keys, graph.nodes)]
+        findings += graph.blocks.check(keys)
+        findings += intervals.check(keys.get("timezone"), graph.nodes)
         needs_runtime = any(it.function for it in graph.nodes)
         if needs_runtime:
             findings += shipped.check(source.read, keys["files"])
@@ -49,6 +51,8 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
             "yaml": text,
             "lines": lines,
             "needs_runtime": needs_runtime,
+            "unlisted": graph.unlisted,
+            "modules": shipped.modules,
             "findings": list(dict.fromkeys(findings)),
         }
     return list(compiled.values())

@@ -1,6 +1,7 @@
 """Finds the statements whose order or error handling a run would not follow.
 
-It looks at the stack at each call of a task, so it sees through decorators and other modules.
+It looks at the stack at each call of a task, so it sees through decorators and other modules. The
+finished graph then shows whether a task waits for the block that it closes.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import os
 import sys
 import traceback
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -23,13 +25,158 @@ from .source import Source
 
 CLEAN_UP = 'use TASK.options(needs=FIRST, trigger_rule="all_done"), or TASK.options(hook="finally")'
 HANDLE = 'catch the error inside the task, or use TASK.options(needs=FIRST, when="failure()")'
+MOVE = "if a task needs the block, move it into the task"
 
 # The keys by which an author says when a task runs.
 ORDERING_KEYS = {"needs", "hook"}
 
 
+@dataclass
+class Block:
+    """One execution of a `with` or a `try` statement."""
+
+    # The statement's file and line, unless it is in the workflow file.
+    place: str
+    is_with: bool
+    tasks: list[Node] = field(default_factory=list)
+    # The tasks of `finally`, or of the context manager's exit.
+    closing: list[Node] = field(default_factory=list)
+    # Whether plain Python would call those after an error too.
+    always_closes: bool = False
+
+
+class Blocks:
+    """The blocks in which a workflow function has called tasks."""
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.all: list[Block] = []
+        self.latest: dict[tuple[FrameType, ast.AST], Block] = {}
+
+    def record(self, node: Node) -> Iterator[Finding]:
+        """Add a task to the blocks around the call that is adding it."""
+        stack = [frame for frame, _ in traceback.walk_stack(sys._getframe())]
+        is_cleanup = False
+        for callee, frame in zip(stack, stack[1:]):
+            code, line = frame.f_code, frame.f_lineno
+            around = [
+                it
+                for it in (
+                    _statements(code.co_filename) if self.source.owns(code.co_filename) else []
+                )
+                if code.co_firstlineno <= it.lineno <= line <= it.end_lineno
+            ]
+            is_exit = callee.f_code.co_name == "__exit__"
+            exited = [it for it in around if is_exit and isinstance(it, ast.With)][-1:]
+            is_cleanup |= is_exit and self.source.owns(callee.f_code.co_filename)
+            for statement in around:
+                block = self.latest.get((frame, statement))
+                is_final = _holds(getattr(statement, "finalbody", []), line)
+                is_cleanup |= is_final
+                if is_final or statement in exited:
+                    if block:
+                        block.closing.append(node)
+                        block.always_closes |= is_cleanup
+                elif _holds(statement.body, line):
+                    if not block or block.closing:
+                        block = self.latest[frame, statement] = self.open(statement, frame)
+                        yield from self.check_guard(statement, frame, node, block.place)
+                    block.tasks.append(node)
+
+    def open(self, statement: Any, frame: FrameType) -> Block:
+        file = os.path.relpath(frame.f_code.co_filename, self.source.path.parent)
+        place = "" if file == self.source.path.name else f" ({file}, line {statement.lineno})"
+        self.all.append(Block(place, isinstance(statement, ast.With)))
+        return self.all[-1]
+
+    def check_guard(
+        self, block: Any, frame: FrameType, node: Node, place: str
+    ) -> Iterator[Finding]:
+        """Find a block that has nothing to guard but tasks, which start after it has ended."""
+        line, has_work = node.line if place else block.lineno, _has_other_work(block.body, frame)
+        ends = f"block{place} ends when the workflow is stored, before its tasks run"
+        if isinstance(block, ast.With):
+            if not has_work and any(self.is_foreign_guard(it, frame) for it in block.items):
+                yield Finding("with-block-at-definition", f"this `with` {ends}", MOVE, line)
+            return
+        message = f"`except`{place} cannot catch the error of task {node.id}"
+        is_hidden = any(map(_hides_any_error, block.handlers))
+        if has_work:
+            if is_hidden:
+                yield Finding("uncaught-task-error", message, HANDLE, line)
+        elif is_hidden or _names_task(block.handlers, frame):
+            raise Mistake(message, HANDLE, line)
+        elif block.handlers or not _names_task(block.finalbody, frame):
+            yield Finding("try-block-at-definition", f"this `try` {ends}", MOVE, line)
+
+    def is_foreign_guard(self, item: ast.withitem, frame: FrameType) -> bool:
+        """Whether a manager, such as a lock, gives no value and cannot be building the graph."""
+        manager = _value(getattr(item.context_expr, "func", item.context_expr), frame)
+        module = sys.modules.get(getattr(manager, "__module__", ""))
+        is_own = self.source.owns(getattr(module, "__file__", None) or "<built-in>")
+        return manager is not None and not is_own and not item.optional_vars
+
+    def check(self, top: Keys) -> Iterator[Finding]:
+        """Find a task that closes a block, but may start before the block's tasks have ended."""
+        needs = _needs(top)
+        for block in self.all:
+            inside = {it.id for it in block.tasks} & needs.keys()
+            awaited = {it.id: _ancestors(it.id, needs) for it in block.closing}
+            # These tasks only prepare a value for one that waits.
+            helpers = {name for names in awaited.values() if names & inside for name in names}
+            for node in block.closing:
+                if inside and not ORDERING_KEYS & node.keys.keys() and node.id not in helpers:
+                    yield from _check_closing(node, block, inside, awaited[node.id])
+
+
+def _check_closing(
+    node: Node, block: Block, inside: set[str], awaited: set[str]
+) -> Iterator[Finding]:
+    missed = inside - awaited
+    if missed and not block.is_with:
+        message = f"task {node.id} in `finally`{block.place} would not wait for `try`"
+        raise Mistake(message, CLEAN_UP, node.line)
+    if missed == inside:
+        message = f"task {node.id} would not wait for the end of its `with` block"
+        raise Mistake(message, CLEAN_UP, node.line)
+    # A task that collects the block's results has nothing to do after a failure.
+    is_collector = block.is_with and bool(node.needs.keys() & inside)
+    has_rule = bool({"trigger_rule", "when"} & node.keys.keys())
+    if missed:
+        message = f"task {node.id} does not wait for {min(missed)} in its `with` block"
+        yield Finding("incomplete-cleanup", message, CLEAN_UP, node.line)
+    elif block.always_closes and not is_collector and not has_rule:
+        message = f"task {node.id} does not run if a task in its block fails"
+        yield Finding("incomplete-cleanup", message, CLEAN_UP, node.line)
+
+
+def _needs(top: Keys) -> dict[str, list[str]]:
+    """Return the direct dependencies of each task."""
+    needs: dict[str, list[str]] = {}
+    previous: list[str] = []
+    for task in top.get("tasks", []):
+        needs[task["id"]] = list(task.get("needs", previous))
+        previous = [task["id"]] if top.get("order") == "sequential" else []
+    for task in top.get("tasks", []):
+        for arm in task["switch"] if isinstance(task.get("switch"), list) else []:
+            for target in [*arm.get("then", []), *arm.get("else", [])]:
+                needs.get(target, []).append(task["id"])
+    return needs
+
+
+def _ancestors(task: str, needs: dict[str, list[str]]) -> set[str]:
+    found: set[str] = set()
+    pending = [task]
+    while pending:
+        new = set(needs.get(pending.pop(), [])) - found
+        found |= new
+        pending += new
+    return found
+
+
 @functools.cache
-def _blocks(file: str) -> list[Any]:
+def _statements(file: str) -> list[Any]:
+    """List the `with` and `try` statements of a file, outer ones first."""
     try:
         tree = ast.parse(Path(file).read_bytes())
     except (OSError, SyntaxError, ValueError):
@@ -41,67 +188,31 @@ def _holds(body: list[Any], line: int) -> bool:
     return bool(body) and body[0].lineno <= line <= body[-1].end_lineno
 
 
-def _calls_task(statements: list[Any], frame: FrameType) -> bool:
-    def value(node: ast.AST) -> Any:
-        if isinstance(node, ast.Attribute):
-            return getattr(value(node.value), "__dict__", {}).get(node.attr)
-        name = getattr(node, "id", "")
-        return frame.f_locals.get(name, frame.f_globals.get(name))
+def _value(node: ast.AST, frame: FrameType) -> Any:
+    if isinstance(node, ast.Attribute):
+        return getattr(_value(node.value, frame), "__dict__", {}).get(node.attr)
+    name = getattr(node, "id", "")
+    return frame.f_locals.get(name, frame.f_globals.get(name))
 
-    found = (value(node) for statement in statements for node in ast.walk(statement))
+
+def _names_task(statements: list[Any], frame: FrameType) -> bool:
+    found = (_value(node, frame) for statement in statements for node in ast.walk(statement))
     return any(type(it) is _api.Task or it is _api.step for it in found)
+
+
+def _has_other_work(body: list[Any], frame: FrameType) -> bool:
+    """Whether statements do something that can fail on the client, apart from calling tasks."""
+    nodes = [node for statement in body for node in ast.walk(statement)]
+    calls = [it for it in nodes if isinstance(it, ast.Call) and not _names_task([it.func], frame)]
+    others = (ast.Subscript, ast.Import, ast.ImportFrom, ast.Raise, ast.Assert)
+    # If the statements name no task, one of their calls is the way to the tasks.
+    ways = 0 if _names_task(body, frame) else 1
+    return len(calls) > ways or any(isinstance(it, others) for it in nodes)
 
 
 def _hides_any_error(handler: ast.ExceptHandler) -> bool:
     is_broad = getattr(handler.type, "id", None) in ("Exception", "BaseException")
     return (is_broad or handler.type is None) and not isinstance(handler.body[-1], ast.Raise)
-
-
-def check_call(node: Node, is_first: bool, source: Source) -> Iterator[Finding]:
-    """Check the blocks around the call that is adding a task."""
-    is_placed = is_first or bool(ORDERING_KEYS & node.keys.keys())
-    for frame, line in traceback.walk_stack(sys._getframe()):
-        code = frame.f_code
-        if code.co_name == "__exit__" and not is_placed:
-            raise Mistake(
-                f"task {node.id} would not wait for the end of its `with` block", CLEAN_UP
-            )
-        # The top level has ended before any task is added.
-        if not source.owns(code.co_filename):
-            continue
-        for block in _blocks(code.co_filename):
-            if block.lineno < code.co_firstlineno or not block.lineno <= line <= block.end_lineno:
-                continue
-            place = "" if code.co_filename == str(source.path) else _place(code, block, source)
-            yield from _check_block(block, frame, node, is_placed, place)
-
-
-def _place(code: Any, block: Any, source: Source) -> str:
-    return f" ({os.path.relpath(code.co_filename, source.path.parent)}, line {block.lineno})"
-
-
-def _check_block(
-    block: Any, frame: FrameType, node: Node, is_placed: bool, place: str
-) -> Iterator[Finding]:
-    line = node.line if place else block.lineno
-    if isinstance(block, ast.With):
-        openers = [getattr(item.context_expr, "func", None) for item in block.items]
-        names = {getattr(it, "id", None) or getattr(it, "attr", None) for it in openers}
-        if _holds(block.body, frame.f_lineno) and names != {"open"}:
-            message = (
-                f"this `with` block{place} ends when the workflow is stored, before its tasks run"
-            )
-            yield Finding("note", message, "if a task needs the block, move it into the task", line)
-    elif _holds(block.finalbody, frame.f_lineno) and not is_placed:
-        raise Mistake(f"task {node.id} in `finally`{place} would not wait for `try`", CLEAN_UP)
-    elif _holds(block.body, frame.f_lineno):
-        if any(_hides_any_error(it) or _calls_task(it.body, frame) for it in block.handlers):
-            raise Mistake(f"`except`{place} cannot catch the error of task {node.id}", HANDLE, line)
-        if block.handlers or not _calls_task(block.finalbody, frame):
-            message = (
-                f"this `try` block{place} ends when the workflow is stored, before its tasks run"
-            )
-            yield Finding("warning", message, "move the block into the task", line)
 
 
 def check_order(top: Keys, nodes: list[Node]) -> Iterator[Finding]:
@@ -120,5 +231,5 @@ def check_order(top: Keys, nodes: list[Node]) -> Iterator[Finding]:
         ):
             message = f"task {second.id} does not wait for {first.id}, so they may run together"
             advice = 'use `needs`, or set @workflow(order="sequential"); order="dag" keeps this'
-            yield Finding("note", message, advice, second.line)
+            yield Finding("unordered-tasks", message, advice, second.line)
             return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import os
 from typing import Any
 
 from ..context import _prefix
@@ -72,7 +73,9 @@ class Document:
         if workflow.__doc__:
             top["description"] = inspect.cleandoc(workflow.__doc__).split("\n\n")[0]
         top.update(self.convert(templates))
-        top["files"] = list(dict.fromkeys(sorted(self.imports.files) + as_list(top.get("files"))))
+        listed = as_list(top.get("files"))
+        top["files"] = list(dict.fromkeys(sorted(self.imports.files) + listed))
+        graph.unlisted = sorted(self.imports.files - {os.path.normpath(str(it)) for it in listed})
         params = templates.data(graph.params)
         for name, more in as_dict(top, "params").items():
             if name not in params or not isinstance(more, dict):

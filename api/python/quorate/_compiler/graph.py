@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 from .. import _api, _scopes
 from .._api import Task, Workflow
 from .._values import encode
-from . import Finding, Mistake, at_line, control, kinds, params, refs
+from . import Finding, Mistake, at_line, control, kinds, params, questions, refs
 from .node import Argument, Node
 from .refs import Ref
 from .source import Source
@@ -45,6 +45,11 @@ class Graph:
         self.params: dict[str, dict[str, Any]] = {}
         self.method_calls: list[tuple[Ref, int]] = []
         self.findings: list[Finding] = []
+        self.blocks = control.Blocks(source)
+        # The tests of a result that only the finished graph can judge.
+        self.doubts: list[tuple[Ref, Mistake]] = []
+        # The entries of `files` that an import has added.
+        self.unlisted: list[str] = []
         self.is_recording = False
 
     def record(self, workflow: Workflow) -> None:
@@ -66,6 +71,7 @@ class Graph:
         if not self.nodes:
             raise Mistake("the workflow has no tasks", "call a @task function", self.first_line)
         self.check_method_calls()
+        self.findings += questions.check(self.doubts, self.nodes)
         self.name_nodes()
 
     def line(self) -> int:
@@ -103,7 +109,7 @@ class Graph:
                 node.keys[key.removesuffix("_")] = snapshot(value)
                 line = self.source.line_of(key, lines.get(key, node.line))
                 node.lines[key.removesuffix("_")] = line
-        self.findings += control.check_call(node, not self.nodes, self.source)
+        self.findings += self.blocks.record(node)
         self.nodes.append(node)
         return node
 
@@ -147,7 +153,8 @@ class Graph:
 
     def locate(self, task: Task) -> tuple[str, dict[str, Any]]:
         """Find the name under which a worker can import a task, and its keys without `options`."""
-        made, key, has_peers = made_tasks(self.source).get(id(task.__wrapped__), (task, "", False))
+        made, peers = made_tasks(self.source).get(id(task.__wrapped__), (task, ()))
+        has_peers = len(peers) > 1 or bool(self.source.loops.get(made))
         for module in (task.__module__, self.source.module.__name__):
             members = top_level(module)
             for name in (task.__name__, *members):
@@ -156,7 +163,8 @@ class Graph:
                 is_own = not has_peers or name != task.__name__
                 if is_own and isinstance(found, Task) and found.__wrapped__ is task.__wrapped__:
                     return f"{module}:{name}", found.settings
-        if key:
+        if peers:
+            key = keys_of(peers, self.source)[made]
             return f"{_scopes.path_of(made)}#{key}", made.settings
         raise Mistake(
             f"a worker cannot import task {task.__name__}",
@@ -200,16 +208,20 @@ class Graph:
 
 
 @functools.cache
-def made_tasks(source: Source) -> dict[int, tuple[_api.Decorated, str, bool]]:
-    """Index the tasks that the top level makes, each with its key and whether a loop made it."""
+def made_tasks(source: Source) -> dict[int, tuple[_api.Decorated, tuple[_api.Decorated, ...]]]:
+    """Index the tasks that the top level makes, each with all tasks of the same definition."""
     groups: dict[str, list[_api.Decorated]] = {}
     for made in _api.created:
         groups.setdefault(_scopes.path_of(made), []).append(made)
     return {
-        id(made.__wrapped__): (made, key, len(peers) > 1 or bool(source.loops.get(made)))
-        for peers in groups.values()
-        for made, key in zip(peers, _scopes.keys(peers, source.loops.get(peers[0], set())))
+        id(it.__wrapped__): (it, peers) for peers in map(tuple, groups.values()) for it in peers
     }
+
+
+@functools.cache
+def keys_of(peers: tuple[_api.Decorated, ...], source: Source) -> dict[_api.Decorated, str]:
+    """This reads the tasks' variables, which would load a lazy object such as Django's settings."""
+    return dict(zip(peers, _scopes.keys(peers, source.loops.get(peers[0], set()))))
 
 
 @functools.cache

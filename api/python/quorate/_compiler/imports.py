@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import importlib.machinery
 import importlib.util
 import os
 import re
@@ -73,6 +74,31 @@ def _installed(name: str) -> str | None:
         return None
 
 
+@functools.cache
+def _imported(file: Path) -> list[tuple[int, str]]:
+    """List the names that a file imports, each with the number of its leading dots."""
+    try:
+        tree = ast.parse(file.read_bytes())
+    except (SyntaxError, ValueError, OSError):
+        # A package may hold files that are never imported.
+        return []
+    found = []
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            found += [(0, it.name) for it in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            prefix = f"{node.module}." if node.module else ""
+            found += [(node.level, prefix + it.name) for it in node.names]
+    return found
+
+
+def _module_files(folder: Path, name: str) -> Iterator[Path]:
+    for part in name.split("."):
+        names = [f"{part}/__init__.py", *(part + it for it in importlib.machinery.all_suffixes())]
+        yield from (folder / it for it in names if os.path.isfile(folder / it))
+        folder /= part
+
+
 class Imports:
     """The entries for `files` and for a task's `sys.path`, relative to the workflow file."""
 
@@ -90,6 +116,21 @@ class Imports:
         order = [*(Path(os.path.abspath(entry)) for entry in sys.path), *sorted(self.used)]
         self.roots = [self.relative(it) for it in dict.fromkeys(order) if it in self.used]
         self.versions = versions(sorted(self.used)) if len(self.files) > 1 else {}
+        self.modules = sorted(map(os.path.realpath, self.reached(path)))
+
+    def reached(self, start: Path) -> set[Path]:
+        """Find the modules that are loaded, and those that their import statements lead to."""
+        loaded = [vars(it).get("__file__") for it in sys.modules.values() if type(it) is type(os)]
+        pending = [start, *(Path(it).absolute() for it in loaded if it and is_own(it, self.root))]
+        found: set[Path] = set()
+        while pending:
+            if (file := pending.pop()) in found:
+                continue
+            found.add(file)
+            for level, name in _imported(file):
+                for folder in list(file.parents)[level - 1 : level] if level else self.used:
+                    pending += _module_files(folder, name)
+        return found
 
     def relative(self, path: Path) -> str:
         return os.path.relpath(path, self.folder)
@@ -109,20 +150,13 @@ class Imports:
             files = [it for it in files if it.suffix != ".py" and is_project_file(it, self.root)]
             if files and not any(map(is_shipped, files)):
                 message = f"the top level reads {self.relative(path)}, which workers will not have"
-                yield Finding("warning", message, "list it in @workflow(files=[...])", line)
+                advice = "list it in @workflow(files=[...])"
+                yield Finding("unshipped-top-level-file", message, advice, line)
 
     def scan(self, file: Path) -> None:
-        try:
-            tree = ast.parse(file.read_bytes())
-        except (SyntaxError, ValueError, OSError):
-            # A package may hold files that are never imported.
-            return
-        for node in ast.walk(tree):
-            if isinstance(node, ast.Import):
-                for alias in node.names:
-                    self.add(alias.name)
-            elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-                self.add(node.module)
+        for level, name in _imported(file):
+            if not level:
+                self.add(name)
 
     def add(self, module: str) -> None:
         name = module.partition(".")[0]

@@ -47,10 +47,7 @@ def _stored(default: Any, kind: Any, name: str) -> Any:
     assert _api.graph
     findings, line = _api.graph.findings, _api.graph.first_line
     if head != "class" and back != (list(default) if head == "sequence" else default):
-        findings.append(Finding("warning", message, "annotate the types of its items", line))
-    elif head == "dict" and list(plain) != sorted(plain):
-        message = f"tasks get the keys of `{name}` in alphabetical order"
-        findings.append(Finding("note", message, "if the order matters, use a list of pairs", line))
+        findings.append(Finding("lossy-default", message, "annotate the types of its items", line))
     return plain
 
 

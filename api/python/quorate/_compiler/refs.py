@@ -26,6 +26,10 @@ ARITHMETIC = {"add": "+", "sub": "-", "mul": "*", "truediv": "/", "floordiv": "/
 LOGIC = {"and": "&", "or": "|"}
 CONVERSIONS: dict[str, Callable[[Any], str]] = {"s": str, "r": repr, "a": ascii}
 IN_TASK = "do this inside a @task function"
+USE_WHEN = "use TASK.options(when=CONDITION), and combine conditions with &, | and ~"
+
+# These ask whether a value is code, such as a coroutine, which no value of a run is.
+INTROSPECTION = ("quorate", "inspect", "asyncio")
 
 
 class Ref(_api.Step):
@@ -47,8 +51,10 @@ class Ref(_api.Step):
         frame: Any = sys._getframe(1)
         while frame.f_globals.get("__name__") in ("abc", "typing"):
             frame = frame.f_back
-        if not frame.f_globals.get("__name__", "").startswith("quorate."):
-            raise self._mistake("test the type of", "for text use an f-string, or " + IN_TASK)
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in INTROSPECTION:
+            from . import questions
+
+            questions.doubt(self, questions.type_mistake(self), may_mean_task=True)
         return Ref
 
     def __setattr__(self, name: str, value: Any) -> None:
@@ -62,8 +68,7 @@ class Ref(_api.Step):
         )
 
     def __bool__(self) -> NoReturn:
-        advice = "use TASK.options(when=CONDITION), and combine conditions with &, | and ~"
-        raise self._mistake("branch on", advice)
+        raise self._mistake("branch on", USE_WHEN)
 
     def __iter__(self) -> Iterator[Ref]:
         if kinds.head(self._kind) != "fixed":
@@ -199,27 +204,9 @@ def member(owner: str, key: str) -> str:
 
 
 def discard(value: Any) -> None:
-    if isinstance(value, _api.Task):
+    if type(value) is _api.Task:
         advice = "add its arguments, as in TASK() or TASK.options(...)()"
         raise Mistake(f"task {value.__name__} is not called", advice)
-
-
-def known(value: Any) -> Any:
-    if isinstance(value, Ref):
-        bool(value)
-    return value
-
-
-def identity_test(value: Any) -> Any:
-    """Allow `is None` where the answer is certain, as for the previous task in a loop."""
-    if isinstance(value, Ref) and value._operation != "step":
-        is_task = value._operation == "result" and value._kind == "NoneType"
-        heads = {kinds.head(option) for option in kinds.options(value._kind)}
-        if not is_task and heads & {"any", "NoneType", "bool", "enum", "literal"}:
-            raise value._mistake(
-                "use `is` on", "use == or != in TASK.options(when=...), or " + IN_TASK
-            )
-    return value
 
 
 def field(value: Any, conversion: str, spec: Any) -> Any:

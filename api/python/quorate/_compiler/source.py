@@ -10,21 +10,19 @@ import sys
 import traceback
 from importlib import machinery
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from .. import _api, _runtime
-from . import Mistake, imports, refs, variables
+from . import Mistake, imports, questions, refs, variables
 
 HOOKS = "__quorate__"
-
-# These would answer for the placeholder itself. `Ref.__class__` covers `isinstance` everywhere.
-TYPE_TESTS = ("type", "hasattr", "callable")
 
 
 class Source:
     def __init__(self, path: Path, fix: Any) -> None:
         self.path, self.root, self.first_value = path, imports.project_root(path.parent), fix
-        self.tree = _Rewriter().visit(ast.parse(path.read_bytes(), str(path)))
+        self.tree = _Rewriter(is_helper=False).visit(ast.parse(path.read_bytes(), str(path)))
         self.module = _runtime.new_module(str(path))
         calls = [node for node in ast.walk(self.tree) if isinstance(node, ast.Call)]
         self.keywords = {(it.lineno, key.arg): key.lineno for it in calls for key in it.keywords}
@@ -40,7 +38,7 @@ class Source:
         self.is_running = False
 
     def run(self) -> None:
-        setattr(builtins, HOOKS, refs)
+        setattr(builtins, HOOKS, SimpleNamespace(**vars(refs) | vars(questions)))
         sys.meta_path.insert(sys.meta_path.index(machinery.PathFinder), self)
         sys.addaudithook(self.audit)
         self.is_running = True
@@ -119,12 +117,15 @@ def _loop_variables(file: str, line: int) -> set[str]:
 
 class _Loader(machinery.SourceFileLoader):
     def get_code(self, fullname: str) -> Any:
-        tree = _Rewriter().visit(ast.parse(self.get_data(self.path), self.path))
+        tree = _Rewriter(is_helper=True).visit(ast.parse(self.get_data(self.path), self.path))
         return compile(ast.fix_missing_locations(tree), self.path, "exec", dont_inherit=True)
 
 
 class _Rewriter(ast.NodeTransformer):
-    """Routes f-strings, `is`, type tests, `match` and unused values through `refs`."""
+    """Routes f-strings, `is`, type tests, `match` and unused values through `refs` and `questions`."""
+
+    def __init__(self, is_helper: bool) -> None:
+        self.is_helper = ast.Constant(is_helper)
 
     def hook(self, name: str, at: ast.AST, *args: ast.expr) -> ast.Call:
         function = ast.Attribute(ast.Name(HOOKS, ast.Load()), name, ast.Load())
@@ -144,24 +145,33 @@ class _Rewriter(ast.NodeTransformer):
         self.generic_visit(node)
         if any(isinstance(it, (ast.Is, ast.IsNot)) for it in node.ops):
             operands = [node.left, *node.comparators]
-            tested: list[ast.expr] = [self.hook("identity_test", node, it) for it in operands]
-            node.left, *node.comparators = tested
+            if len(operands) == 2:
+                operands = [
+                    self.hook("is_same", node, *operands, self.is_helper),
+                    ast.Constant(True),
+                ]
+            else:
+                operands = [self.hook("identified", node, it, self.is_helper) for it in operands]
+            node.left, *node.comparators = operands
         return node
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
         self.generic_visit(node)
-        is_plain = node.args and not isinstance(node.args[0], ast.Starred)
-        if getattr(node.func, "id", None) in TYPE_TESTS and is_plain:
-            node.args[0] = self.hook("known", node, node.args[0])
+        is_plain = not any(isinstance(it, ast.Starred) for it in node.args)
+        if questions.TYPE_TESTS.get(getattr(node.func, "id", "")) == len(node.args) and is_plain:
+            node.func = self.hook("type_test", node, node.func, self.is_helper)
         return node
 
     def visit_Expr(self, node: ast.Expr) -> ast.AST:
         self.generic_visit(node)
-        if not isinstance(node.value, ast.Constant):
+        # A helper's call, such as `register(load)`, may return a task that nobody has to call.
+        called = getattr(node.value, "func", None)
+        has_effect = self.is_helper.value and called and getattr(called, "attr", "") != "options"
+        if not isinstance(node.value, ast.Constant) and not has_effect:
             node.value = self.hook("discard", node, node.value)
         return node
 
     def visit_Match(self, node: Any) -> Any:
         self.generic_visit(node)
-        node.subject = self.hook("known", node, node.subject)
+        node.subject = self.hook("matched", node, node.subject, self.is_helper)
         return node

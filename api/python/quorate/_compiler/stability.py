@@ -11,7 +11,6 @@ import gc
 import os
 import pickle
 import random
-import re
 import sys
 import time
 from collections import Counter
@@ -22,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from .._values import encode
-from . import Finding, Mistake, imports
+from . import Finding, Mistake, credentials, imports
 
 DAY = 86_400
 
@@ -31,12 +30,6 @@ SHIFT = 402 * DAY + 13 * 3600 + 17 * 60 + 23.5
 
 # The value that an unset variable gets. It can be read as a number.
 UNSET = "73914"
-
-SECRET_NAME = re.compile(
-    r"(TOKEN|SECRET|PASSWORD|PASSWD|CREDENTIALS?|_PASS|_PWD|_PAT|(API|SECRET|ACCESS|PRIVATE)_?KEY)$"
-)
-URL_WITH_PASSWORD = re.compile(r"://[^/@\s:]*:[^/@\s]+@")
-KEY_CHARS_MIN = 16
 
 EXPLICIT = "to store the present value on purpose, wrap it in at_deploy()"
 
@@ -57,6 +50,8 @@ class Trial:
     # The variables that the project's code has read, with whether it has named them itself.
     read: dict[str, tuple[str | None, bool]] = field(default_factory=dict)
     has_used_clock_or_chance: bool = False
+    # Whether the project converts a given time in the local zone. That says nothing of the clock.
+    uses_local_zone: bool = False
     calls: Counter[Any] = field(default_factory=Counter)
 
     def run(self, work: Callable[[Trial], dict[str, Any]]) -> Trial:
@@ -109,7 +104,7 @@ class Trial:
         if self.is_quiet:
             for stream in (1, 2):
                 os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
-        if self.shift == SHIFT:
+        if self.shift == SHIFT and not self.uses_local_zone:
             # Other programs, and libraries that read the clock in C, then see another date too.
             west = -time.localtime().tm_gmtoff // 3600
             os.environ["TZ"] = f"ELSEWHERE{west + (24 if west <= 0 else -24)}"
@@ -126,6 +121,14 @@ class Trial:
             return _other(value) if name in self.altered else get(mapping, name)
 
         environ.__getitem__ = read
+
+    def _converting(self, function: Any) -> Any:
+        def convert(moment: Any, *args: Any, **kwargs: Any) -> Any:
+            if getattr(moment, "tzinfo", None) is None and self._caller():
+                self.uses_local_zone = True
+            return function(moment, *args, **kwargs)
+
+        return convert
 
     def _watch_clock(self) -> None:
         real = time.time
@@ -144,6 +147,7 @@ class Trial:
         # `logging` makes these the methods of a class, where a function would get `self`.
         for name in ("localtime", "gmtime", "ctime", "strftime", "time", "time_ns"):
             clock[name] = _Unbound(clock[name])
+        clock["mktime"] = _Unbound(self._converting(time.mktime))
         # A subclass would fail the type checks of libraries, so the methods are replaced in place.
         replaced: dict[type, dict[str, Any]] = {
             datetime.date: {"today": lambda cls: cls.fromtimestamp(now())},
@@ -156,6 +160,8 @@ class Trial:
             if sys.implementation.name == "cpython":
                 members = gc.get_referents(vars(cls))[0]
                 members.update({name: classmethod(it) for name, it in methods.items()})
+                for name in members.keys() & {"timestamp", "astimezone"}:
+                    members[name] = self._converting(members[name])
         getattr(sys, "_clear_internal_caches", getattr(sys, "_clear_type_cache", int))()
 
 
@@ -183,7 +189,7 @@ def _other(value: str | None) -> str:
     return changed if changed != value else value + "x"
 
 
-def _difference(first: Trial, other: Trial) -> int | None:
+def _difference(first: Trial, other: Trial, exempt: tuple[str, ...] = ()) -> int | None:
     """Return the line of the first key that differs."""
 
     def rows(trial: Trial) -> list[tuple[str, int]]:
@@ -191,12 +197,8 @@ def _difference(first: Trial, other: Trial) -> int | None:
         return [row for it in found for row in zip(it["yaml"].split("\n"), it["lines"])]
 
     pairs = zip_longest(rows(first), rows(other), fillvalue=("", 0))
-    return next((one[1] or two[1] for one, two in pairs if one[0] != two[0]), None)
-
-
-def _looks_secret(name: str, value: str) -> bool:
-    is_key = name.upper().endswith("KEY") and len(value) >= KEY_CHARS_MIN
-    return bool(is_key or SECRET_NAME.search(name.upper()) or URL_WITH_PASSWORD.search(value))
+    changed = ((one, two) for one, two in pairs if one[0] != two[0])
+    return next((one[1] or two[1] for one, two in changed if not one[0].startswith(exempt)), None)
 
 
 def _moments(year: int) -> list[datetime.datetime]:
@@ -211,7 +213,9 @@ def check(first: Trial, work: Callable[[Trial], dict[str, Any]]) -> Iterator[Fin
     """Refuse a definition that depends on the clock, on chance or on a secret."""
 
     def again(shift: float = 0, altered: frozenset[str] = frozenset(), seed: int = 0) -> Trial:
-        return Trial(first.root, shift, altered, seed, fixed=first.fixed).run(work)
+        trial = Trial(first.root, shift, altered, seed, fixed=first.fixed)
+        trial.uses_local_zone = first.uses_local_zone
+        return trial.run(work)
 
     shifts = [SHIFT]
     if first.has_used_clock_or_chance:
@@ -223,9 +227,10 @@ def check(first: Trial, work: Callable[[Trial], dict[str, Any]]) -> Iterator[Fin
             error = other.result["Err"]
             message = f"cannot tell whether the workflow depends on the clock: {error['message']}"
             advice = "the file is executed several times, so move its effects into tasks"
-            yield Finding("note", message, advice, error["line"] or 1)
+            yield Finding("unchecked-clock", message, advice, error["line"] or 1)
             return
-        if line := _difference(first, other):
+        # A description may say when the workflow was stored.
+        if line := _difference(first, other, exempt=("description:",)):
             raise Mistake(
                 "this depends on the clock or on chance, and would be computed once, when the "
                 "workflow is stored",
@@ -245,19 +250,27 @@ def check(first: Trial, work: Callable[[Trial], dict[str, Any]]) -> Iterator[Fin
 
 
 def _judge(name: str, first: Trial, other: Trial, line: int) -> Iterator[Finding]:
-    def has(trial: Trial, text: str) -> bool:
-        return any(text in it["yaml"] for it in trial.result.get("Ok", []))
+    def text(trial: Trial) -> str:
+        return "".join(it["yaml"] for it in trial.result.get("Ok", []))
 
     value, is_named = first.read[name]
-    is_stored = has(first, value) if value else has(other, UNSET)
-    is_certain = "Ok" in other.result or is_stored and len(value or "") >= 4
-    if is_certain and (value or is_stored) and _looks_secret(name, value or ""):
+    in_task = f'declare @task(secrets=["{name}"]) and call context.secret() in the task'
+    if not value:
+        # The file's own default is stored, and nothing of this machine.
+        if credentials.has_secret_name(name) and text(other).replace(UNSET, "") == text(first):
+            message = f"the variable {name} is not set on this machine, so tasks get an empty value"
+            yield Finding("machine-variable", message, in_task, line)
+        return
+    is_certain = "Ok" in other.result or len(value) >= 4 and value in text(first)
+    if is_certain and credentials.is_secret(name, value):
         raise Mistake(
             f"the environment variable {name} looks like a secret, and would be stored as plain text",
-            f'declare @task(secrets=["{name}"]) and call context.secret() in the task; {EXPLICIT}',
+            f"{in_task}; {EXPLICIT}",
             line,
         )
-    if is_certain or is_named:
+    if is_certain or is_named and credentials.has_secret_name(name):
         message = f"the stored workflow {'depends' if is_certain else 'may depend'} on the"
         advice = f'use expr("vars.NAME") for a value of the cluster; {EXPLICIT}'
-        yield Finding("note", f"{message} variable {name} of this machine", advice, line)
+        yield Finding(
+            "machine-variable", f"{message} variable {name} of this machine", advice, line
+        )

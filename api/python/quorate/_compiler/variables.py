@@ -129,7 +129,9 @@ def check(
                 advice = (
                     "a worker runs only the top level of the file; pass the value as an argument"
                 )
-                yield Finding("warning", message, advice, _line_of(name, source) or nodes[0].line)
+                yield Finding(
+                    "changed-global", message, advice, _line_of(name, source) or nodes[0].line
+                )
 
 
 def _line_of(name: str, source: Source) -> int | None:
@@ -151,4 +153,4 @@ def check_shared(made: _api.Workflow, source: Source, line: int) -> Iterator[Fin
         is_container = type(then) is type(value) is tuple and type(then[0]) is int
         if is_container and value and then[0] == value[0] and then != value:
             message = f"`{slot[1]}` was changed after this workflow was defined"
-            yield Finding("warning", message, "give each workflow an object of its own", line)
+            yield Finding("shared-object", message, "give each workflow an object of its own", line)

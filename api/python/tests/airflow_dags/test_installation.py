@@ -102,15 +102,15 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
     said = user.cli("airflow", "check", "repo", "--variables=v.json")
     assert not (tmp_path / "reset").exists() and "hush" not in said
     for words in (
-        "options of Airflow: [shop] region, [smtp] smtp_host\n",
-        "not set: $STAGE, $ZONE_a, $ZONE_b\n",
-        "not set: tier\n",
-        "your shell: AIRFLOW_VAR_LOST\n",
-        "does not serve: shop/flows/a.py, shop/flows/b.py\n",
-        "Airflow 2: a, b\n",
-        "bundles too: team\n",
+        "options of Airflow: [shop] region, [smtp] smtp_host [",
+        "not set: $STAGE, $ZONE_a, $ZONE_b [",
+        "not set: tier [",
+        "your shell: AIRFLOW_VAR_LOST [",
+        "does not serve: shop/flows/a.py, shop/flows/b.py [",
+        "Airflow 2: a, b [",
+        "bundles too: team [",
         "of .env, Dockerfile, docker/compose.yml, values.yaml: AIRFLOW_CONN_DB, ",
-        "DB, AIRFLOW__CORE__DEFAULT_TASK_RETRIES, AIRFLOW__CORE__DEFAULT_TIMEZONE, TARGET\n",
+        "DB, AIRFLOW__CORE__DEFAULT_TASK_RETRIES, AIRFLOW__CORE__DEFAULT_TIMEZONE, TARGET [",
     ):
         assert said.count(words) == 1, said
     user.env["AIRFLOW__SCHEDULER__CATCHUP_BY_DEFAULT"] = "False"

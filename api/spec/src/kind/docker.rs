@@ -5,13 +5,14 @@ use quorate_model::workflow::{Action, SlotKind, WorkKind};
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Palette, Response, Runs};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::edition::STRICT_CONTAINER_SCRIPT;
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::section::{Item, Reader};
 use crate::table::{Schema, key, keys, shape};
 use crate::template::Role;
+use crate::warning::Warning;
 
 /// Maximum number of mounts.
 const MOUNTS_MAX: usize = 64;
@@ -174,7 +175,7 @@ fn words<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json 
         let message =
             format!("`{}` is one argument, and is not split at spaces", item.path.label());
         let help = "write a list such as `[python, load.py]`, or use `run` for a shell script";
-        let found = Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help);
+        let found = Diagnostic::remark(Warning::UnsplitCommand, message).with_help(help);
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     json!(words)

@@ -4,12 +4,13 @@ use quorate_expression::is_template;
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Palette, Response, Runs, template, templates, tree};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
+use crate::warning::Warning;
 use crate::{connection, name};
 
 /// Maximum number of redirects. More than this indicates a loop.
@@ -214,7 +215,7 @@ fn read<'n>(
     put("body", body(reader, &bodies, index));
     if let Some((key, item)) = bodies.iter().flatten().next().filter(|_| !fields.has("method")) {
         let message = format!("`{key}` is sent in a GET request, whose body most servers ignore");
-        let found = Diagnostic::new(Severity::Note, Code::MissingKey, message);
+        let found = Diagnostic::remark(Warning::GetWithBody, message);
         let found = found.with_help("add `method: POST`, or `method: GET` if that is meant");
         let place = item.key.map_or(item.node.place, |key| key.place);
         reader.report.add(found.at(place.span, item.path.to_string()));

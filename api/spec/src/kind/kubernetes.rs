@@ -8,12 +8,13 @@ use quorate_model::workflow::SlotKind;
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Palette, Response, Runs, template, templates, tree};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Node, Value};
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
+use crate::warning::Warning;
 
 /// Maximum size of a namespace's name.
 const NAMESPACE_BYTES_MAX: usize = 63;
@@ -214,7 +215,7 @@ fn words<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Optio
             let message = format!("`$({name})` is passed as written, not replaced by a variable");
             let help =
                 format!("use \"${name}\" in a `sh -c` script, or put the arguments in `pod`");
-            let found = Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help);
+            let found = Diagnostic::remark(Warning::LiteralPodVariable, message).with_help(help);
             reader.report.add(found.at(node.place.span, item.path.to_string()));
         }
         words.push(word);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json, json};
 use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{Dialect, Statement};
 use super::{Kind, Palette, Response, Runs, sql_file, sql_options, template, tree};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::edition::{SQL_LIST_INEQUALITY, SQL_LITERAL_TYPES};
 use crate::exposure::{Destination, Exposure, Sent};
@@ -16,6 +16,7 @@ use crate::name;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
+use crate::warning::Warning;
 
 /// Maximum total size of the statements. Longer SQL belongs in a file run by the database's client.
 const QUERY_BYTES_MAX: usize = 256 * 1024;
@@ -159,7 +160,7 @@ fn read<'n>(
     {
         let message = "with `transaction: false`, `once` cannot keep a retry from repeating the \
              statements of an interrupted attempt";
-        let found = Diagnostic::new(Severity::Warning, Code::Conflict, message.to_owned());
+        let found = Diagnostic::remark(Warning::OnceWithoutTransaction, message.to_owned());
         let found = found.with_help("remove one of the two, or make the statements safe to repeat");
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
@@ -309,14 +310,14 @@ pub(super) fn check_names(
         let at = file.map(|file| file.locate_bind(statements, unknown)).unwrap_or_default();
         let message = format!("{at}bind parameter `:{unknown}` has no value");
         let span = reader.report.locate(query.node.place, &format!(":{unknown}"));
-        let found = Diagnostic::new(Severity::Error, Code::UnknownReference, message);
+        let found = Diagnostic::error(Code::UnknownReference, message);
         reader.report.add(found.with_help(help).at(span, query.path.to_string()));
     }
     let Some((item, values)) = values else { return };
     let used: BTreeSet<&str> = readings.each().flat_map(names).collect();
     for unused in values.keys().filter(|name| !used.contains(name.as_str())) {
         let message = format!("bind parameter `:{unused}` is not used by any statement");
-        let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
+        let found = Diagnostic::remark(Warning::UnusedBind, message);
         let span = reader.report.locate(item.node.place, unused);
         reader.report.add(found.at(span, item.path.to_string()));
     }

@@ -5,10 +5,11 @@
 use super::sql::{STATEMENTS_MAX, USE_BIND};
 use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{self, Statement};
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::DOCUMENT_BYTES_MAX;
 use crate::project::{Origin, READ_BYTES_MAX};
 use crate::section::{Item, Reader};
+use crate::warning::Warning;
 use crate::{foreign_syntax, workspace};
 
 /// Maximum total size of the SQL files of a workflow. A file counts once for each task that uses it.
@@ -59,7 +60,7 @@ impl SqlFile {
             let at = self.locate(self.text.find(placeholder).unwrap_or(0));
             let message =
                 format!("{at}`{placeholder}` is another tool's syntax and will not be evaluated");
-            let found = Diagnostic::new(Severity::Warning, Code::TemplateSyntax, message);
+            let found = Diagnostic::remark(Warning::ForeignSyntax, message);
             report(found.with_help(format!("{USE_BIND} `file`")));
         }
         Some(statements)
@@ -67,7 +68,7 @@ impl SqlFile {
 
     fn split(&self, setting: Setting<'_>) -> Result<Readings, Box<Diagnostic>> {
         let Self { path, text } = self;
-        let error = |code, message: String| Diagnostic::new(Severity::Error, code, message);
+        let error = |code, message: String| Diagnostic::error(code, message);
         let found = if let Some(at) = text.find('\0') {
             let message = format!("{}the file contains a NUL byte", self.locate(at));
             error(Code::BadValue, message).with_help("save the file as UTF-8")

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_model::{Connection, Endpoint};
 
 use crate::connection::separate;
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
 use crate::name;
 use crate::report::Path;
@@ -41,7 +41,7 @@ pub(crate) static CONNECTION: Schema = Schema {
 fn refuse(reader: &mut Reader<'_>, item: Item<'_, '_>, reason: &str) {
     let line = item.key.map_or(item.node.place, |key| key.place).span.line;
     let message = format!("line {line}: connection `{}`: {reason}", item.path.label());
-    let found = Diagnostic::new(Severity::Error, Code::BadValue, message);
+    let found = Diagnostic::error(Code::BadValue, message);
     reader.report.add(Diagnostic { pointer: item.path.to_string(), ..found });
 }
 

@@ -10,7 +10,6 @@ use quorate_model::format::Since;
 use quorate_model::workflow::{Definition, PATH_BYTES_MAX};
 
 use super::{DeclaredFile, ProjectFiles};
-use crate::diagnostic::Severity;
 use crate::section::Reader;
 
 /// The file at the root of a bundle that names the workflow's folder, unless that is the root.
@@ -91,7 +90,7 @@ pub(super) fn place(reader: &mut Reader<'_>, definition: &mut Definition, folder
     for file in &reader.declared_files {
         if levels_up(&in_bundle(folder, &file.pattern)) > 0 {
             let message = format!("{} is outside the uploaded project files", file.pattern);
-            let error = file.diagnostic(Severity::Error, message);
+            let error = file.error(message);
             reader.report.add(error.with_help("deploy the project with `quorate apply`"));
         }
     }

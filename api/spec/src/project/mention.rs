@@ -7,15 +7,23 @@ use std::collections::BTreeSet;
 
 use quorate_model::workflow::{Definition, PATH_BYTES_MAX, TaskDefinition};
 
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Diagnostic, Span};
 use crate::document::Place;
 use crate::report::Report;
+use crate::warning::Warning;
 
 /// Maximum number of candidates. The caller looks up each one on disk.
 const MENTIONS_MAX: usize = 1_000;
 
 /// Characters besides whitespace that end a path in a script.
 const SEPARATORS: &str = "\"'`;|&<>()[],=";
+
+/// Commands whose first argument must exist.
+const RUNNERS: [&str; 11] =
+    [".", "source", "cd", "cat", "sh", "bash", "python", "python3", "node", "perl", "Rscript"];
+
+/// Commands whose arguments are text, new files, or files on another machine.
+const NON_READERS: [&str; 7] = ["echo", "printf", "tee", "touch", "mkdir", "rm", "ssh"];
 
 /// A script and its position.
 #[derive(Debug)]
@@ -35,6 +43,8 @@ pub struct MentionedPath {
     pub span: Span,
     /// Position in the document as a JSON pointer.
     pub pointer: String,
+    /// Whether the script runs or reads the path. Otherwise it only passes the path to a program.
+    pub is_needed: bool,
 }
 
 impl MentionedPath {
@@ -47,7 +57,8 @@ impl MentionedPath {
             "tasks start in a folder that holds only the project files; add `files: [{path}]` at \
              the top of the file, or add the path to the existing list"
         );
-        let found = Diagnostic::new(Severity::Warning, Code::UnknownReference, message);
+        let name = if self.is_needed { Warning::UnshippedFile } else { Warning::UnshippedArgument };
+        let found = Diagnostic::remark(name, message);
         found.with_help(help).at(self.span, self.pointer.clone())
     }
 }
@@ -71,7 +82,7 @@ pub(super) fn paths_in(
         let Some(task) = definition.tasks.get(*task).filter(|task| !task.disabled) else {
             continue;
         };
-        for word in read_paths(script) {
+        for (word, is_needed) in read_paths(script) {
             if found.len() == MENTIONS_MAX {
                 return found;
             }
@@ -81,19 +92,23 @@ pub(super) fn paths_in(
             let Some(path) = resolve(task, word).filter(|_| !is_artifact) else { continue };
             if seen.insert(path.clone()) {
                 let span = report.locate(*place, word);
-                found.push(MentionedPath { path, span, pointer: pointer.clone() });
+                found.push(MentionedPath { path, span, pointer: pointer.clone(), is_needed });
+            } else if is_needed && let Some(first) = found.iter_mut().find(|it| it.path == path) {
+                first.is_needed = true;
             }
         }
     }
     found
 }
 
-/// The words of a script that look like relative paths, except those it has already written.
-fn read_paths(script: &str) -> Vec<&str> {
+/// The words of a script that look like relative paths, except those it has already written. Each
+/// comes with [`MentionedPath::is_needed`]. The search ends where the script changes its directory.
+fn read_paths(script: &str) -> Vec<(&str, bool)> {
     let is_separator = |c: char| c.is_whitespace() || SEPARATORS.contains(c);
     let (mut written, mut paths) = (BTreeSet::new(), Vec::new());
+    let mut is_continued = false;
     for line in script.lines() {
-        let (mut previous, mut is_redirected) = ("", false);
+        let (mut command, mut previous, mut is_redirected) = ("", "", false);
         let mut is_in_template = false;
         for piece in line.split_inclusive(is_separator) {
             let word = piece.trim_end_matches(is_separator);
@@ -101,20 +116,38 @@ fn read_paths(script: &str) -> Vec<&str> {
                 break;
             }
             is_in_template |= word.contains("${{");
-            if is_redirected && !word.is_empty() {
+            if is_redirected
+                || matches!(previous, "-o" | "--output")
+                || matches!(command, "tee" | "touch" | "mkdir")
+            {
                 written.insert(word.trim_start_matches("./"));
             }
             let is_path = word.contains(['/', '.']) || matches!(previous, "cd" | "source" | ".");
             let is_written = written.contains(word.trim_start_matches("./"));
-            if is_path && is_literal(word) && !is_written && !is_in_template {
-                paths.push(word);
+            if is_path
+                && is_literal(word)
+                && !is_written
+                && !is_in_template
+                && !NON_READERS.contains(&command)
+            {
+                let is_program = command.is_empty() && !is_continued;
+                paths.push((word, is_program || previous == command && RUNNERS.contains(&command)));
+            }
+            if matches!(command, "cd" | "pushd") && !word.is_empty() {
+                return paths;
             }
             is_in_template &= !word.contains("}}");
             if !word.is_empty() {
                 (previous, is_redirected) = (word, false);
             }
             is_redirected |= piece.ends_with('>');
+            if piece.ends_with([';', '|', '&', '`']) || piece.ends_with("$(") {
+                command = "";
+            } else if command.is_empty() {
+                command = word;
+            }
         }
+        is_continued = line.ends_with(['\\', ',', '(']);
     }
     paths
 }

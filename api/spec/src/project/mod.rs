@@ -25,9 +25,11 @@ pub use mention::{MentionedPath, mentioned_paths};
 pub use settings::{Channel, Environment, PROJECT_FILE, Project, read_project};
 pub use target::Target;
 
+use crate::accepted::AcceptedWarnings;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::Node;
 use crate::section::Reader;
+use crate::warning::Warning;
 use crate::{Parsed, document, stray_syntax, workflow};
 
 /// The JSON Schema of the project file: draft 2020-12.
@@ -87,7 +89,19 @@ impl DeclaredFile {
     /// Creates a diagnostic at the position of the declaration.
     #[must_use]
     pub fn diagnostic(&self, severity: Severity, message: impl Into<String>) -> Diagnostic {
-        Diagnostic::new(severity, Code::BadValue, message).at(self.span, self.pointer.clone())
+        Diagnostic { severity, ..self.error(message) }
+    }
+
+    /// Creates an error at the position of the declaration.
+    #[must_use]
+    pub fn error(&self, message: impl Into<String>) -> Diagnostic {
+        Diagnostic::error(Code::BadValue, message).at(self.span, self.pointer.clone())
+    }
+
+    /// Creates a warning or a note at the position of the declaration.
+    #[must_use]
+    pub fn remark(&self, name: Warning, message: impl Into<String>) -> Diagnostic {
+        Diagnostic::remark(name, message).at(self.span, self.pointer.clone())
     }
 }
 
@@ -125,7 +139,7 @@ pub fn compile(
     let files = bundle.map(|(_, files)| layout::FromFolder::new(files)).transpose();
     let files = files.map_err(|error| {
         let message = format!("could not use the project file {}: {error}", layout::FOLDER_FILE);
-        vec![Diagnostic::new(Severity::Error, Code::BadValue, message)]
+        vec![Diagnostic::error(Code::BadValue, message)]
     })?;
     let mut reader = Reader::new(text);
     reader.project_files = files.as_ref().map(|files| files as &dyn ProjectFiles);
@@ -146,6 +160,8 @@ pub struct Inspection {
     pub hidden: Vec<DeclaredFile>,
     /// The result of [`mentioned_paths`].
     pub mentioned: Vec<MentionedPath>,
+    /// The warnings that the workflow accepts.
+    pub accepted: AcceptedWarnings,
     /// The result of [`compile`] without a bundle.
     pub compiled: Result<Parsed, Vec<Diagnostic>>,
 }
@@ -158,7 +174,8 @@ pub fn inspect(text: &str, default_name: Option<&str>) -> Inspection {
         Err(found) => {
             let (kind, compiled) = (classify::by_lines(text), Err(found));
             let (declared, hidden, mentioned) = (Vec::new(), Vec::new(), Vec::new());
-            return Inspection { kind, declared, hidden, mentioned, compiled };
+            let accepted = AcceptedWarnings::default();
+            return Inspection { kind, declared, hidden, mentioned, accepted, compiled };
         }
     };
     let mut reader = Reader::new(text);
@@ -173,6 +190,7 @@ pub fn inspect(text: &str, default_name: Option<&str>) -> Inspection {
         declared,
         hidden: reader.used.hidden.clone(),
         mentioned: mentioned.unwrap_or_default(),
+        accepted: reader.report.accepted().clone(),
         compiled: finish(reader, read, text, None),
     }
 }
@@ -212,7 +230,7 @@ fn finish(
     definition.bundle = Since(bundle.or(missing));
     // The same rules were checked above with positions, but the model is authoritative.
     if let Err(error) = definition.validate() {
-        found.push(Diagnostic::new(Severity::Error, Code::BadValue, error.to_string()));
+        found.push(Diagnostic::error(Code::BadValue, error.to_string()));
         return Err(found);
     }
     Ok(Parsed { name, definition, warnings: found })

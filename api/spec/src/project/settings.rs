@@ -11,12 +11,13 @@ use quorate_model::{
 };
 
 use super::target::{self, Target};
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{Node, Value};
 use crate::report::Path;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
 use crate::template::Role;
+use crate::warning::Warning;
 use crate::{default, name, stray_syntax};
 
 /// The name of the project file.
@@ -42,6 +43,7 @@ pub(crate) static PROJECT: Schema = Schema {
         {
             "$id": "urn:quorate:project:1", "title": "Quorate project",
             "$defs": {
+                "warning": crate::accepted::name_schema(),
                 "strings": {
                     "type": "object",
                     "additionalProperties": {"type": ["string", "number", "boolean"]},
@@ -64,6 +66,12 @@ pub(crate) static PROJECT: Schema = Schema {
         "targets": {
             "type": "object", "maxProperties": 100,
             "additionalProperties": {"$ref": "#/$defs/target"},
+        },
+        /// Names of warnings and notes that the whole project accepts.
+        "accept_warnings": {
+            "anyOf": [
+                {"$ref": "#/$defs/warning"}, {"type": "array", "items": {"$ref": "#/$defs/warning"}},
+            ],
         },
         /// Pools by name. A number sets `slots`.
         "pools": {
@@ -258,6 +266,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Pr
     }
     let path = Path::Root;
     let fields = reader.fields(root, &path, &PROJECT)?;
+    crate::accepted::read(reader, &fields);
     for key in ["owns_namespace", "grants"] {
         if let Some(item) =
             fields.get(key).filter(|_| !fields.has("namespace") && !fields.has("targets"))
@@ -395,7 +404,7 @@ fn environment<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Enviro
     for template in std::mem::take(&mut reader.templates) {
         if let Err(error) = quorate_expression::references(template.text) {
             let message = format!("invalid template: {}", error.reason);
-            let found = Diagnostic::new(Severity::Error, Code::TemplateSyntax, message);
+            let found = Diagnostic::error(Code::TemplateSyntax, message);
             template.report(reader, found, template.text);
         }
     }
@@ -437,10 +446,16 @@ fn options<'n>(
         if quorate_expression::secrets(text).next().is_some() {
             continue;
         }
-        let (severity, message) = if CREDENTIALS.contains(&option.to_lowercase().as_str()) {
-            (Severity::Error, format!("`{option}` is a credential, so it must come from a secret"))
+        // The diagnostic has no span, because an excerpt would copy the credential into CI logs.
+        let line = key.place.span.line;
+        let found = if CREDENTIALS.contains(&option.to_lowercase().as_str()) {
+            let message =
+                format!("line {line}: `{option}` is a credential, so it must come from a secret");
+            Diagnostic::error(Code::BadValue, message)
         } else if option == "url" && SECRET_URLS.contains(&kind) {
-            (Severity::Warning, format!("anyone who reads this URL can post to the {kind} channel"))
+            let message =
+                format!("line {line}: anyone who reads this URL can post to the {kind} channel");
+            Diagnostic::remark(Warning::SecretChannelUrl, message)
         } else {
             continue;
         };
@@ -448,10 +463,7 @@ fn options<'n>(
             "store it with `quorate secret set NAME`, and write \
              `{option}: \"${{{{ secrets.NAME }}}}\"`"
         );
-        // The diagnostic has no span, because an excerpt would copy the credential into CI logs.
-        let message = format!("line {}: {message}", key.place.span.line);
-        let found = Diagnostic::new(severity, Code::BadValue, message).with_help(help);
-        reader.report.add(Diagnostic { pointer: path.to_string(), ..found });
+        reader.report.add(Diagnostic { pointer: path.to_string(), ..found.with_help(help) });
     }
     options
 }

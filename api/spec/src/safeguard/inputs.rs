@@ -9,6 +9,7 @@ use quorate_model::workflow::{Call, Definition, ParamKind, TaskDefinition};
 use serde_json::Value;
 
 use super::destination::{is_url, names_host};
+use super::file_path::computed_references;
 use super::written::strings_behind;
 use super::{INHERITED_ENV, Sensitive, WHOLE_ENV, allowed};
 use crate::reference::{Reference, Root, references_in, references_of_condition};
@@ -16,10 +17,9 @@ use crate::reference::{Reference, Root, references_in, references_of_condition};
 /// Returns the references of a template or condition.
 pub(super) fn references(text: &str, is_condition: bool) -> BTreeSet<Reference> {
     if is_condition {
-        let names = quorate_expression::references_of_condition(text);
-        references_of_condition(names.unwrap_or_default(), text)
+        references_of_condition(quorate_expression::inputs(text, true), text)
     } else if is_template(text) {
-        references_in(quorate_expression::references(text).unwrap_or_default(), text)
+        references_in(quorate_expression::inputs(text, false), text)
     } else {
         BTreeSet::new()
     }
@@ -60,10 +60,12 @@ pub(super) struct Tracer<'d> {
     /// Whether the values name hosts. A parameter with a fixed set of values is then harmless.
     is_for_hosts: bool,
     is_nested: bool,
+    /// Whether a parameter is left out if it reaches the current value unchanged.
+    pub(super) skips_whole: bool,
     /// The references that were followed, each with its task.
-    seen: BTreeSet<(u32, bool, String)>,
+    seen: BTreeSet<(u32, [bool; 2], String)>,
     /// The references that are still to be followed. A list avoids recursion over long chains.
-    open: Vec<Reference>,
+    open: Vec<(Reference, bool)>,
     found: Vec<Sensitive>,
 }
 
@@ -71,8 +73,18 @@ impl<'d> Tracer<'d> {
     /// Creates a tracer that collects the released inputs too.
     pub(super) fn for_all(definition: &'d Definition) -> Self {
         let (allowed, variables, seen, open, found) = Default::default();
-        let (is_for_hosts, is_nested) = (false, false);
-        Self { definition, allowed, variables, is_for_hosts, is_nested, seen, open, found }
+        let (is_for_hosts, is_nested, skips_whole) = (false, false, false);
+        Self {
+            definition,
+            allowed,
+            variables,
+            is_for_hosts,
+            is_nested,
+            skips_whole,
+            seen,
+            open,
+            found,
+        }
     }
 
     pub(super) fn for_conditions(definition: &'d Definition) -> Self {
@@ -91,7 +103,7 @@ impl<'d> Tracer<'d> {
     pub(super) fn conditions(&mut self, at: u32, task: &TaskDefinition) {
         let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
         for text in task.when.iter().chain(arms.map(|arm| &arm.when)) {
-            self.open.extend(references(text, true));
+            self.open.extend(references(text, true).into_iter().map(|it| (it, false)));
         }
         self.follow(at);
     }
@@ -174,7 +186,10 @@ impl<'d> Tracer<'d> {
 
     fn push_text(&mut self, text: &str) {
         let text = if self.is_for_hosts && is_web_url(text) { origin(text) } else { text };
-        self.open.extend(references(text, false));
+        self.open.extend(references(text, false).into_iter().map(|it| (it, self.skips_whole)));
+        if self.skips_whole {
+            self.open.extend(computed_references(text).into_iter().map(|it| (it, false)));
+        }
     }
 
     fn push_tree(&mut self, value: &Value) {
@@ -187,11 +202,12 @@ impl<'d> Tracer<'d> {
     }
 
     fn follow(&mut self, task: u32) {
-        let definition = self.definition;
-        while let Some(Reference { root, fields, .. }) = self.open.pop() {
+        let (definition, outer) = (self.definition, self.skips_whole);
+        while let Some((Reference { root, fields, .. }, skips_whole)) = self.open.pop() {
+            self.skips_whole = skips_whole;
             let name = fields.first().map(String::as_str);
             let input = name.map_or_else(|| root.clone(), |name| format!("{root}.{name}"));
-            if !self.seen.insert((task, self.is_nested, input.clone())) {
+            if !self.seen.insert((task, [self.is_nested, skips_whole], input.clone())) {
                 continue;
             }
             let is_meant = |other: &str| name.is_none_or(|name| name == other);
@@ -213,6 +229,7 @@ impl<'d> Tracer<'d> {
                 Some(Root::Run | Root::Secrets | Root::Workflow) | None => {}
             }
         }
+        self.skips_whole = outer;
     }
 
     fn param(&mut self, task: u32, name: &str) {
@@ -222,7 +239,9 @@ impl<'d> Tracer<'d> {
         if self.allowed.contains(&input) || (self.is_for_hosts && is_limited) {
             return;
         }
-        self.input(task, &input);
+        if !self.skips_whole {
+            self.input(task, &input);
+        }
         if let Some(default) = &param.default {
             self.push_tree(&default.value());
         }

@@ -6,6 +6,7 @@
 //! templates, and cannot see what a task does with a value.
 
 mod destination;
+mod file_path;
 mod gate;
 mod inputs;
 mod version;
@@ -20,13 +21,15 @@ use quorate_model::workflow::{Action, Approval, Call, Definition, Hook, TaskDefi
 use quorate_model::{NESTING_MAX, Name, Settings};
 
 pub use crate::injection::pasted_value;
+pub use file_path::may_set_option;
 pub use gate::{Gates, Marks};
 use inputs::Tracer;
 
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{self, Value};
 use crate::section::{Fields, Item, Reader};
 use crate::template::Template;
+use crate::warning::Warning;
 use crate::workflow::FILE;
 
 /// The workflow key that releases inputs.
@@ -102,6 +105,7 @@ enum Question {
     Approvals,
     Conditions,
     Destinations,
+    ComputedHosts,
     Scripts,
 }
 
@@ -147,6 +151,33 @@ impl<'a> Analysis<'a> {
     #[must_use]
     pub fn destinations(&self, definition: &Definition, is_editable: bool) -> Vec<Sensitive> {
         self.destinations_at(definition, is_editable, 0)
+    }
+
+    /// Returns the inputs that a file trigger sets, and in which the file's name chooses no host,
+    /// unless [`may_set_option`] holds for it.
+    #[must_use]
+    pub fn harmless_paths(&self, definition: &Definition, trigger: &Name) -> BTreeSet<String> {
+        let trigger = definition.triggers.iter().find(|it| it.name == *trigger);
+        let paths = trigger.map(file_path::path_inputs).unwrap_or_default();
+        if paths.is_empty() { paths } else { &paths - &self.computed_hosts(definition, 0) }
+    }
+
+    /// Returns the parameters from which an expression computes where a secret is sent.
+    fn computed_hosts(&self, definition: &Definition, depth: u32) -> BTreeSet<String> {
+        let mut tracer = Tracer::for_hosts(definition, self.around.variables());
+        let stored = self.around.environments();
+        for (at, task) in enabled(definition) {
+            tracer.skips_whole = true;
+            if let Action::Workflow(call) = &task.action {
+                tracer.call(at, call, &self.ask(Question::Destinations, call, depth));
+                tracer.skips_whole = false;
+                tracer.call(at, call, &self.ask(Question::ComputedHosts, call, depth));
+            } else {
+                destination::trace(&mut tracer, definition, (at, task), &stored, self.around);
+            }
+        }
+        let inputs = tracer.finish().into_iter().map(|one| one.input);
+        inputs.filter(|input| input.starts_with("params.")).collect()
     }
 
     /// Describes a value that the workflow or one of its sub-workflows pastes into a script.
@@ -234,6 +265,7 @@ impl<'a> Analysis<'a> {
             Question::Destinations => {
                 inputs(self.destinations_at(&callee, self.around.may_edit(&call.workflow), depth))
             }
+            Question::ComputedHosts => self.computed_hosts(&callee, depth),
             Question::Scripts => self.script_injection_at(&callee, depth).into_iter().collect(),
         });
         let answer = Rc::new(answer.unwrap_or_default());
@@ -309,6 +341,7 @@ pub(crate) fn check<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>, defini
     }
     let templates = std::mem::take(&mut reader.templates);
     warn(reader, definition, &templates);
+    reader.templates = templates;
 }
 
 fn check_allowed<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, of: &Definition) {
@@ -341,7 +374,13 @@ fn warn(reader: &mut Reader<'_>, definition: &Definition, templates: &[Template<
     let analysis = Analysis::new(&Offline);
     let mut found = Vec::new();
     if definition.source.contains("secret") || definition.source.contains("connection") {
+        let triggers = definition.triggers.iter();
+        let paths: BTreeSet<_> = triggers
+            .map(|it| analysis.harmless_paths(definition, &it.name))
+            .reduce(|a, b| &a & &b)
+            .unwrap_or_default();
         let uses = analysis.destinations(definition, false).into_iter();
+        let uses = uses.filter(|one| !paths.contains(&one.input));
         found.extend(uses.map(|one| (one.input, "where a secret is sent")));
     }
     let gates = analysis.gates(definition);
@@ -355,13 +394,14 @@ fn warn(reader: &mut Reader<'_>, definition: &Definition, templates: &[Template<
         let uses = uses.filter(|one| !is_required(&one.input));
         found.extend(uses.map(|one| (one.input, "whether an approval is required")));
     }
-    found.retain(|(input, _)| input.starts_with("params.") || input.starts_with("vars."));
+    // A variable is the usual place for an address, and few operators override one.
+    found.retain(|(input, _)| input.starts_with("params."));
     for (input, what) in found.into_iter().collect::<BTreeMap<_, _>>() {
         let template = templates.iter().find(|template| template.text.contains(&input));
         let Some(template) = template.or_else(|| templates.first()) else { continue };
         let message = format!("`{input}` decides {what}, so operators cannot set it freely");
         let help = format!("write the value in place, or add `{ALLOW_OVERRIDES}: [{input}]`");
-        let found = Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help);
+        let found = Diagnostic::remark(Warning::GuardedInput, message).with_help(help);
         template.report(reader, found, &input);
     }
 }

@@ -3,6 +3,8 @@
 use quorate_expression::{Cron, CronError, Dialect};
 use quorate_model::workflow::validate::PATTERN_BYTES_MAX;
 
+use crate::warning::Warning;
+
 use super::cron_dialect::{
     Field, Range, Syntax, WEEKDAYS, fields, is_any, number, rewrite, text_of, vixie_needs_both,
 };
@@ -144,9 +146,10 @@ fn item_hint(field: &Field<'_>, item: &str, syntax: Syntax) -> Option<String> {
 
 /// Finds the parts of a valid pattern that may not mean what its author expects. `dialect` is `None`
 /// if the file does not say where the pattern comes from.
-pub(super) fn warnings(pattern: &str, dialect: Option<Syntax>) -> Vec<Advice> {
+pub(super) fn warnings(pattern: &str, dialect: Option<Syntax>) -> Vec<(Warning, Advice)> {
     let fields = fields(pattern, dialect.unwrap_or_default());
-    let mut found: Vec<Advice> = fields.iter().filter_map(oversized_step).collect();
+    let steps = fields.iter().filter_map(oversized_step);
+    let mut found: Vec<_> = steps.map(|it| (Warning::OversizedCronStep, it)).collect();
     let looks_like_quartz = fields.len() == 7 || (fields.len() == 6 && pattern.contains('?'));
     match dialect {
         None if looks_like_quartz => {
@@ -155,7 +158,8 @@ pub(super) fn warnings(pattern: &str, dialect: Option<Syntax>) -> Vec<Advice> {
                  `dialect: posix` keeps the current meaning"
             );
             let differences = [shifted_weekdays(&fields), year_step(&fields)];
-            found.extend(differences.into_iter().flatten().map(|message| (message, help.clone())));
+            let advice = |message| (Warning::AmbiguousCron, (message, help.clone()));
+            found.extend(differences.into_iter().flatten().map(advice));
         }
         None if fields.len() == 5 && vixie_needs_both(&fields) => {
             let (day, weekday) = (text_of(&fields, "day"), text_of(&fields, "weekday"));
@@ -167,12 +171,12 @@ pub(super) fn warnings(pattern: &str, dialect: Option<Syntax>) -> Vec<Advice> {
                 "write `{{cron: {pattern:?}, dialect: vixie}}` to require both; `dialect: posix` \
                  keeps the current meaning"
             );
-            found.push((message, help));
+            found.push((Warning::AmbiguousCron, (message, help)));
         }
         Some(Syntax::Quartz) => {
-            found.extend(fields.iter().filter_map(step_after_name));
-            found.extend(day_and_weekday(&fields));
-            found.extend(missing_nearest_day(&fields));
+            let quirks = fields.iter().filter_map(step_after_name);
+            let quirks = quirks.chain(day_and_weekday(&fields)).chain(missing_nearest_day(&fields));
+            found.extend(quirks.map(|it| (Warning::QuartzCronQuirk, it)));
         }
         None | Some(Syntax::Posix | Syntax::Vixie) => {}
     }

@@ -6,8 +6,9 @@ use quorate_model::plan::Ticks;
 use quorate_model::workflow::{ScheduleDefinition, Timing};
 
 use super::WorkflowSettings;
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::Diagnostic;
 use crate::section::{Item, Reader};
+use crate::warning::Warning;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -43,6 +44,6 @@ pub(super) fn check(
         _ => "* * *".to_owned(),
     };
     let help = format!("for a fixed time of day, use cron: `cron: \"{minute} {hour} {days}\"`");
-    let found = Diagnostic::new(Severity::Note, Code::BadValue, message).with_help(help);
+    let found = Diagnostic::remark(Warning::DriftingInterval, message).with_help(help);
     reader.report.add(found.at(item.node.place.span, item.path.to_string()));
 }

@@ -19,11 +19,12 @@ use serde_json::Map;
 
 use self::cron_dialect::Syntax;
 use crate::arguments::typed;
-use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Node, Value};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, keys, shape};
+use crate::warning::Warning;
 use crate::{cron_hash, default, duration, name, workflow};
 
 pub(crate) static SCHEDULE: Schema = Schema {
@@ -327,8 +328,8 @@ fn pattern<'n>(
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
     });
     let pattern = pattern.ok()?;
-    for (message, help) in cron_advice::warnings(&written, dialect) {
-        let found = Diagnostic::new(Severity::Warning, Code::BadValue, message).with_help(help);
+    for (name, (message, help)) in cron_advice::warnings(&written, dialect) {
+        let found = Diagnostic::remark(name, message).with_help(help);
         reader.report.add(found.at(place.span, item.path.to_string()));
     }
     Some(Timing::Cron { pattern, is_quartz })
@@ -501,7 +502,7 @@ fn check_fires(
     drift::check(reader, item, &declared, around, now);
     if is_over(now) && !declared.catch_up.is_from_start() {
         let message = "this schedule will not fire again: all its times are in the past";
-        let found = Diagnostic::new(Severity::Warning, Code::BadValue, message);
+        let found = Diagnostic::remark(Warning::ExpiredSchedule, message);
         let found = found.with_help("set a later `at` or `end`, or remove the schedule");
         reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }

@@ -37,6 +37,8 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             "#/$defs/folder" => select(vec![json!("."), json!("bin/"), json!("/opt/a")]).boxed(),
             // The schema cannot express which parameters and tasks exist.
             "#/$defs/override" => Just(json!("vars.api")).boxed(),
+            // The schema does not list the names.
+            "#/$defs/warning" => select(crate::Warning::ALL).prop_map(|it| json!(it)).boxed(),
             // The schema does not express which keys go with which kind of path.
             "#/$defs/arrival" => arrivals(),
             // Terms are recursive, so use a fixed value.

@@ -94,7 +94,7 @@ pub fn hidden_error(file: &DeclaredFile) -> Diagnostic {
     let path = &file.pattern;
     let message = format!("this name means both a shipped template and the project file {path}");
     let help = format!("write `uses: ./{path}` for the project's template, or rename that file");
-    file.diagnostic(Severity::Error, message).with_help(help)
+    file.error(message).with_help(help)
 }
 
 /// The error for a project template that does not exist.
@@ -107,8 +107,7 @@ pub fn missing_error(file: &DeclaredFile) -> Diagnostic {
         Some(near) => format!("did you mean the shipped template `{near}`?"),
         None => format!("create it beside the workflow file, or use one of {}", names.join(", ")),
     };
-    file.diagnostic(Severity::Error, format!("template {path} is not in the project"))
-        .with_help(help)
+    file.error(format!("template {path} is not in the project")).with_help(help)
 }
 
 /// The task keys that apply to a task of this compiled kind, if it is a template.
@@ -321,7 +320,7 @@ fn check_value(
     let Some(rule) = rule else { return };
     let name = item.path.label();
     let message = format!("input `{name}` of `{template}` {rule}");
-    let mut found = Diagnostic::new(Severity::Error, Code::BadValue, message);
+    let mut found = Diagnostic::error(Code::BadValue, message);
     if input.kind == ParamKind::List && value.is_string() {
         found = found.with_help(format!("write each item separately: `{name}: [a, b]`"));
     }

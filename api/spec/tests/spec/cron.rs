@@ -134,7 +134,9 @@ fn pattern_that_tools_read_differently_gets_a_warning() {
         ("quartz", "0 0 0 1 * MON", "Quartz refuses a pattern with both"),
     ] {
         let said = said(&parse(&in_dialect(dialect, pattern)).unwrap().warnings);
-        assert!(said.starts_with("warning: ") && said.contains(expected), "{pattern}: {said}");
+        // A pattern that only another dialect reads differently may be correct.
+        let level = if said.contains("`dialect: posix` keeps") { "note: " } else { "warning: " };
+        assert!(said.starts_with(level) && said.contains(expected), "{pattern}: {said}");
     }
 }
 

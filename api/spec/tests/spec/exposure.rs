@@ -99,3 +99,12 @@ fn named_connection_is_protected_like_a_secret() {
         assert_eq!(protected_variables(&parsed.unwrap().definition).concat(), expected, "{task}");
     }
 }
+
+#[test]
+fn a_slice_does_not_hide_its_variable() {
+    let request = "http: {url: 'https://${{ vars.a[1:] }}/', body: '${{ secrets.TOKEN }}'}";
+    assert_eq!(protected_variables(&with_secret(request)), ["vars.a"]);
+    assert!(
+        pasted_value(&with_secret("run: 'echo ${{ vars.a[:9] }}'")).unwrap().contains("vars.a")
+    );
+}

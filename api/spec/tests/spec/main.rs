@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod changed_expressions;
 mod cron;
 mod exposure;
 mod golden;
@@ -10,3 +11,4 @@ mod params;
 mod pasted;
 mod project;
 mod values;
+mod warnings;

@@ -11,6 +11,7 @@ use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::console::actions::KEEP_RESULTS;
 use crate::console::context::{PageContext, set_cookie};
 use crate::console::form::{Form, back_to};
 use crate::console::render::{PageResult, render};
@@ -22,7 +23,8 @@ use crate::server::error::ApiError;
 
 /// The query parameters of these pages that the run list does not have. `of=filter` selects the
 /// whole filter instead of each `run`, and `after` continues past the limit of a batch.
-const OWN_PARAMETERS: [&str; 7] = ["action", "of", "run", "scope", "again", "version", "after"];
+const OWN_PARAMETERS: [&str; 8] =
+    ["action", "of", "run", "scope", "again", "version", KEEP_RESULTS, "after"];
 
 /// The texts of an action.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +80,9 @@ impl Verb {
         }
         let scope = Some(context.param("scope")).filter(|scope| !scope.is_empty());
         let version = context.params("version").next();
-        json!({ "scope": scope, "version": version, "again": context.param("again") == "true" })
+        let again = context.param("again") == "true";
+        let keeps = scope != Some("all") && !context.param(KEEP_RESULTS).is_empty();
+        json!({ "scope": scope, "version": version, "again": again, KEEP_RESULTS: keeps })
     }
 }
 
@@ -155,6 +159,10 @@ impl BulkPage<'_> {
     fn has_page(&self, item: &BulkItem) -> bool {
         let is_deleted = self.verb.route == "delete" && item.outcome == BulkOutcome::Done;
         item.workflow.is_some() && !is_deleted
+    }
+
+    fn repeats_success(&self) -> bool {
+        self.report.repeating() > 0
     }
 
     fn skips_reruns(&self) -> bool {

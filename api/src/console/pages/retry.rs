@@ -3,13 +3,13 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_model::{Role, RunId};
-use quorate_wire::error::Problem;
+use quorate_wire::error::{Problem, ValidationIssue};
 use quorate_wire::view::{Preview, RunView, TaskView};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::later::LaterRun;
-use crate::console::actions::forward_form;
+use crate::console::actions::{KEEP_RESULTS, forward_form};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::Form;
@@ -23,7 +23,7 @@ use crate::server::request::Path;
 const DIGEST: &str = "digest";
 
 /// The fields of the request that the page's query selects.
-const OPTIONS: [&str; 2] = ["from", "version"];
+const OPTIONS: [&str; 3] = ["from", "version", KEEP_RESULTS];
 
 #[derive(Template)]
 #[template(path = "retry.html")]
@@ -35,6 +35,8 @@ struct RetryPage<'a> {
     problem: Option<Box<Problem>>,
     /// Whether the user has confirmed another plan than this one.
     has_changed: bool,
+    /// Whether a refused rerun could start if it kept the results.
+    can_keep: bool,
 }
 
 struct Plan {
@@ -42,6 +44,7 @@ struct Plan {
     /// Each treatment, with the tasks that get it.
     groups: Vec<(&'static str, String)>,
     warnings: Vec<String>,
+    repeats_success: bool,
 }
 
 impl Plan {
@@ -58,8 +61,9 @@ impl Plan {
             (term("Keep their results"), names(&|task| task.done_by.is_some() && !resumes(task))),
             (term("Hooks that may run"), names(&|task| task.hook.is_some())),
         ];
+        let repeats_success = warnings.iter().any(ValidationIssue::repeats_success);
         let warnings = warnings.into_iter().map(|warning| warning.message).collect();
-        Self { version: run.version, groups, warnings }
+        Self { version: run.version, groups, warnings, repeats_success }
     }
 }
 
@@ -67,20 +71,31 @@ impl<'a> RetryPage<'a> {
     async fn read(context: &'a PageContext, id: RunId) -> Result<Self, PageError> {
         let path = format!("/v1/runs/{id}");
         let run: RunView = context.get(&path, &[]).await?;
-        let (mut plan, mut problem) = (None, None);
+        let (mut plan, mut problem, mut can_keep) = (None, None, false);
         if context.role > Role::Viewer {
             let mut body = json!({"dry_run": true});
             for name in OPTIONS.into_iter().filter(|name| !context.param(name).is_empty()) {
-                body[name] = context.param(name).into();
+                body[name] =
+                    if name == KEEP_RESULTS { true.into() } else { context.param(name).into() };
             }
-            match context.console.api.send(Method::POST, &format!("{path}/retry"), &[], &body).await
-            {
+            let (api, path) = (&context.console.api, format!("{path}/retry"));
+            match api.send(Method::POST, &path, &[], &body).await {
                 Ok(preview) => plan = Some(Plan::of(preview)),
                 Err(PageError(found)) => problem = Some(found),
             }
+            if problem.is_some() {
+                body[KEEP_RESULTS] = true.into();
+                let kept: Result<Preview, _> = api.send(Method::POST, &path, &[], &body).await;
+                can_keep = kept.is_ok();
+            }
         }
         let later = LaterRun::of(context, &run).await;
-        Ok(Self { context, run, later, plan, problem, has_changed: false })
+        Ok(Self { context, run, later, plan, problem, has_changed: false, can_keep })
+    }
+
+    /// Whether to offer to keep the results. A refusal may be about a task that must not repeat.
+    fn repeats_success(&self) -> bool {
+        self.plan.as_ref().map_or(self.can_keep, |plan| plan.repeats_success)
     }
 
     fn digest(&self) -> String {

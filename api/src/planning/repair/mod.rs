@@ -13,7 +13,8 @@ use quorate_model::command::{BackfillSegment, StartBackfill};
 use quorate_model::format::Since;
 use quorate_model::plan::Dates;
 use quorate_model::{Command, DEPENDENTS_MAX, Name, PARALLEL_MAX, ScheduleId};
-use quorate_wire::error::Code;
+use quorate_spec::Warning;
+use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{Attribution, RepairRequest};
 use quorate_wire::view::RepairPlan;
 use serde_json::json;
@@ -26,6 +27,9 @@ use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 use planner::{Planner, Step};
 use scope::Scope;
+
+/// A message and its name. The message is first, because it sets the order.
+type Remark = (String, Warning);
 
 /// Returns the plan, and the command that starts it unless it has no work. Blocks.
 pub(crate) fn plan(
@@ -53,6 +57,12 @@ pub(crate) fn plan(
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }
     warnings.extend(scope.links_left_out(&context.caller, &planner.upstream.recomputed));
+    let named = warnings.into_iter().map(|(message, name)| ValidationIssue::remark(name, message));
+    let mut named_warnings: Vec<_> = named.collect();
+    if let Some(root) = scope.workflow(name) {
+        super::issue::drop_accepted(&mut named_warnings, &root.definition.source);
+    }
+    let warnings = named_warnings.iter().map(|issue| issue.message.clone()).collect();
     let mut segments = segments(&planner.steps)?;
     let digest = format!("{:016x}", xxh3_64(json!(segments).to_string().as_bytes()));
     if request.digest.as_ref().is_some_and(|previewed| *previewed != digest) {
@@ -64,7 +74,7 @@ pub(crate) fn plan(
         let start = StartBackfill { first, dependents: segments, parallel, word };
         Command::StartBackfill(Box::new(start))
     });
-    Ok((RepairPlan { digest, dates: planner.views, warnings }, command))
+    Ok((RepairPlan { digest, dates: planner.views, warnings, named_warnings }, command))
 }
 
 fn segments(steps: &[Step]) -> Result<Vec<BackfillSegment>, ApiError> {

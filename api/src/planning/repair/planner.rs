@@ -8,12 +8,14 @@ use quorate_model::{
     ArchivedRun, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN, Name,
     RepairDate, RepairMode, RunEnd, RunId, RunRecord, RunValues, Trigger,
 };
+use quorate_spec::Warning;
 use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
 use quorate_wire::view::{RepairAction, RepairCause, RepairDateView};
 use serde_json::{Map, Value};
 
+use super::Remark;
 use super::artifacts::Artifacts;
 use super::scope::{Target, Workflow};
 use super::tasks::Selection;
@@ -48,7 +50,7 @@ pub(super) struct Planner<'a> {
     pub(super) upstream: Upstream<'a>,
     artifacts: Artifacts<'a>,
     task_count: usize,
-    warnings: BTreeSet<String>,
+    warnings: BTreeSet<Remark>,
     pub(super) steps: Vec<Step>,
     pub(super) views: Vec<RepairDateView>,
 }
@@ -71,9 +73,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    pub(super) fn warnings(&self) -> Vec<String> {
+    fn remark(&mut self, name: Warning, messages: impl IntoIterator<Item = String>) {
+        self.warnings.extend(messages.into_iter().map(|message| (message, name)));
+    }
+
+    pub(super) fn warnings(&self) -> Vec<Remark> {
         let more = self.warnings.len().saturating_sub(WARNINGS_MAX);
-        let more = (more > 0).then(|| format!("{more} more warnings are not shown"));
+        let more = (more > 0)
+            .then(|| (format!("{more} more warnings are not shown"), Warning::MoreWarnings));
         self.warnings.iter().take(WARNINGS_MAX).cloned().chain(more).collect()
     }
 
@@ -89,7 +96,7 @@ impl<'a> Planner<'a> {
             LinkKind::Start(_) => Some((&link.upstream, true)),
             LinkKind::Wait(..) => None,
         });
-        self.warnings.extend(failures_left_out(workflow, date));
+        self.remark(Warning::FailureLeftOut, failures_left_out(workflow, date));
         let count = self.views.len();
         if let Some((upstream, is_conditional)) = trigger {
             let mode = RepairMode::Triggered { is_conditional };
@@ -98,8 +105,10 @@ impl<'a> Planner<'a> {
             if is_requested {
                 self.block(workflow, date, "a run is active; wait for it or cancel it");
             } else if changed.is_empty() {
-                self.warnings
-                    .insert(format!("{} is running and is left out", label(workflow, date)));
+                self.warnings.insert((
+                    format!("{} is running and is left out", label(workflow, date)),
+                    Warning::RunningDateLeftOut,
+                ));
             } else {
                 self.wait(
                     workflow,
@@ -194,7 +203,10 @@ impl<'a> Planner<'a> {
         self.warn((workflow, date), &selection, &gaps, &kept)?;
         if let Some(earlier) = &earlier {
             let resumed = kept.resumed.values().flatten().copied();
-            self.warnings.extend(latest::changed_work(earlier, definition, resumed));
+            self.remark(
+                Warning::ChangedPartialWork,
+                latest::changed_work(earlier, definition, resumed),
+            );
         }
         let tasks = selection.tasks();
         let ids = tasks.iter().map(|task| task.id.clone()).collect();
@@ -345,19 +357,21 @@ impl<'a> Planner<'a> {
     ) -> Result<(), ApiError> {
         let Workflow { name, definition, .. } = workflow;
         if !date.other_runs.is_empty() {
-            self.warnings.insert(format!(
+            let message = format!(
                 "runs of {name} that override variables do not count; this repair uses the usual variables"
-            ));
+            );
+            self.remark(Warning::OverridesLeftOut, [message]);
         }
         for (id, changed) in selection.restarted(kept) {
-            self.warnings.insert(match changed {
+            let message = match changed {
                 Some(value) => {
                     format!("task {id} of {name} runs again in full, because {value} has changed")
                 }
                 None => {
                     format!("task {id} of {name} runs again in full, including work that succeeded")
                 }
-            });
+            };
+            self.remark(Warning::RepeatedSuccess, [message]);
         }
         for (&run, tasks) in &kept.resumed {
             let Some(old) = self.guard.app.run(run)? else { continue };
@@ -365,16 +379,16 @@ impl<'a> Planner<'a> {
                 let at = old.definition.position(definition.tasks[at as usize].id.as_str())?;
                 Some(old.run.tasks[at].children.last()?.run)
             };
-            let calls = tasks.iter().filter_map(child);
-            self.warnings.extend(repeated_work(self.guard.app, calls)?);
+            let calls = tasks.iter().filter_map(child).map(|run| (run, false));
+            self.remark(Warning::RepeatedSuccess, repeated_work(self.guard.app, calls)?);
         }
         for Gap { wait, workflow: upstream, local: at, state, .. } in gaps {
             let is_chosen = wait.is_some_and(|at| selection.chosen.contains_key(&(at as usize)));
             if is_chosen && self.guard.caller.may_read(upstream) {
                 let reader = label(workflow, date);
-                self.warnings.insert(format!(
+                self.warnings.insert((format!(
                     "{reader} reads {upstream} {at}, which is {state} and is not part of this repair"
-                ));
+                ), Warning::IncompleteUpstream));
             }
         }
         for (&run, tasks) in &kept.reused {
@@ -387,9 +401,12 @@ impl<'a> Planner<'a> {
                     && old.is_some_and(|old| (&old.action, &old.env) != (&new.action, &new.env))
             });
             self.warnings.extend(changed.map(|task| {
-                format!(
-                    "task {} of {name} has changed, but keeps its result unless you select it",
-                    task.id
+                (
+                    format!(
+                        "task {} of {name} has changed, but keeps its result unless you select it",
+                        task.id
+                    ),
+                    Warning::ChangedTaskKept,
                 )
             }));
         }

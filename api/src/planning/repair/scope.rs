@@ -8,10 +8,12 @@ use quorate_expression::Zone;
 use quorate_model::plan::{Dates, DueSchedule};
 use quorate_model::workflow::{Definition, Relation};
 use quorate_model::{BACKFILL_TIMES_MAX, Date, Json, Name, ScheduleId, UnixMs};
+use quorate_spec::Warning;
 use quorate_wire::error::Code;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::time::now;
 
+use super::Remark;
 use super::unreadable;
 use super::upstream::Recomputed;
 use crate::planning::link::{Link, LinkKind};
@@ -197,8 +199,12 @@ impl Scope {
         found
     }
 
+    pub(super) fn workflow(&self, name: &Name) -> Option<&Workflow> {
+        self.workflows.get(name)
+    }
+
     /// Names the tasks whose links to the `repeated` tasks, or from them, the plan cannot follow.
-    pub(super) fn links_left_out(&self, caller: &Caller, repeated: &Recomputed) -> Vec<String> {
+    pub(super) fn links_left_out(&self, caller: &Caller, repeated: &Recomputed) -> Vec<Remark> {
         let mut warnings = Vec::new();
         let readable = self.workflows.values().filter(|it| caller.may_read(&it.name));
         for Workflow { name, definition, .. } in readable.filter(|_| !repeated.is_empty()) {
@@ -219,19 +225,19 @@ impl Scope {
                     Relation::Starts if runs() => {
                         let rest =
                             link.seconds.map_or(", whose readers this plan cannot follow", |_| "");
-                        warnings.push(format!(
+                        warnings.push((format!(
                             "task {id} of {name} runs again, and starts {target}{rest}"
-                        ));
+                        ), Warning::RepairStartsRuns));
                     }
-                    Relation::WaitsFor if is_unknown() => warnings.push(format!(
+                    Relation::WaitsFor if is_unknown() => warnings.push((format!(
                         "task {id} of {name} waits for {target}, on dates that this plan cannot \
                          follow; if they are affected, repair {name} with --task {id}"
-                    )),
-                    Relation::WaitsFor | Relation::StartedBy if is_uneven() => warnings.push(format!(
+                    ), Warning::UnfollowedLink)),
+                    Relation::WaitsFor | Relation::StartedBy if is_uneven() => warnings.push((format!(
                         "the distance between the dates of {name} and {target} varies, so this plan \
                          may repeat dates that read nothing new; to avoid that, repair each \
                          workflow by itself"
-                    )),
+                    ), Warning::UnevenLink)),
                     Relation::Starts | Relation::WaitsFor | Relation::StartedBy => {}
                 }
             }
@@ -241,19 +247,22 @@ impl Scope {
     }
 
     /// Says what happens to the readers of `root` in a repair that does not include them.
-    pub(super) fn readers_left_out(&self, caller: &Caller, root: &Name) -> BTreeSet<String> {
+    pub(super) fn readers_left_out(&self, caller: &Caller, root: &Name) -> BTreeSet<Remark> {
         let readable = self.workflows.values().filter(|reader| caller.may_read(&reader.name));
         let warnings = readable.flat_map(|Workflow { name, links, .. }| {
             links.iter().filter(|link| link.upstream == *root).map(move |link| {
                 if link.is_trigger() {
-                    format!("the repaired dates trigger runs of {name}")
-                } else if matches!(link.kind, LinkKind::Start(_)) {
+                    let message = format!("the repaired dates trigger runs of {name}");
+                    return (message, Warning::RepairStartsRuns);
+                }
+                let message = if matches!(link.kind, LinkKind::Start(_)) {
                     format!("{root} starts {name}; the downstream option repairs the readers of {name} too")
                 } else if name == root {
                     format!("each date of {name} reads an earlier one; the downstream option repairs later dates too")
                 } else {
                     format!("{name} reads {root}; the downstream option repairs those dates too")
-                }
+                };
+                (message, Warning::ReadersLeftOut)
             })
         });
         warnings.collect()

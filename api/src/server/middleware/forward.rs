@@ -135,6 +135,9 @@ pub(crate) async fn add_liveness(app: &AppState, headers: &HeaderMap, workers: &
         let here = app.backend.attendance();
         for worker in workers {
             worker.machine = app.backend.machine(worker.id);
+            if app.backend.is_stalled(worker.id) {
+                worker.add_stall();
+            }
             here.get(&worker.id).iter().for_each(|&&known| worker.add_liveness(known));
             worker.isolation = app.backend.isolation(worker.id);
             let origin = app.backend.worker_origin(worker.id);

@@ -12,10 +12,11 @@ use crate::access::OWN;
 use crate::site::Answer;
 
 /// The resources of the cluster itself. The test treats every other as part of a namespace.
-const OF_CLUSTER: [&str; 10] = [
+const OF_CLUSTER: [&str; 11] = [
     "",
     "auth",
     "cluster",
+    "demand",
     "openapi.json",
     "schema",
     "sessions",
@@ -78,6 +79,18 @@ impl Cluster {
                 is_refused(&answer) || (target.starts_with("/v1/bulk/runs") && is_each_refused());
             assert!(is_refused, "{who}: {} {target}: {}", ask.method, answer.text);
         }
+    }
+}
+
+#[tokio::test]
+async fn demand_of_one_namespace_needs_a_role_in_it() {
+    let cluster = Cluster::new().await;
+    let token = cluster.member("reader", &[("hr", Role::Viewer)]).await;
+    let bearer = format!("Bearer {token}");
+    for (namespace, status) in [("hr", 200), ("sales", 403)] {
+        let target = format!("/v1/demand?namespaces={namespace}");
+        let (method, headers) = ("GET".parse().unwrap(), [("authorization", bearer.as_str())]);
+        cluster.site.send(method, &target, &headers, String::new()).await.is(status);
     }
 }
 

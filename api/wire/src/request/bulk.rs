@@ -36,6 +36,10 @@ pub struct BulkRetryOptions {
     /// Workflow version to run. Default: `original`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<RetryVersion>,
+    /// Keep the successes that the rerun would repeat although they were not selected. The request
+    /// is refused if one cannot be kept.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_results: bool,
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,

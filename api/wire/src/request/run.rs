@@ -112,6 +112,10 @@ pub struct RetryOptions {
     /// Workflow version to run. Default: `original`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<RetryVersion>,
+    /// Keep the successes that the rerun would repeat although they were not selected. The request
+    /// is refused if one cannot be kept.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_results: bool,
     /// Cancel the unfinished runs that have the same date and values, instead of waiting for them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace: bool,

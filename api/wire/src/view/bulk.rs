@@ -4,6 +4,7 @@ use quorate_model::{ArchivedRun, Name, RunId};
 use serde::{Deserialize, Serialize};
 
 use super::RunState;
+use crate::error::ValidationIssue;
 use crate::time::Time;
 
 /// The result or the preview of a bulk action. A run that fails does not fail the request.
@@ -56,6 +57,13 @@ impl BulkReport {
     pub fn outdated(&self) -> usize {
         let selected = self.items.iter().filter(|item| item.outcome == BulkOutcome::Selected);
         selected.filter(|item| item.newer_version.is_some()).count()
+    }
+
+    /// Returns the number of runs whose rerun repeats work that has succeeded.
+    #[must_use]
+    pub fn repeating(&self) -> usize {
+        let repeats = |item: &&BulkItem| item.warnings.iter().any(ValidationIssue::repeats_success);
+        self.items.iter().filter(repeats).count()
     }
 
     /// Returns the runs that the previewed action would change.
@@ -129,6 +137,9 @@ pub struct BulkItem {
     pub detail: Option<String>,
     /// Whether the same request, with the same idempotency key, may succeed for this run later.
     pub retryable: bool,
+    /// For a rerun, the work that it repeats, and the results that it keeps despite a change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<ValidationIssue>,
 }
 
 impl BulkItem {
@@ -156,6 +167,7 @@ impl BulkItem {
             code: None,
             detail: None,
             retryable: false,
+            warnings: Vec::new(),
         }
     }
 }

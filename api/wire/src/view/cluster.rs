@@ -60,6 +60,14 @@ pub struct ClusterView {
     /// Why the responding node cannot use the object store. Absent if it can, or there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object_store_problem: Option<String>,
+    /// The evidence that the cluster was started from an old copy of its data. No task starts while
+    /// this is present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<String>,
+    /// Whether the responding node hears from the leader but cannot connect to it. It then serves
+    /// only stale reads.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cut_off: bool,
     /// The maximum size of a bundle that this node accepts, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle_max_size: Option<u64>,
@@ -111,6 +119,8 @@ impl ClusterView {
             secret_key_ids: None,
             history_damage: None,
             object_store_problem: None,
+            rollback: None,
+            cut_off: false,
             bundle_max_size: None,
             log_ahead_ms: None,
             retention_waits_until: None,

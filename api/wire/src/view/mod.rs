@@ -17,6 +17,7 @@ mod cluster;
 mod connection;
 mod copies;
 mod date;
+mod demand;
 mod dependency_map;
 mod dependent;
 mod deploy;
@@ -69,6 +70,7 @@ pub use cluster::{
 pub use connection::{Connection, ConnectionView, CredentialsView};
 pub use copies::CopiesView;
 pub use date::{DateRunView, DateTaskView, DateView, DayDatesView, StaleInputView};
+pub use demand::DemandView;
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};
 pub use dependent::DependentView;
 pub use deploy::DeployedWorkflow;

@@ -6,6 +6,7 @@ use quorate_model::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::error::ValidationIssue;
 use crate::time::Time;
 
 /// The work that a repair would do.
@@ -18,6 +19,9 @@ pub struct RepairPlan {
     pub dates: Vec<RepairDateView>,
     /// Facts to consider before starting.
     pub warnings: Vec<String>,
+    /// The same facts with their names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_warnings: Vec<ValidationIssue>,
 }
 
 impl RepairPlan {

@@ -39,6 +39,9 @@ pub struct WorkerView {
     /// drained, shutting down, quarantined for clock drift, or unable to start tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ineligible: Option<String>,
+    /// Whether the worker renews its lease, but has waited for its disk for 5 s or more.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub stalled: bool,
     /// Who drained the worker, when and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainView>,
@@ -185,6 +188,7 @@ impl WorkerView {
             state,
             eligible: worker.is_eligible(),
             ineligible: ineligible(worker),
+            stalled: false,
             drain: worker.drain.as_ref().map(DrainView::of),
             leaving_since: worker.leaving.map(|mark| Time(mark.at)),
             quarantine: worker.quarantine.map(QuarantineView::of),
@@ -255,12 +259,19 @@ impl WorkerView {
         }
     }
 
+    /// Records that the worker's disk is stalled. This reason precedes those of
+    /// [`add_liveness`](Self::add_liveness).
+    pub fn add_stall(&mut self) {
+        self.stalled = true;
+        self.ineligible.get_or_insert_with(|| "its disk is stalled".to_owned());
+    }
+
     /// Copies the liveness details from the leader's view of this worker.
     pub fn copy_liveness(&mut self, from_leader: Self) {
         (self.lease_left_ms, self.isolation) = (from_leader.lease_left_ms, from_leader.isolation);
         (self.eligible, self.ineligible) = (from_leader.eligible, from_leader.ineligible);
         (self.address, self.version) = (from_leader.address, from_leader.version);
-        self.machine = from_leader.machine;
+        (self.machine, self.stalled) = (from_leader.machine, from_leader.stalled);
         self.slots_free = self.slots_free.min(from_leader.slots_free);
     }
 }

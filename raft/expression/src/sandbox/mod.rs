@@ -58,7 +58,7 @@ const COMPARING_TESTS: [&str; 10] =
     ["eq", "equalto", "ge", "greaterthan", "gt", "in", "le", "lessthan", "lt", "ne"];
 
 /// A rewrite of the compiled template that runs before the checks are added.
-pub(crate) type Pass = Option<for<'s> fn(&Instructions<'s>) -> Instructions<'s>>;
+pub(crate) type Pass<'p> = Option<&'p dyn for<'s> Fn(&Instructions<'s>) -> Instructions<'s>>;
 
 /// Creates an engine with the functions that instrumented templates call.
 pub(crate) fn engine() -> Environment<'static> {
@@ -71,7 +71,7 @@ pub(crate) fn engine() -> Environment<'static> {
 pub(crate) fn render(
     engine: &Environment<'_>,
     source: &str,
-    pass: Pass,
+    pass: Pass<'_>,
     root: Item,
 ) -> Result<String, Error> {
     without_panic(|| {
@@ -87,7 +87,7 @@ pub(crate) fn render(
 pub(crate) fn evaluate(
     engine: &Environment<'_>,
     source: &str,
-    pass: Pass,
+    pass: Pass<'_>,
     root: Item,
 ) -> Result<Item, Error> {
     without_panic(|| {
@@ -110,7 +110,7 @@ pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Resul
 fn run(
     engine: &Environment<'_>,
     compiled: &Instructions<'_>,
-    pass: Pass,
+    pass: Pass<'_>,
     root: Item,
     output: &mut String,
 ) -> Result<Option<Item>, Error> {

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use minijinja::value::{Value as Item, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State};
 
+use super::doubt::Doubt;
 use super::invalid;
 use super::reading::{self, is_scalar, is_sequence, loose, scalar, shown};
 use crate::limits::VALUE_DEPTH_MAX;
@@ -92,7 +93,10 @@ impl Operator {
             ));
         }
         match found.doubt {
-            Some(pair) if accepts(found.as_text) != accepts(found.as_typed) => Err(doubtful(&pair)),
+            Some(pair) if accepts(found.as_text) != accepts(found.as_typed) => {
+                let doubt = if is_ordering { Doubt::Order } else { Doubt::Pair };
+                doubt.settle(state, doubtful(&pair)).map(|()| accepts(found.as_text))
+            }
             Some(_) | None => Ok(accepts(found.as_typed)),
         }
     }
@@ -266,7 +270,7 @@ impl Comparison {
         let is_unordered = |value: &&Item| value.as_str().is_some_and(reading::has_year_last);
         let may_fail = self.is_ordering && !is_text && !left.is_safe() && !right.is_safe();
         if let Some(date) = [left, right].into_iter().find(is_unordered).filter(|_| may_fail) {
-            return Err(reading::invalid_time(date));
+            Doubt::Order.settle(state, reading::invalid_time(date))?;
         }
         let read = Some(()).filter(|()| !is_text).and_then(|()| scalar(texts[0]));
         let read = read.and_then(|first| Some((first, scalar(texts[1])?)));
@@ -300,7 +304,7 @@ impl Comparison {
         // The start of a time, such as `2026-03`, has the right order as text.
         let is_invalid = |at: &usize| instants[*at].is_none() && !reading::starts_time(texts[*at]);
         match (0..2).find(is_invalid).filter(|_| self.is_ordering) {
-            Some(at) => Err(reading::invalid_time(pair[at])),
+            Some(at) => Doubt::Time.settle(state, reading::invalid_time(pair[at])).map(|()| None),
             None => Ok(None),
         }
     }
@@ -360,7 +364,7 @@ pub(super) fn find(
         }
         doubt = doubt.or_else(|| found.doubt.filter(|_| found.as_typed.is_eq()));
     }
-    doubt.map_or(Ok(None), |pair| Err(doubtful(&pair)))
+    doubt.map_or(Ok(None), |pair| Doubt::Pair.settle(state, doubtful(&pair)).map(|()| None))
 }
 
 /// Whether a map may have a key in another form.
@@ -379,15 +383,20 @@ fn contains(state: &mut State<'_, '_>, container: &Item, wanted: &Item) -> Resul
     let list = loose(container).map(|text| reading::list(state, text)).transpose()?.flatten();
     match list {
         Some(list) if find(state, &list, wanted)?.is_some() != is_in => {
-            Err(reading::doubtful_list(container))
+            Doubt::Type.settle(state, reading::doubtful_list(container))?;
         }
-        None if is_in && is_only_part_of_number(container, wanted) => Err(invalid(format!(
-            "{wanted} is in {} only as a part of another number; add `| split(',')` to look \
-             among its items, or `| string` to {wanted} to search the text",
-            shown(container)
-        ))),
-        Some(_) | None => Ok(is_in),
+        None if is_in && is_only_part_of_number(container, wanted) => {
+            let error = invalid(format!(
+                "{wanted} is in {} only as a part of another number; add `| split(',')` to look \
+                 among its items, or `| string` to {wanted} to search the text",
+                shown(container)
+            ));
+            let doubt = if wanted.is_number() { Doubt::Type } else { Doubt::Pair };
+            doubt.settle(state, error)?;
+        }
+        Some(_) | None => {}
     }
+    Ok(is_in)
 }
 
 /// Whether a number occurs only inside longer numbers, as 5 does in `15,25`.

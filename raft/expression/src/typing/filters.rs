@@ -6,6 +6,7 @@ use minijinja::value::{Rest, Value as Item, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State, filters, functions};
 
 use super::compare::Operator;
+use super::doubt::Doubt;
 use super::reading::{self, converted, is_scalar, looks_typed, loose, stated};
 use super::{invalid, operators, ordering};
 
@@ -87,7 +88,9 @@ pub(super) fn add(engine: &mut Environment<'static>) {
             state.perform_test(&name[1..], &arguments)
         });
     }
-    engine.add_test(TRUTHY, |value: &Item| operators::truth(value).map(|it| it.is_true()));
+    engine.add_test(TRUTHY, |state: &State<'_, '_>, value: &Item| {
+        operators::truth(state, value).map(|it| it.is_true())
+    });
     // A quoted time is still a time: the language has no other way to write one.
     engine.add_filter(QUOTED, |text: &str, is_stated: Option<bool>| {
         let is_time = reading::looks_like_time(text) || reading::has_year_last(text);
@@ -179,13 +182,14 @@ fn of_sequence(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<
 fn join(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<Item, Error> {
     let input = all.first().filter(|input| loose(input).is_some_and(|text| text.contains(',')));
     input.iter().try_for_each(|input| reading::refuse_list(state, input))?;
-    match input {
-        Some(input) => Err(invalid(format!(
+    if let Some(input) = input {
+        let error = invalid(format!(
             "join: {} is text, so its characters would be joined; add `| split(',')` first",
             reading::shown(input)
-        ))),
-        None => of_sequence(state, name, all),
+        ));
+        Doubt::Type.settle(state, error)?;
     }
+    of_sequence(state, name, all)
 }
 
 fn of_sequences(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Result<Item, Error> {
@@ -242,7 +246,7 @@ fn default(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Result<
         if is_lax.is_true() && is_scalar(fallback) {
             *value = operators::typed_truth(value);
         } else if is_lax.is_true() && loose(fallback).and_then(reading::scalar).is_some() {
-            *value = operators::truth(value)?;
+            *value = operators::truth(state, value)?;
         }
     }
     if let Some(fallback) = all.get_mut(1) {

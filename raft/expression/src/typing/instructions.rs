@@ -6,12 +6,14 @@ use minijinja::machinery::{Instruction, Instructions, Token};
 use minijinja::value::Value as Item;
 
 use super::compare::Operator;
+use super::doubt::EVIDENCE;
 use super::filters::{self, QUOTED};
-use super::{operators, reading};
+use super::{operators, origin, reading};
+use crate::Context;
 use crate::sandbox::{self, source};
 
 /// Tells the engine to look a filter up by name. Its cache has a slot only for the original.
-const UNCACHED: u8 = !0;
+pub(super) const UNCACHED: u8 = !0;
 
 /// Passes the string literals that need it through a filter. The filter marks them as stated text,
 /// and keeps the compiler from folding their comparisons with its own rules.
@@ -61,6 +63,22 @@ fn literal<'t>(token: &'t Token<'_>) -> Option<&'t str> {
 /// Copies a compiled template with the calls that apply the rule.
 pub(crate) fn typed<'s>(compiled: &Instructions<'s>) -> Instructions<'s> {
     sandbox::rewrite(compiled, |at, instruction, out| expand(compiled, at, instruction, out))
+}
+
+/// Like [`typed`], and tells each call what the file says about its operands.
+pub(super) fn typed_with_evidence<'s>(
+    compiled: &Instructions<'s>,
+    context: &Context,
+) -> Instructions<'s> {
+    use Instruction as I;
+    let evidence = origin::evidence(compiled, context);
+    sandbox::rewrite(compiled, |at, instruction, out| {
+        expand(compiled, at, instruction, out);
+        if matches!(out[..], [I::CallFunction(..) | I::ApplyFilter(..) | I::PerformTest(..), ..]) {
+            let given = Item::from(evidence[at as usize] as usize);
+            out.splice(..0, [I::LoadConst(given), I::StoreLocal(EVIDENCE)]);
+        }
+    })
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others treat text like any value")]

@@ -5,24 +5,46 @@
 //!
 //! 1. If the operation or its other operand shows the type, the text is converted.
 //! 2. Otherwise, if the text and its typed [`reading`] give the same answer, that is the answer.
-//! 3. Otherwise the operation fails, and names the filter to add.
+//! 3. Otherwise, if its [`origin`] shows that it is text, it stays text.
+//! 4. Otherwise the operation fails, and names the filter to add.
 //!
 //! The engine has no hook for its operators, so [`instructions`] rewrites the compiled template to
 //! call the functions of this module. Their names start with `@`, so a template cannot shadow them.
 
 mod compare;
+pub(crate) mod doubt;
 mod filters;
 pub(crate) mod instructions;
+pub(crate) mod older;
 mod operators;
 mod ordering;
+mod origin;
 pub(crate) mod reading;
 
 use minijinja::{Environment, Error, ErrorKind};
 
+use self::doubt::Doubt;
+use crate::Context;
+use crate::sandbox::Pass;
+
 pub(crate) fn add(engine: &mut Environment<'static>) {
     compare::add(engine);
     filters::add(engine);
+    older::add(engine);
     operators::add(engine);
+}
+
+/// Evaluates a template under the rule. Few templates need their origins, so those come second.
+pub(crate) fn run<T>(
+    context: &Context,
+    evaluate: impl Fn(Pass<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    match evaluate(Some(&instructions::typed)) {
+        Err(error) if Doubt::behind(&error).is_some() => {
+            evaluate(Some(&|compiled| instructions::typed_with_evidence(compiled, context)))
+        }
+        result => result,
+    }
 }
 
 fn invalid(reason: String) -> Error {

@@ -6,6 +6,7 @@
 use minijinja::value::{Rest, Value as Item, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
 
+use super::doubt::Doubt;
 use super::reading::{self, converted, is_scalar, is_sequence, loose, scalar, shown};
 use super::{compare, invalid};
 
@@ -22,9 +23,11 @@ pub(super) const ITEMS: &str = "@items";
 type Operand = ValueOrKwargs;
 
 pub(super) fn add(engine: &mut Environment<'static>) {
-    engine.add_function(TRUTH, |value: Operand| truth(&value));
+    engine.add_function(TRUTH, |state: &State<'_, '_>, value: Operand| truth(state, &value));
     engine.add_function(TYPED_TRUTH, |value: Operand| typed_truth(&value));
-    engine.add_function(ADD, |left: Operand, right: Operand| sum(&left, &right));
+    engine.add_function(ADD, |state: &State<'_, '_>, left: Operand, right: Operand| {
+        sum(state, &left, &right)
+    });
     engine.add_function(MULTIPLY, |left: Operand, right: Operand| product(&left, &right));
     engine.add_function(NUMBER, |value: Operand| number(&value));
     engine
@@ -42,7 +45,7 @@ pub(super) fn add(engine: &mut Environment<'static>) {
 
 /// Returns the value to test. A test shows that `false` is a boolean. It does not show whether `0`
 /// is a count, which is false, or a value that is present.
-pub(super) fn truth(value: &Item) -> Result<Item, Error> {
+pub(super) fn truth(state: &State<'_, '_>, value: &Item) -> Result<Item, Error> {
     let read = typed_truth(value);
     if value.as_str().is_none() || read.as_str().is_some() || read.kind() == ValueKind::Bool {
         return Ok(read);
@@ -52,11 +55,14 @@ pub(super) fn truth(value: &Item) -> Result<Item, Error> {
     }
     let (kind, filter) =
         if read.is_number() { ("number", "float") } else { ("list or map", "from_json") };
-    Err(invalid(format!(
+    let error = invalid(format!(
         "{} is false as a {kind}, but true as text; add `| {filter}` for the {kind}, or \
          `| string` to test whether the text is empty",
         shown(value)
-    )))
+    ));
+    // `or` passes the value on, and its next test must give the same answer.
+    let text = || Item::from_safe_string(value.to_string());
+    Doubt::Type.settle(state, error).map(|()| text())
 }
 
 /// Like [`truth`], where something shows that the value is not text.
@@ -72,17 +78,18 @@ fn number(value: &Item) -> Item {
     loose(value).and_then(scalar).unwrap_or_else(|| value.clone())
 }
 
-fn sum(left: &Item, right: &Item) -> Result<Vec<Item>, Error> {
+fn sum(state: &State<'_, '_>, left: &Item, right: &Item) -> Result<Vec<Item>, Error> {
     if is_scalar(left) || is_scalar(right) {
         return Ok(vec![number(right), number(left)]);
     }
     if is_scalar(&number(left)) && is_scalar(&number(right)) {
-        return Err(invalid(format!(
+        let error = invalid(format!(
             "{} + {} could add numbers or join text; add `| int` or `| float` to one side to \
              add, or join with `~`",
             shown(left),
             shown(right)
-        )));
+        ));
+        Doubt::Pair.settle(state, error)?;
     }
     Ok(vec![right.clone(), left.clone()])
 }

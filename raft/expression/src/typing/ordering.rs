@@ -10,6 +10,7 @@ use std::sync::Arc;
 use minijinja::value::{Enumerator, Kwargs, Object, ObjectRepr, Tuple, Value as Item, ValueKind};
 use minijinja::{Error, State};
 
+use super::doubt::Doubt;
 use super::invalid;
 use super::reading::{self, converted, is_scalar, is_sequence, loose, scalar, shown};
 use crate::sandbox;
@@ -81,15 +82,19 @@ pub(super) fn apply(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Re
     let mut run = |pick: fn(&Column) -> &[Item]| {
         positions(state, name, &columns.iter().map(pick).collect::<Vec<_>>(), keywords.clone())
     };
-    let groups = run(|column| &column.typed)?;
+    let mut groups = run(|column| &column.typed)?;
     if let Some(example) = doubt
-        && run(|column| &column.certain)? != groups
+        && let as_text = run(|column| &column.certain)?
+        && as_text != groups
     {
-        return Err(invalid(format!(
+        let error = invalid(format!(
             "{name}: values such as {} give another result as text than as numbers or booleans; \
              add `{TYPE}=\"number\"` or `{TYPE}=\"text\"` to its arguments",
             shown(&example)
-        )));
+        ));
+        let doubt = if is_ordering { Doubt::Order } else { Doubt::Type };
+        doubt.settle(state, error)?;
+        groups = as_text;
     }
     let item = |at: &usize| items[*at].clone();
     let group = |members: &Vec<usize>| {
@@ -167,15 +172,19 @@ impl Reader<'_, '_, '_> {
         }
         if keys.iter().filter_map(loose).any(reading::has_time_of_day) {
             self.is_changed = true;
-            return Ok(same(self.instants(&keys)?));
+            let instants = self.instants(&keys);
+            return instants
+                .or_else(|error| Doubt::Time.settle(self.state, error).map(|()| keys))
+                .map(same);
         }
         let date = keys.iter().find(|key| loose(key).is_some_and(reading::has_year_last));
         if let Some(date) = date.filter(|_| self.is_ordering && keys.len() > 1) {
-            return Err(invalid(format!(
+            let error = invalid(format!(
                 "dates such as {} do not sort by time; write them as 2026-02-28, or add \
                  `{TYPE}=\"text\"` to the arguments",
                 shown(date)
-            )));
+            ));
+            Doubt::Order.settle(self.state, error)?;
         }
         let is_readable = |key: &&Item| key.as_str().and_then(scalar).is_some();
         let is_word =

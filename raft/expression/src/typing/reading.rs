@@ -12,6 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use minijinja::value::{Serde, Value as Item, ValueKind};
 use minijinja::{Error, State};
 
+use super::doubt::Doubt;
 use super::invalid;
 use crate::context::ZONE;
 use crate::sandbox;
@@ -106,15 +107,16 @@ pub(super) fn list(state: &mut State<'_, '_>, text: &str) -> Result<Option<Item>
 
 /// Fails for a list in JSON, where an operation would take its characters for the items.
 pub(super) fn refuse_list(state: &mut State<'_, '_>, value: &Item) -> Result<(), Error> {
-    match loose(value).map(|text| list(state, text)).transpose()?.flatten() {
-        Some(_) => Err(doubtful_list(value)),
-        None if loose(value).is_some_and(looks_like_tree) => Err(invalid(format!(
+    let error = match loose(value).map(|text| list(state, text)).transpose()?.flatten() {
+        Some(_) => doubtful_list(value),
+        None if loose(value).is_some_and(looks_like_tree) => invalid(format!(
             "{} is text that looks like a map or a list; print it as JSON and add `| from_json`, \
              or add `| string` for the text",
             shown(value)
-        ))),
-        None => Ok(()),
-    }
+        )),
+        None => return Ok(()),
+    };
+    Doubt::Type.settle(state, error)
 }
 
 pub(super) fn doubtful_list(value: &Item) -> Error {

@@ -1,6 +1,7 @@
 //! The integration tests of the expression crate, in one binary to save link time.
 
 mod cron;
+mod declared;
 mod dolphinscheduler;
 mod expression;
 mod limits;

@@ -40,10 +40,10 @@ fn outside_a_run_a_date_has_the_offset_of_the_other_time() {
 
 #[test]
 fn invalid_time_cannot_be_ordered() {
-    for text in
-        ["${{ '2026-03-01 10:00 CET' < '2026-03-02' }}", "${{ ['2026-02-30T10:00'] | max }}"]
-    {
-        let error = evaluate(text, &Context::default()).unwrap_err().to_string();
+    let mut context = Context::default();
+    context.set("outputs", &serde_json::json!(["2026-03-01 10:00 CET", "2026-02-30T10:00"]));
+    for text in ["${{ outputs[0] < '2026-03-02' }}", "${{ [outputs[1]] | max }}"] {
+        let error = evaluate(text, &context).unwrap_err().to_string();
         assert!(error.contains("not a valid time"), "{text}: {error}");
     }
 }

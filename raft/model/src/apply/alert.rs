@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apply::child;
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::alert::{
     ALERTS_KEPT_MAX, AlertFacts, AlertKind, AlertRule, Notification, Subject,
@@ -90,8 +90,7 @@ pub(crate) fn run_ended(state: &mut State, run: RunId, end: RunEnd) {
 /// Whether the success of a run says too little about its date. The leader then reads the date, and
 /// resolves its problems with [`ResolveDate`](crate::command::ResolveDate).
 fn is_partial(state: &State, run: &Run) -> bool {
-    state.cluster_version() >= FormatVersion::V3
-        && run.leaves_out_tasks(state.definition(run.definition))
+    state.has(Feature::CompleteDates) && run.leaves_out_tasks(state.definition(run.definition))
 }
 
 /// Resolves the problems that end with a run: its approvals and, if it succeeded, the problems of
@@ -155,7 +154,7 @@ pub(crate) fn run_late(state: &mut State, run: RunId) {
 /// `timeout` get it: those of `failure` are notified if the run fails.
 pub(crate) fn task_timed_out(state: &mut State, task: TaskId) {
     // Nodes of format 1 do not raise this alert.
-    if state.cluster_version() >= FormatVersion::V2 {
+    if state.has(Feature::TaskTimeoutAlerts) {
         for_task(state, task, AlertKind::Timeout, "");
     }
 }
@@ -164,7 +163,7 @@ pub(crate) fn task_timed_out(state: &mut State, task: TaskId) {
 pub(crate) fn if_hook_failed(state: &mut State, task: TaskId) {
     let hook = state.task_definition(task).ok().filter(|spec| spec.hook.is_some());
     let name = hook.map(|spec| spec.id.clone());
-    if let Some(name) = name.filter(|_| state.cluster_version() >= FormatVersion::V4) {
+    if let Some(name) = name.filter(|_| state.has(Feature::HookAlerts)) {
         let why = Reason::task_failed(&name);
         for_run(state, task.run, Some(name), AlertKind::Failure, |_, _| why);
     }
@@ -269,7 +268,7 @@ fn other_audience<'s>(state: &'s State, kind: AlertKind, about: &Subject) -> Vec
         | Subject::Trigger { .. }
         | Subject::Channel(_) => false,
     };
-    let all = state.namespaces.keys().filter(|_| state.cluster_version() >= FormatVersion::V4);
+    let all = state.namespaces.keys().filter(|_| state.has(Feature::NamespaceAlerts));
     all.filter(concerns).collect()
 }
 

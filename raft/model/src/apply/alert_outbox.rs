@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::alert;
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::alert::{Alert, AlertFacts, AlertKind, DETAIL_BYTES_MAX, Notification, Subject};
 use crate::types::alert_outbox::{AlertOutbox, Channel, DeliveryError, NotificationBatch};
@@ -49,7 +49,7 @@ impl State {
         let (mut detail, detail_code) = (reason.stored_text(), self.code_of(reason));
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let at = self.now();
-        let facts = facts.filter(|_| self.cluster_version() >= FormatVersion::V3);
+        let facts = facts.filter(|_| self.has(Feature::FailureCauses));
         let facts = Since(facts.map(Box::new));
         let notification = Notification { kind, at, about, detail, detail_code, facts };
         let alert = |channel: &Name| {
@@ -63,8 +63,8 @@ impl State {
         let id = self.begin_batch(channel);
         let settings = self.channel(channel.as_str());
         let notices_max = settings.map_or(1, |found| found.notices_max);
-        let is_tracked = self.cluster_version() >= FormatVersion::V2
-            && settings.is_some_and(Channel::tracks_problems);
+        let is_tracked =
+            self.has(Feature::TrackedProblems) && settings.is_some_and(Channel::tracks_problems);
         let Some(found) = self.outboxes.get_mut(channel) else { return id };
         if is_tracked {
             found.track(&notification);

@@ -118,6 +118,13 @@ fn finish(
         let is_repeated = doubt.may_repeat && repeats(state, task, next_step, &outcome);
         next_step = if is_repeated { next_step } else { in_doubt(next_step, on_lost) };
     }
+    // An ephemeral worker that announces its stop says nothing about the task.
+    let holder = state.workers.get(&running.worker).filter(|it| *it.is_ephemeral);
+    if next_step == Disposition::Loss(OnLost::Retry)
+        && holder.is_some_and(|it| it.leaving.is_some() || outcome == Outcome::Stopped)
+    {
+        next_step = Disposition::Return;
+    }
     let version = state.cluster_version();
     let job = Since(running.job.as_ref().and_then(|job| job.record(job_end, version)));
     let RunningAttempt { attempt, worker, token, assigned_at, ruling: forced, .. } = running;

@@ -84,6 +84,8 @@ impl Command {
             | Self::RefreshWait(_)
             | Self::CheckGate(_)
             | Self::RecordSettings(_)
+            | Self::RecordRollback(_)
+            | Self::SetWorkerProfile(_)
             | Self::MintNodeId(_)
             | Self::WithdrawWorker(_)
             | Self::JudgeClock(_)

@@ -5,7 +5,7 @@
 
 use crate::apply::output::Output;
 use crate::apply::{attempt, concurrency, gate, intervention, propagate};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, OnceOnly, Parent};
 use crate::types::concurrency::DateOptions;
@@ -56,7 +56,7 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     let (task, is_sub_workflow) = (parent.task, parent.items.is_none());
     let definition = state.definition(run.definition);
     let collected = (!is_sub_workflow && end == RunEnd::Succeeded).then(|| collect_outputs(run));
-    let has_items = !is_sub_workflow && state.cluster_version() >= FormatVersion::V3;
+    let has_items = !is_sub_workflow && state.has(Feature::CompleteDates);
     let items = has_items.then(|| item_results(run));
     let has_outputs = !definition.outputs.is_empty();
     let (mut why, retires_at) = (summary(state, run, end), run.archives_at());
@@ -119,7 +119,7 @@ fn received_by(run: &Run) -> Option<Box<Received>> {
 
 /// Describes the work of a finished run that a retry of its parent task must not repeat.
 fn once_only(state: &State, run: &Run, end: RunEnd) -> Option<OnceOnly> {
-    if state.cluster_version() < FormatVersion::V4 {
+    if !state.has(Feature::OnceOnlyWork) {
         return None;
     }
     let tasks = || run.tasks.iter().zip(&state.definition(run.definition).tasks);
@@ -220,7 +220,7 @@ fn collect_outputs(run: &Run) -> Json {
 /// Returns the tasks that made a run fail, without those that only followed from a failure. Empty
 /// before format 3, which introduced the distinction.
 fn causes<'a>(state: &'a State, run: &'a Run) -> Vec<(&'a Name, &'a Task)> {
-    if state.cluster_version() < FormatVersion::V3 {
+    if !state.has(Feature::FailureCauses) {
         return Vec::new();
     }
     let stored = state.stored(run.definition);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::output::Output;
 use crate::apply::{alert, intervention, preemption, propagate, quota, wait, writers};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::state::concurrency::{
     ConcurrencyGroup, RunKey, concurrency_of, finishing_blocker, group_key, index_run,
@@ -74,7 +74,7 @@ pub(crate) fn reindex(state: &mut State, output: &mut Output, id: RunId) {
 /// A limit on another key counts other runs, so it does not apply.
 pub(crate) fn raise_limits(state: &mut State, output: &mut Output, workflow: &Name) {
     let found = state.workflows.get(workflow);
-    let Some(found) = found.filter(|_| state.cluster_version() >= FormatVersion::V3) else {
+    let Some(found) = found.filter(|_| state.has(Feature::RaisedLimits)) else {
         return;
     };
     let latest = state.definition(found.latest().1.definition).concurrency.as_ref();
@@ -99,7 +99,7 @@ fn set_raised_limit(state: &mut State, id: RunId, limit: Option<u32>) {
 
 /// Suspends each run that waits for a queued run, and starts that run in its place.
 pub(crate) fn hand_over(state: &mut State, output: &mut Output) {
-    if state.cluster_version() < FormatVersion::V3 {
+    if !state.has(Feature::Handover) {
         return;
     }
     while let Some(Handover { from, to, raised_limit }) = next_handover(state) {

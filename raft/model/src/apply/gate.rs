@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::apply::output::Output;
 use crate::apply::propagate;
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::date::DateState;
 use crate::types::effect::Event;
@@ -35,7 +35,7 @@ pub(crate) fn install(state: &mut State, id: RunId, is_waived: bool) {
 }
 
 fn is_guarded(state: &State, run: &Run) -> bool {
-    state.cluster_version() >= FormatVersion::V4 && run.items().is_none() && !run.is_unsaved()
+    state.has(Feature::DateGate) && run.items().is_none() && !run.is_unsaved()
 }
 
 /// Watches the dates that have just satisfied the wait of a task.

@@ -2,7 +2,7 @@
 
 use crate::apply::alert;
 use crate::apply::output::Output;
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::state::job::JobBlocker;
 use crate::types::alert::AlertKind;
@@ -59,7 +59,7 @@ pub(crate) fn alert_if_stranded(state: &mut State, task: TaskId) {
     let Some(running) = running.filter(|it| it.stop.is_some()) else { return };
     let is_lasting =
         |it: JobBlocker| it.needs_operator() || matches!(it, JobBlocker::NoSuccessor(_));
-    if state.cluster_version() < FormatVersion::V3
+    if !state.has(Feature::StrandedJobAlerts)
         || !running.job.as_ref().is_some_and(|job| job.may_exist() && !*job.is_stranded)
         || !state.job_blocker(task, running).is_some_and(is_lasting)
     {

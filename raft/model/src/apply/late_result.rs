@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::apply::command::report_task::{bounded, record_files};
 use crate::apply::output::Output;
 use crate::apply::{attempt, propagate, reopen, reschedule, wait};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, FormatVersion, Since};
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::{DurationMs, TaskId};
@@ -37,7 +37,7 @@ enum Change {
 
 /// Whether this cluster accepts the outcome late. Other outcomes say no more than "lost".
 pub(super) fn is_result(state: &State, outcome: &Outcome) -> bool {
-    state.cluster_version() >= FormatVersion::V3
+    state.has(Feature::LateResults)
         && match outcome {
             Outcome::Succeeded { .. }
             | Outcome::Exited { .. }

@@ -41,6 +41,7 @@ mod quota;
 mod reason;
 mod reopen;
 mod reschedule;
+mod restore;
 mod schedule;
 mod schedule_switch;
 mod trigger;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::apply::command::delete_run::{archive_now, archive_timer};
 use crate::apply::output::Output;
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{Name, RunId};
 use crate::types::namespace::{Audience, Namespace};
@@ -28,7 +28,7 @@ pub(super) fn delete(
     for run in finished.copied().collect::<Vec<_>>() {
         archive_now(state, output, run);
     }
-    if state.cluster_version() >= FormatVersion::V4 {
+    if state.has(Feature::BundleHeirs) {
         super::project_files::pass_on(state, name);
     }
     state.deleted_namespaces.0.insert(name.clone());

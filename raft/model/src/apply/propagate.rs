@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::apply::output::Output;
 use crate::apply::{alert, child, concurrency, gate, import, job, preemption, wait, writers};
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition, task_rules};
 use crate::types::concurrency::DateOptions;
@@ -31,7 +31,7 @@ pub(crate) fn create_run(
     mut run: Run,
     options: DateOptions,
 ) {
-    if state.cluster_version() >= FormatVersion::V3 {
+    if state.has(Feature::SerialNumbers) {
         let number = state.last_serial.saturating_add(1);
         run.serial.0 = run.serial.followed_by(number);
         state.last_serial.0 = number.saturating_add(run.tasks.len() as u64);

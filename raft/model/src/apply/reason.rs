@@ -141,6 +141,7 @@ pub(crate) fn of_dispatch_timeout(blocker: &BlockedReason) -> Reason {
         BlockedReason::NoLabels { labels } => Reason::dispatch_no_matching_worker(labels),
         BlockedReason::TooLarge { wanted } => Reason::dispatch_no_matching_worker(wanted),
         BlockedReason::Barred => Reason::dispatch_no_eligible_worker(),
+        BlockedReason::OnlyEphemeral => Reason::dispatch_no_matching_worker(&"a permanent disk"),
         BlockedReason::Away { worker, name } | BlockedReason::InGrace { worker, name } => {
             Reason::dispatch_worker_unreachable(name, worker)
         }

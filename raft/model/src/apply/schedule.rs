@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::calendar::{self, Shift};
 use crate::types::id::{Name, UnixMs};
@@ -155,7 +155,7 @@ impl State {
             self.change_schedule(id, |schedule| {
                 schedule.pause.get_or_insert(pause);
             });
-        } else if !*new.paused && self.cluster_version() >= FormatVersion::V2 {
+        } else if !*new.paused && self.has(Feature::DeclaredPauses) {
             self.change_schedule(id, |schedule| {
                 schedule.pause.take_if(|old| old.reason() == Reason::paused_by_file());
             });
@@ -167,7 +167,7 @@ impl State {
         let found =
             self.workflows.get(&id.workflow).and_then(|found| found.schedules.get(&id.name));
         let Some(schedule) = found.cloned() else { return };
-        if self.cluster_version() >= FormatVersion::V2 {
+        if self.has(Feature::RemovedSchedules) {
             let removed = self.removed_schedules.0.entry(id.workflow.clone()).or_default();
             removed.push(RemovedSchedule { name: id.name.clone(), schedule });
         }

@@ -2,7 +2,7 @@
 
 use crate::apply::output::Output;
 use crate::apply::{concurrency, wait};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::Name;
@@ -71,7 +71,7 @@ pub(super) fn add_version(
     });
     found.versions.insert(number, version);
     state.trim_versions(name, VERSIONS_KEPT_MAX);
-    if state.cluster_version() >= FormatVersion::V3 {
+    if state.has(Feature::CompactVersions) {
         state.pack_versions(name);
     }
     state.sync_schedules(name);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use crate::apply::output::{Output, RunChange};
 use crate::apply::{gate, propagate};
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::state::wait::ConditionState;
 use crate::types::effect::Event;
@@ -78,8 +78,8 @@ fn observe(
     upstream: (RunId, &Run, &Definition),
     since: LogIndex,
 ) -> bool {
-    if state.cluster_version() >= FormatVersion::V3 {
-        let may_overlap = state.cluster_version() >= FormatVersion::V4;
+    if state.has(Feature::CompleteDates) {
+        let may_overlap = state.has(Feature::OverlappingRuns);
         return !state.ran_early(upstream.1)
             && progress.observe_date(wanted, upstream, (since, state.applied()), may_overlap);
     }
@@ -289,7 +289,7 @@ pub(crate) fn mark_changed(state: &State, output: &mut Output, run: RunId) {
 
 /// Like [`mark_changed`], for the end of one task, which affects only the waits for that task.
 pub(crate) fn mark_task_ended(state: &State, output: &mut Output, task: TaskId) {
-    if state.cluster_version() < FormatVersion::V3 {
+    if !state.has(Feature::WaitIndex) {
         mark_changed(state, output, task.run);
     } else if has_waiters(state, task.run)
         && let RunChange::Tasks(ended) =

@@ -18,7 +18,20 @@ pub(super) struct Cluster<'s> {
     pub(super) connected: &'s BTreeSet<WorkerId>,
     /// Whether a worker runs a release that is new enough for the tasks of a run.
     pub(super) can_run: &'s dyn Fn(WorkerId, RunId) -> bool,
+    /// Workers that could be started, to find out the [demand](super::demand).
+    pub(super) imagined: Option<Imagined<'s>>,
 }
+
+/// Empty workers of one description.
+#[derive(Clone, Copy)]
+pub(super) struct Imagined<'s> {
+    pub(super) worker: &'s Worker,
+    pub(super) scope: WorkerScope<'s>,
+    pub(super) count: u64,
+}
+
+/// The id of the first imagined worker. It is higher than every real one.
+pub(super) const IMAGINED: WorkerId = WorkerId(u64::MAX - u32::MAX as u64);
 
 /// A task that needs a worker.
 pub(super) struct Candidate<'s> {
@@ -70,6 +83,17 @@ impl<'s> Cluster<'s> {
             && scope.includes(&task.share.namespace)
             && !task.avoided.contains(&id)
             && (self.can_run)(id, task.task.run)
+            && self.tolerates(task, worker)
+    }
+
+    /// An orphaned job needs any worker, because it is running already.
+    pub(super) fn tolerates(self, task: &Candidate<'_>, worker: &Worker) -> bool {
+        task.key.is_none() || self.state.tolerates(task.task, worker)
+    }
+
+    pub(super) fn scope_of(self, (id, worker): (WorkerId, &Worker)) -> WorkerScope<'s> {
+        let imagined = self.imagined.filter(|_| id >= IMAGINED);
+        imagined.map_or_else(|| self.state.scope_of(worker), |it| it.scope)
     }
 
     /// Whether a connected worker would take the task if it were idle.
@@ -77,11 +101,13 @@ impl<'s> Cluster<'s> {
         it.is_live()
             && it.is_eligible()
             && task.demand.resources.fit_in(it.resources)
-            && self.suits(task, (id, it), self.state.scope_of(it))
+            && self.suits(task, (id, it), self.scope_of((id, it)))
     }
 
-    /// Returns the connected workers.
+    /// Returns the connected workers, and the first imagined one.
     pub(super) fn workers(self) -> impl Iterator<Item = (WorkerId, &'s Worker)> {
-        self.connected.iter().filter_map(move |&id| Some((id, self.state.workers().get(&id)?)))
+        let real = self.connected.iter();
+        let real = real.filter_map(move |&id| Some((id, self.state.workers().get(&id)?)));
+        real.chain(self.imagined.filter(|it| it.count > 0).map(|it| (IMAGINED, it.worker)))
     }
 }

@@ -2,21 +2,39 @@
 //!
 //! The comparison follows the templates of the earlier version, so new code alone changes nothing.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde_json::Value;
 
+use super::additions::{Added, added_since};
 use super::dates::DateSource;
 use super::reads::Reads;
 use crate::apply::command::StartRun;
 use crate::state::State;
+use crate::types::environment_history::EnvironmentHistory;
 use crate::types::id::{Json, LogIndex, Name};
 use crate::types::received::{Received, digest};
 use crate::types::run::ArchivedRun;
 use crate::types::setting::{Setting, SettingKind, Settings};
 use crate::types::task::Task;
 use crate::types::workflow::{Action, Call, Definition, TaskDefinition};
+
+/// How the values of a new run differ from those with which a task got its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Difference {
+    /// A value that the task would not receive again, such as `params.region`.
+    pub changed: Option<String>,
+    /// An environment that was edited in an unknown way, after a result that has no record of it.
+    pub unknown: Option<String>,
+    /// The variables that were added to each of the task's environments.
+    pub added: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// The results of [`added_since`], by environment and digest.
+type Searches = BTreeMap<(Name, u64), Option<Vec<String>>>;
 
 /// The values that a new run would give to its tasks.
 pub struct NewValues<'a> {
@@ -27,6 +45,7 @@ pub struct NewValues<'a> {
     environments: Settings,
     /// The last change to one of those settings.
     changed: LogIndex,
+    searches: RefCell<Searches>,
 }
 
 impl fmt::Debug for NewValues<'_> {
@@ -56,7 +75,15 @@ impl<'a> NewValues<'a> {
         });
         let all = variables.values().chain(environments.values());
         let changed = all.map(|it| it.changed.index).max().unwrap_or_default();
-        Self { start, definition, source, variables, environments, changed }
+        Self {
+            start,
+            definition,
+            source,
+            variables,
+            environments,
+            changed,
+            searches: RefCell::default(),
+        }
     }
 
     /// Compares with the run that executed some tasks.
@@ -82,6 +109,19 @@ impl Changes<'_> {
     /// Names a value that a task received and would not receive again, such as `params.region`.
     #[must_use]
     pub fn of_task(&self, id: &Name) -> Option<String> {
+        let Difference { changed, unknown, .. } = self.difference(id);
+        changed.or(unknown)
+    }
+
+    /// Compares the values of a task.
+    #[must_use]
+    pub fn difference(&self, id: &Name) -> Difference {
+        let mut found = Difference::default();
+        found.changed = self.find_change(id, &mut found);
+        found
+    }
+
+    fn find_change(&self, id: &Name, found: &mut Difference) -> Option<String> {
         let at = *self.positions.get(id)?;
         let (spec, task) = (&self.earlier.definition.tasks[at], self.earlier.run.tasks.get(at)?);
         let received = Received::of_all(task.all_received()).unwrap_or_default();
@@ -90,19 +130,50 @@ impl Changes<'_> {
             .map(|it| it.timezone.as_deref().unwrap_or("UTC"));
         (zones[0] != zones[1])
             .then(|| "the time zone".to_owned())
-            .or_else(|| self.in_settings(&received))
-            .or_else(|| self.in_templates(spec, task, &received))
+            .or_else(|| self.in_settings(spec, &received, found))
+            .or_else(|| self.in_templates(spec, task, &received, found))
             .or_else(|| self.in_sub_workflow(spec, task))
     }
 
-    fn in_settings(&self, received: &Received) -> Option<String> {
+    fn in_settings(
+        &self,
+        spec: &TaskDefinition,
+        received: &Received,
+        found: &mut Difference,
+    ) -> Option<String> {
         if received.is_partial {
             return Some("more variables than can be compared".to_owned());
         }
-        let mut all = received.digests.iter();
-        let found =
-            all.find(|(kind, name, then)| digest(self.new.setting(*kind, name.as_str())) != *then);
-        found.map(|(kind, name, _)| label(*kind, name.as_str()))
+        let changed = received.digests.iter().find(|(kind, name, then)| {
+            let setting = self.new.setting(*kind, name.as_str());
+            if digest(setting) == *then {
+                return false;
+            }
+            let mut searches = self.new.searches.borrow_mut();
+            let added = searches
+                .entry((name.clone(), *then))
+                .or_insert_with(|| added_since(setting?, *then));
+            !added.as_ref().is_some_and(|names| self.note_added(spec, name.as_str(), names, found))
+        });
+        changed.map(|(kind, name, _)| label(*kind, name.as_str()))
+    }
+
+    /// Records added variables. Returns `false` if one of them replaces a value of the task.
+    fn note_added(
+        &self,
+        spec: &TaskDefinition,
+        environment: &str,
+        names: &[String],
+        found: &mut Difference,
+    ) -> bool {
+        let (added, mut overrides) = (Added { environment, names }, false);
+        if !names.is_empty() {
+            self.new.source.with_state(&mut |state| {
+                overrides = added.overrides(state, &self.earlier.definition, spec);
+            });
+            found.added.entry(environment.to_owned()).or_default().extend(names.iter().cloned());
+        }
+        !overrides
     }
 
     fn in_templates(
@@ -110,6 +181,7 @@ impl Changes<'_> {
         spec: &TaskDefinition,
         task: &Task,
         received: &Received,
+        found: &mut Difference,
     ) -> Option<String> {
         let (old, began) = (&*self.earlier.definition, self.began(task));
         if self.differences.is_empty() && self.new.changed <= began {
@@ -122,25 +194,35 @@ impl Changes<'_> {
         let environments: BTreeSet<&str> =
             named.chain(recorded.map(|it| it.1.as_str())).filter(|_| is_work).collect();
         let mut reads = Reads::without_environments(old, spec);
-        for name in &environments {
-            let setting = self.new.setting(SettingKind::Environment, name);
-            let texts = setting.and_then(|it| it.value.env()).into_iter().flatten();
+        // A result from before format 4 has no record, but a setting knows its changes.
+        for name in environments {
+            let kind = SettingKind::Environment;
+            let Some(setting) = self.new.setting(kind, name) else { continue };
+            if !is_recorded(kind, name) {
+                let history = EnvironmentHistory::of(setting);
+                if history.is_altered_after(began)
+                    || !self.note_added(spec, name, &history.added_after(began), found)
+                {
+                    return Some(label(kind, name));
+                } else if history.since > began {
+                    found.unknown = Some(label(kind, name));
+                }
+            }
+            let is_added = |it: &String| found.added.get(name).is_some_and(|all| all.contains(it));
+            let texts = setting.value.env().into_iter().flatten().filter(|it| !is_added(it.0));
             texts.for_each(|(_, text)| reads.add_template(text));
         }
         if let Some((root, name)) = self.differences.iter().find(|it| reads.has(it.0, &it.1)) {
             return Some(format!("{root}.{name}"));
         }
-        // A result from before format 4 has no record, but a setting knows its last change.
-        let own = &self.earlier.run.vars;
-        let stored =
+        let (own, kind) = (&self.earlier.run.vars, SettingKind::Variable);
+        let mut stored =
             reads.names("vars").filter(|it| !old.vars.contains_key(*it) && !own.contains_key(*it));
-        let environments = environments.into_iter().map(|name| (SettingKind::Environment, name));
-        let mut all = stored.map(|name| (SettingKind::Variable, name)).chain(environments);
-        let found = all.find(|&(kind, name)| {
+        let changed = stored.find(|name| {
             !is_recorded(kind, name)
                 && self.new.setting(kind, name).is_some_and(|it| it.changed.index > began)
         });
-        found.map(|(kind, name)| label(kind, name))
+        changed.map(|name| label(kind, name))
     }
 
     /// A sub-workflow inherits the variables of the run, and has values of its own.

@@ -17,7 +17,7 @@ use super::placement::{self, assignments};
 use super::preemption::preemptions;
 use super::{BYTES_PER_PASS, Budget, take_up_to};
 use crate::apply::command::{AssignTask, Command, FailTask, RecordSettings};
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{Name, RunId, TaskId, WorkerId};
 use crate::types::run::Run;
@@ -65,7 +65,7 @@ impl Draft {
         deciding: &mut dyn Iterator<Item = TaskId>,
     ) -> Self {
         let deciding: Vec<TaskId> = deciding.take(DECISIONS_MAX).collect();
-        let cluster = Cluster { state, connected, can_run };
+        let cluster = Cluster { state, connected, can_run, imagined: None };
         let assigned = assignments(cluster, None);
         let preempted = preemptions(cluster, &assigned);
         Self { preempted, ..Self::with_excerpt(state, deciding, assigned) }
@@ -78,7 +78,7 @@ impl Draft {
         connected: &BTreeSet<WorkerId>,
         can_run: &dyn Fn(WorkerId, RunId) -> bool,
     ) -> Option<Self> {
-        let cluster = Cluster { state: forecast.state, connected, can_run };
+        let cluster = Cluster { state: forecast.state, connected, can_run, imagined: None };
         let assigned = assignments(cluster, Some(forecast));
         // Only an assignment can depend on a report.
         let Command::AssignTask(_) = assigned.first()? else { return None };
@@ -104,7 +104,7 @@ impl Draft {
         let decided: BTreeSet<RunId> = deciding.iter().map(|task| task.run).collect();
         needed.runs.difference(&decided).for_each(|&run| drop_item_tasks(&mut excerpt, run));
         let (preempted, cache) = (Vec::new(), ParseCache::default());
-        let records_settings = state.cluster_version() >= FormatVersion::V4;
+        let records_settings = state.has(Feature::ReceivedSettings);
         Self { excerpt, deciding, assigned, preempted, cache, records_settings }
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::dates::{DateSource, Dates};
 use super::reads::Reads;
 use crate::apply::command::StartRun;
-use crate::format::FormatVersion;
+use crate::format::{Feature, FormatVersion};
 use crate::state::writers::values_digest;
 use crate::types::date_record::{DATE_RUNS_MAX, hash_vars};
 use crate::types::id::{Json, Name, RunId};
@@ -55,7 +55,7 @@ fn split(params: &Json, names: &BTreeSet<String>) -> (Map<String, Value>, Map<St
 /// when its parameters are final.
 pub fn claim_date(start: &mut StartRun, definition: &Definition, cluster: FormatVersion) {
     let names = event_params(definition);
-    if !names.is_empty() && cluster >= FormatVersion::V4 {
+    if !names.is_empty() && cluster.has(Feature::DateGate) {
         let rest = Json::new(&split(&start.params, &names).1.into());
         let digest = values_digest((definition, &rest), hash_vars(&start.vars), &BTreeMap::new());
         start.options.0.values = Some(digest);

@@ -203,7 +203,7 @@ impl Rendering {
         };
         let Renderer { mut context, named } = self.latest.insert((id, renderer)).1.clone();
         if let Some((name, item, index)) = item {
-            context.set(name.to_string(), &item.value());
+            context.set_loop_item(name.as_str(), &item.value(), scope.task.id.as_str());
             context.set("index", &index.into());
         }
         Ok(RenderPass::with_named_secrets(context, named))
@@ -367,6 +367,7 @@ impl Renderer {
         let env = Env { definition: Arc::clone(definition), context: context.clone() };
         context.set_lookup("env", Arc::new(env));
         context.set_lookup("tasks", Arc::new(tasks));
+        context.set_declarations(Arc::new(super::Declarations(Arc::clone(definition))));
         Ok(Self { context, named })
     }
 }

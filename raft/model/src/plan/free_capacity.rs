@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::candidate::{Candidate, Cluster};
+use super::candidate::{Candidate, Cluster, IMAGINED};
 use super::forecast::Forecast;
 use super::reservation::Reservations;
 use crate::state::share::WorkerScope;
@@ -43,12 +43,13 @@ impl FreeSlots {
 }
 
 /// A worker that has a free slot.
+#[derive(Clone, Copy)]
 struct FreeWorker<'s> {
     holder: &'s Worker,
     scope: WorkerScope<'s>,
     slots: FreeSlots,
     resources: Resources,
-    /// The number of attempts before this pass.
+    /// The number of attempts. For a permanent worker, only those from before this pass.
     load: usize,
 }
 
@@ -77,7 +78,8 @@ impl<'s> FreeCapacity<'s> {
             }
             let resources = holder.resources.minus(taken);
             (slots != FreeSlots::default()).then(|| {
-                (id, FreeWorker { holder, scope: state.scope_of(holder), slots, resources, load })
+                let scope = cluster.scope_of((id, holder));
+                (id, FreeWorker { holder, scope, slots, resources, load })
             })
         });
         let workers: BTreeMap<_, _> = workers.collect();
@@ -95,8 +97,9 @@ impl<'s> FreeCapacity<'s> {
         self.workers.is_empty()
     }
 
-    /// Returns the suitable worker with the most free slots. Ignores the pool. A backfill leaves no
-    /// headroom on the `contested` worker, where another namespace would take it.
+    /// Returns the suitable permanent worker with the most free slots. Failing that, it returns the
+    /// fullest ephemeral one, so that the others become idle and leave. Ignores the pool. A backfill
+    /// leaves no headroom on the `contested` worker, where another namespace would take it.
     pub(super) fn best_worker(
         &self,
         task: &Candidate<'_>,
@@ -110,7 +113,10 @@ impl<'s> FreeCapacity<'s> {
         let (id, _) = fitting.max_by_key(|&(id, free)| {
             let (slots, load) = (free.slots.of(task.demand), free.load);
             // Ties go to the oldest worker, so that placement is deterministic.
-            (slots, Reverse(load), Reverse(id.0))
+            match *free.holder.is_ephemeral {
+                false => (true, slots, Reverse(load), Reverse(id.0)),
+                true => (false, load, Reverse(0), Reverse(id.0)),
+            }
         })?;
         Some(*id)
     }
@@ -137,26 +143,35 @@ impl<'s> FreeCapacity<'s> {
             && self.reserved.needed(self.cluster.state, task, worker).fit_in(free.resources)
     }
 
-    /// Whether a free worker serves the task's namespace, but is too old for the task's run.
-    pub(super) fn has_older_worker(&self, task: &Candidate<'_>) -> bool {
+    /// Whether a free worker might take the next task of the line, although not this one: it is too
+    /// old for the task's run, or it is ephemeral.
+    pub(super) fn suits_others_in_line(&self, task: &Candidate<'_>) -> bool {
         self.workers.iter().any(|(&id, free)| {
-            free.scope.includes(&task.share.namespace) && !(self.cluster.can_run)(id, task.task.run)
+            let has_room = || {
+                free.slots.of(task.demand) > 0
+                    && task.demand.resources.fit_in(free.resources)
+                    && free.holder.matches(task.demand)
+            };
+            free.scope.includes(&task.share.namespace)
+                && (!(self.cluster.can_run)(id, task.task.run)
+                    || !self.cluster.tolerates(task, free.holder) && has_room())
         })
     }
 
     /// Whether several workers match a task but at most one of them has free capacity.
     fn is_last_free_match(&self, task: &Candidate<'_>) -> bool {
         let (state, demand) = (self.cluster.state, task.demand);
-        let suits = |holder: &Worker, resources| {
+        let suits = |holder: &Worker, resources, scope: WorkerScope<'_>| {
             holder.matches(demand)
                 && demand.resources.fit_in(resources)
-                && state.scope_of(holder).includes(&task.share.namespace)
+                && scope.includes(&task.share.namespace)
+                && self.cluster.tolerates(task, holder)
         };
         let free = self.workers.values().filter(|it| it.slots.of(demand) > 0);
         let live = state.workers().values();
         let live = live.filter(|holder| holder.is_live() && holder.is_eligible());
-        free.filter(|it| suits(it.holder, it.resources)).take(2).count() < 2
-            && live.filter(|holder| suits(holder, holder.resources)).take(2).count() > 1
+        free.filter(|it| suits(it.holder, it.resources, it.scope)).take(2).count() < 2
+            && live.filter(|it| suits(it, it.resources, state.scope_of(it))).take(2).count() > 1
     }
 
     /// Whether the task's pool, if it has one, has enough free slots.
@@ -190,9 +205,22 @@ impl<'s> FreeCapacity<'s> {
         }
     }
 
+    /// Adds an imagined worker when the last one gets its first task. More empty ones would only
+    /// slow down the pass.
+    fn imagine_next(&mut self, taken: WorkerId) {
+        if let Some(imagined) = self.cluster.imagined
+            && taken.0.checked_sub(IMAGINED.0).is_some_and(|at| at + 1 < imagined.count)
+            && let Some(&empty) = self.workers.get(&taken).filter(|free| free.load == 0)
+        {
+            self.workers.insert(WorkerId(taken.0 + 1), empty);
+        }
+    }
+
     pub(super) fn take_worker(&mut self, worker: WorkerId, demand: &Requirements) {
         self.reserved.take(worker, demand.resources);
+        self.imagine_next(worker);
         if let Some(free) = self.workers.get_mut(&worker) {
+            free.load += usize::from(*free.holder.is_ephemeral);
             *free.slots.of_mut(demand) -= 1;
             free.resources = free.resources.minus(demand.resources);
             if free.slots == FreeSlots::default() {

@@ -2,6 +2,7 @@
 //! The API server also uses it to prepare reruns.
 
 mod active_room;
+mod additions;
 mod all_of;
 mod backfill;
 mod bundle;
@@ -12,6 +13,8 @@ mod child;
 mod connection;
 mod dates;
 mod decision;
+mod declarations;
+mod demand;
 mod draft;
 mod event_params;
 mod expression;
@@ -19,6 +22,7 @@ mod forecast;
 mod free_capacity;
 mod heads;
 mod interval;
+mod keep;
 mod pacing;
 mod parse_cache;
 mod placement;
@@ -38,11 +42,12 @@ mod trigger;
 mod variable;
 mod wait;
 
+pub use additions::INHERITED_VARIABLES;
 pub use all_of::CompletedDate;
 pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps};
 pub use bundle::unused_bundles;
 pub use carry_over::carry_over;
-pub use changes::{Changes, NewValues};
+pub use changes::{Changes, Difference, NewValues};
 pub use connection::{
     CONNECTION, ConnectionPlace, Service, connection_for, connection_names, connection_places,
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
@@ -54,11 +59,15 @@ pub use dates::{
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
+#[doc(hidden)]
+pub use declarations::Declarations;
+pub use demand::{DEMAND_MAX, Demand, WorkerOffer, demand};
 pub use draft::Draft;
 pub use event_params::{authored_params, claim_date, event_params, newer_event_params};
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use forecast::Forecast;
 pub use interval::scheduled_interval_start;
+pub use keep::{Resumption, keep_results, passes_run_id, resumed_results, unselected_work};
 pub use parse_cache::ParseCache;
 pub use placement::ASSIGNMENTS_MAX;
 pub use pruning::{Dependents, Headroom, HistoryEntry, Surplus};

@@ -1,7 +1,7 @@
 //! Placement: assigns orphaned jobs and then ready tasks to workers.
 //!
-//! Within a namespace, tasks go by priority and then by waiting time, each to the suitable worker
-//! with the most free slots. If other namespaces want that slot too, a [`Contest`] decides.
+//! Within a namespace, tasks go by priority and then by waiting time, each to the
+//! [best worker](FreeCapacity::best_worker). If other namespaces want that slot too, a [`Contest`] decides.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +16,7 @@ use crate::apply::command::{AssignTask, Command, TakeOverJob};
 use crate::format::Since;
 use crate::state::State;
 use crate::state::contest::{Contender, Contest};
-use crate::types::id::{FencingToken, TaskId, WorkerId};
+use crate::types::id::{Epoch, FencingToken, TaskId, WorkerId};
 use crate::types::job::SlotKind;
 use crate::types::task::Rendered;
 use crate::types::workflow::Action;
@@ -32,6 +32,14 @@ pub(super) fn assignments<'s>(
     cluster: Cluster<'s>,
     forecast: Option<&'s Forecast<'s>>,
 ) -> Vec<Command> {
+    assignments_up_to(ASSIGNMENTS_MAX, cluster, forecast)
+}
+
+pub(super) fn assignments_up_to<'s>(
+    limit: usize,
+    cluster: Cluster<'s>,
+    forecast: Option<&'s Forecast<'s>>,
+) -> Vec<Command> {
     let free = FreeCapacity::new(cluster, forecast);
     if free.is_exhausted() && cluster.state.orphans.is_empty() {
         return Vec::new();
@@ -40,7 +48,8 @@ pub(super) fn assignments<'s>(
     for stage in [Stage::Orphans, Stage::Urgent, Stage::All] {
         pass.contests.clear();
         for at in 0..pass.queues.len() {
-            while pass.has_room()
+            while pass.commands.len() < limit
+                && !pass.free.is_exhausted()
                 && let Some(choice) = pass.choose(at, stage, None)
             {
                 pass.settle(choice);
@@ -84,7 +93,7 @@ struct Pass<'s> {
     queues: Vec<Queue<'s>>,
     contests: BTreeMap<(WorkerId, SlotKind), Contest>,
     is_preempting: bool,
-    /// The number of tasks that were passed over because a worker is too old.
+    /// The number of tasks that were passed over while the rest of their line might fit.
     skipped: usize,
     after: Option<(TaskId, FencingToken)>,
     commands: Vec<Command>,
@@ -142,10 +151,6 @@ impl<'s> Pass<'s> {
         }
     }
 
-    fn has_room(&self) -> bool {
-        self.commands.len() < ASSIGNMENTS_MAX && !self.free.is_exhausted()
-    }
-
     /// Returns the first task of a namespace that can start, and drops the tasks before it.
     fn choose(
         &mut self,
@@ -183,8 +188,8 @@ impl<'s> Pass<'s> {
                 queue.keeps_slot |= pool_has_room;
             }
             // Capacity only shrinks during a pass, so the rest of the line does not fit either,
-            // unless an older worker can run it.
-            if self.skipped < LINES_MAX && free.has_older_worker(&task) {
+            // unless a worker turns down only this task.
+            if self.skipped < LINES_MAX && free.suits_others_in_line(&task) {
                 self.skipped += 1;
                 queue.ready.advance();
             } else {
@@ -246,7 +251,8 @@ impl<'s> Pass<'s> {
         let Choice { at, task: Candidate { task, key, demand, share, .. }, worker } = *choice;
         let (queue, contender) = (&mut self.queues[at], &mut self.contenders[at]);
         let state = self.cluster.state;
-        let epoch = state.workers()[&worker].epoch();
+        // An imagined worker has no registration.
+        let epoch = state.workers().get(&worker).map_or(Epoch(0), |it| it.epoch);
         if key.is_none() {
             queue.orphans.pop_front();
             self.free.reserved.pass_on(task, None);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_expression::words::{Word, blocks, words};
-use quorate_expression::{is_template, references, references_of_condition};
+use quorate_expression::{inputs, is_template};
 use serde_json::Value;
 
 use crate::types::workflow::{Action, Definition, TaskDefinition};
@@ -35,7 +35,7 @@ impl Reads {
         let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
         for condition in arms.map(|arm| &arm.when).chain(&task.when) {
             let words = words(condition);
-            reads.add(&words, references_of_condition(condition).unwrap_or_default());
+            reads.add(&words, inputs(condition, true));
             if words.iter().any(|word| matches!(word, Word::Name("success" | "failure"))) {
                 tasks.extend(&task.needs);
             }
@@ -64,7 +64,7 @@ impl Reads {
     /// Like [`of_template`](Self::of_template), for a condition.
     pub(super) fn of_condition(text: &str) -> Self {
         let mut reads = Self::default();
-        reads.add(&words(text), references_of_condition(text).unwrap_or_default());
+        reads.add(&words(text), inputs(text, true));
         reads
     }
 
@@ -107,6 +107,10 @@ impl Reads {
         self
     }
 
+    pub(super) fn has_any(&self, root: &str) -> bool {
+        self.under(root).next().is_some()
+    }
+
     fn under<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a [String]> {
         let from = self.0.range(vec![root.to_owned()]..);
         from.take_while(move |path| path[0] == root).map(|path| &path[1..])
@@ -131,7 +135,7 @@ impl Reads {
 
     pub(super) fn add_template(&mut self, text: &str) {
         let words: Vec<_> = blocks(text).into_iter().flat_map(|(_, inner)| words(inner)).collect();
-        self.add(&words, references(text).unwrap_or_default());
+        self.add(&words, inputs(text, false));
     }
 
     fn add(&mut self, words: &[Word<'_>], paths: BTreeSet<String>) {

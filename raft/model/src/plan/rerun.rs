@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::additions::{Added, added_since};
 use super::expression::last_attempt;
 use crate::apply::command::{ChildWork, StartChild, StartRun, WorkflowSource};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::{State, trigger_rule};
 use crate::types::child::{COLLECTED_BYTES_MAX, Child};
 use crate::types::id::{Json, RunId, TaskId};
@@ -132,7 +133,7 @@ const REUSED_BYTES_MAX: usize = 2 * COLLECTED_BYTES_MAX;
 
 /// The tasks that a child run can reuse from an earlier one, after that run or only its parent task
 /// failed. Reuses nothing if the outputs are too large.
-fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
+pub(super) fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
     let all = || {
         let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
         ReusedTasks {
@@ -140,7 +141,10 @@ fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
             first: None,
         }
     };
-    let found = reused_tasks(earlier, RerunScope::Failed, &[]).unwrap_or_else(all);
+    if_small(reused_tasks(earlier, RerunScope::Failed, &[]).unwrap_or_else(all))
+}
+
+pub(super) fn if_small(found: ReusedTasks) -> ReusedTasks {
     let outputs = found.ended.iter().filter_map(|done| done.outputs.as_ref());
     let bytes: usize = outputs.map(|outputs| outputs.as_str().len()).sum();
     if bytes <= REUSED_BYTES_MAX { found } else { ReusedTasks::default() }
@@ -215,17 +219,22 @@ fn retried_child(state: &State, id: TaskId) -> Option<&Child> {
         let ended = run.tasks.get(need as usize).and_then(|it| it.ended);
         ended.is_some_and(|ended| ended.index > child.begun.index)
     };
-    let namespace = &state.definition(run.definition).namespace;
+    let definition = state.definition(run.definition);
     let is_current = |received: &Received| {
         !received.is_partial
             && received.digests.iter().all(|(kind, name, then)| {
                 let all = state.settings(*kind);
-                digest(namespace.setting(&all, name.as_str()).map(|it| it.1)) == *then
+                let environment = name.as_str();
+                let setting = definition.namespace.setting(&all, environment).map(|it| it.1);
+                digest(setting) == *then
+                    || setting.and_then(|it| added_since(it, *then)).is_some_and(|names| {
+                        !Added { environment, names: &names }.overrides(state, definition, spec)
+                    })
             })
     };
     // Earlier formats do not record what a child run has received.
     let can_resume = is_retried
-        && state.cluster_version() >= FormatVersion::V4
+        && state.has(Feature::ReceivedSettings)
         && !spec.needs.iter().any(has_new_result)
         && child.received.as_deref().is_none_or(is_current);
     can_resume.then_some(child)
@@ -441,6 +450,7 @@ pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> Reus
         item_ends: task.item_ends.clone(),
         items_with_outputs: task.items_with_outputs,
         received: Since(Received::of_all(task.all_received())),
+        keeps_results: Since(false),
     }
 }
 
@@ -458,7 +468,7 @@ fn needs(definition: &Definition, at: u32) -> &[u32] {
 }
 
 /// Marks some tasks and every task reachable from them.
-fn reachable<'a>(
+pub(super) fn reachable<'a>(
     definition: &Definition,
     mut open: Vec<u32>,
     next: impl Fn(u32) -> &'a [u32],

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::state::job::JobBlocker;
 use crate::types::id::{Name, TaskId, WorkerId};
@@ -114,6 +114,8 @@ pub enum BlockedReason {
         /// The limit.
         limit: u32,
     },
+    /// Every suitable worker is ephemeral, and the task must not be lost.
+    OnlyEphemeral,
 }
 
 impl BlockedReason {
@@ -144,6 +146,7 @@ impl BlockedReason {
             | Self::NoKind { .. }
             | Self::NotServed { .. }
             | Self::Outdated { .. }
+            | Self::OnlyEphemeral
             | Self::Barred => true,
             Self::SlotQuota { slots, .. } => *slots == 0,
             Self::InGrace { .. }
@@ -179,6 +182,9 @@ impl State {
         let is_preemptible = self.runs().get(&task.run).is_some_and(|run| run.is_preemptible());
         let share = self.share_of(task.run);
         let reason = self.blocked_reason_for(demand, &share.namespace, is_preemptible);
+        if !reason.needs_operator() && self.lacks_permanent_worker(task) {
+            return Some(BlockedReason::OnlyEphemeral);
+        }
         if let Some(limit) = self.reached_limit(task).filter(|_| !reason.needs_operator()) {
             return Some(limit);
         }
@@ -196,7 +202,7 @@ impl State {
     /// Whether a task has room to start, but a task without room may be reserving it.
     fn yields(&self, task: TaskId, demand: &Requirements) -> bool {
         // Dispatch timeouts store the reason, so it cannot change in a released format.
-        if self.cluster_version() < FormatVersion::V3 || !self.has_free_worker(task, demand) {
+        if !self.has(Feature::YieldReason) || !self.has_free_worker(task, demand) {
             return false;
         }
         let (share, own) = (self.share_of(task.run), self.queue_key(task).map(|(key, _)| key));
@@ -216,6 +222,7 @@ impl State {
                 && worker.matches(demand)
                 && demand.resources.fit_in(worker.resources_free())
                 && self.serves(worker, task.run)
+                && self.tolerates(task, worker)
         })
     }
 
@@ -349,6 +356,10 @@ impl fmt::Display for BlockedReason {
             Self::ActiveLimit { key, running, limit } => {
                 write!(f, "a place under `{key}` ({running} of {limit} running)")
             }
+            Self::OnlyEphemeral => f.write_str(
+                "a permanent worker, because of its `on_lost` or `on_master_loss`; to allow an \
+                 ephemeral one, select it with `group` or `runs_on`",
+            ),
             Self::Reserved => f.write_str("capacity that is reserved for a larger or earlier task"),
             Self::Spared => {
                 f.write_str("free capacity; the remainder is reserved for higher-priority runs")

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{DurationMs, LogIndex, UnixMs};
 use crate::types::run::{Run, Trigger};
@@ -68,7 +68,7 @@ impl State {
     /// Moves to the next log entry. Log time never goes back, even if the leader's clock does.
     pub(crate) fn advance(&mut self, index: LogIndex, proposed_at: UnixMs) {
         let by = proposed_at.since(self.now);
-        if by >= RESET_MIN && self.now.0 > 0 && self.cluster_version() >= FormatVersion::V4 {
+        if by >= RESET_MIN && self.now.0 > 0 && self.has(Feature::ClockJumps) {
             let until = proposed_at.after(RETENTION_WAIT);
             self.record(Jump { index, from: self.now, by, until });
         }

@@ -16,6 +16,7 @@ pub(crate) mod contest;
 mod date;
 pub(crate) mod deadlock;
 mod delta;
+mod ephemeral;
 pub(crate) mod fence;
 mod gate;
 mod grace;
@@ -69,6 +70,7 @@ use crate::types::namespace_record::NamespaceRecord;
 use crate::types::pool::Pool;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Answer;
+use crate::types::rollback::Rollback;
 use crate::types::run::Run;
 use crate::types::schedule::{RemovedSchedule, ScheduleId};
 use crate::types::setting::{SettingKind, Settings};
@@ -195,6 +197,8 @@ pub struct State {
     pub(crate) writers: Since<4, writers::Writers>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) gates: Since<4, gate::GateIndex>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) rollback: Since<5, Option<Rollback>>,
 }
 
 /// A definition, shared by the versions and runs that use it.
@@ -272,6 +276,12 @@ impl State {
     #[must_use]
     pub fn lost_nodes(&self) -> &BTreeSet<u64> {
         &self.lost_nodes
+    }
+
+    /// Returns the evidence that the log was rolled back, if there is any.
+    #[must_use]
+    pub fn rollback(&self) -> Option<&Rollback> {
+        self.rollback.as_ref()
     }
 
     /// Returns the workflows by name.

@@ -1,6 +1,6 @@
 //! Queries that decide whether a run or an attempt can be preempted.
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::state::concurrency::limit_of;
 use crate::types::id::{RunId, TaskId};
@@ -32,7 +32,7 @@ pub(crate) fn yields_place(state: &State, id: RunId) -> bool {
 /// Whether a run or a descendant has a limit of 1 and work that it would not repeat. Another run
 /// between its tasks could overwrite what they pass to each other.
 pub(crate) fn keeps_place(state: &State, id: RunId) -> bool {
-    state.cluster_version() >= FormatVersion::V4
+    state.has(Feature::KeptPlaces)
         && (limit_of(state, id) == 1 && has_lasting_work(state, id)
             || state.children_of(id).into_iter().any(|child| keeps_place(state, child)))
 }

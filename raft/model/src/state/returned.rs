@@ -53,6 +53,7 @@ impl State {
             it.is_live()
                 && it.is_eligible()
                 && self.serves(it, task.run)
+                && self.tolerates(task, it)
                 && it.matches(&spec.demand)
                 && spec.demand.resources.fit_in(it.resources)
         })

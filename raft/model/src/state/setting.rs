@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::format::{FormatVersion, UPGRADE_HOLD};
+use crate::format::{Feature, FormatVersion, UPGRADE_HOLD};
 use crate::state::State;
 use crate::types::alert_outbox::Channel;
 use crate::types::id::Name;
@@ -31,6 +31,12 @@ impl State {
     #[must_use]
     pub fn cluster_version(&self) -> FormatVersion {
         *self.cluster_version
+    }
+
+    /// Whether the cluster version allows the feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.cluster_version.has(feature)
     }
 
     /// Whether an admin has told the leader not to raise the cluster version by itself.

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::state::concurrency::RunKey;
 use crate::state::ready_queue::{ReadyQueue, is_special};
@@ -19,7 +19,6 @@ use crate::types::namespace_record::NamespaceRecord;
 use crate::types::namespace_record::Quotas;
 use crate::types::run::Run;
 use crate::types::worker::Worker;
-use crate::types::worker_credential::WorkerCredential;
 use crate::types::workflow::Resources;
 
 /// The cost of one slot at weight 1. The usual weights divide it exactly.
@@ -221,7 +220,8 @@ impl Shares {
 /// The namespaces whose tasks a worker may get.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WorkerScope<'s> {
-    credential: Option<&'s WorkerCredential>,
+    /// The namespaces for which the worker's credential reserves it. May be empty.
+    reserved: Option<&'s BTreeSet<Namespace>>,
     is_revoked: bool,
     is_outdated: bool,
     namespaces: &'s BTreeMap<Namespace, NamespaceRecord>,
@@ -234,9 +234,8 @@ impl WorkerScope<'_> {
 
     pub(crate) fn credential_allows(self, namespace: &Namespace) -> bool {
         let is_confined = || self.namespaces.get(namespace).is_some_and(|it| *it.is_confined);
-        let reserved = self.credential.filter(|found| !found.namespaces.is_empty());
-        !self.is_revoked
-            && reserved.map_or_else(|| !is_confined(), |found| found.serves(namespace.as_str()))
+        let reserved = self.reserved.filter(|all| !all.is_empty());
+        !self.is_revoked && reserved.map_or_else(|| !is_confined(), |all| all.contains(namespace))
     }
 }
 
@@ -282,13 +281,20 @@ impl State {
 
     pub(crate) fn scope_of(&self, worker: &Worker) -> WorkerScope<'_> {
         let name = worker.credential.as_ref();
-        let name = name.filter(|_| self.cluster_version() >= FormatVersion::V3);
+        let name = name.filter(|_| self.has(Feature::Namespaces));
         let credential = name.and_then(|name| self.worker_credentials.get(name));
         // A newer credential only reuses the name of a revoked one.
         let credential = credential.filter(|it| it.created.index <= worker.registered.index);
         let is_revoked = name.is_some() && credential.is_none();
         let (is_outdated, namespaces) = (*worker.is_outdated, &self.namespaces.0);
-        WorkerScope { credential, is_revoked, is_outdated, namespaces }
+        let reserved = credential.map(|it| &*it.namespaces);
+        WorkerScope { reserved, is_revoked, is_outdated, namespaces }
+    }
+
+    /// Returns the scope of a new worker whose credential names these namespaces.
+    pub(crate) fn scope_for<'s>(&'s self, reserved: &'s BTreeSet<Namespace>) -> WorkerScope<'s> {
+        let (reserved, namespaces) = (Some(reserved), &self.namespaces.0);
+        WorkerScope { reserved, is_revoked: false, is_outdated: false, namespaces }
     }
 
     /// Whether a worker may get the tasks of a run, as far as the run's namespace is concerned.

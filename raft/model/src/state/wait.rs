@@ -1,6 +1,6 @@
 //! Evaluates wait conditions against the state.
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{RunId, TaskId, UnixMs};
 use crate::types::reason::Reason;
@@ -63,8 +63,7 @@ impl State {
         wait: &Wait,
         awaited: &WaitState,
     ) -> Option<Reason> {
-        let run =
-            self.runs.get(&task.run).filter(|_| self.cluster_version() >= FormatVersion::V4)?;
+        let run = self.runs.get(&task.run).filter(|_| self.has(Feature::EmptyWaitReason))?;
         let is_empty = |window: &DependencyWindow| *window.lookup == Lookup::Empty;
         wait.terms().zip(&awaited.terms).find_map(|pair| match pair {
             (Term::Until(_), Progress::Time(at)) if *at < run.logical_time => {

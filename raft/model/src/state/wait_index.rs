@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::state::concurrency::GroupKey;
 use crate::types::id::{LogIndex, Name, TaskId};
@@ -26,7 +26,7 @@ impl WaitIndex {
     /// Builds the index from scratch.
     pub(crate) fn of(state: &State) -> Self {
         let mut index = Self::default();
-        if state.cluster_version() < FormatVersion::V3 {
+        if !state.has(Feature::WaitIndex) {
             return index;
         }
         for &task in state.waiters.values().flatten() {
@@ -67,7 +67,7 @@ impl State {
                 self.index_queues_of(&wanted.workflow);
             }
         }
-        if self.cluster_version() >= FormatVersion::V3 {
+        if self.has(Feature::WaitIndex) {
             for key in awaited_tasks(wait) {
                 self.wait_index.0.by_task.entry(key).or_default().insert(task);
             }
@@ -91,13 +91,13 @@ impl State {
             self.wait_index.0.due.remove(&key);
         }
         self.task_mut(task).awaited = awaited.map(Box::new);
-        let key = self.due_key(task).filter(|_| self.cluster_version() >= FormatVersion::V3);
+        let key = self.due_key(task).filter(|_| self.has(Feature::WaitIndex));
         self.wait_index.0.due.extend(key);
     }
 
     /// Must be called whenever the runs of a group change.
     pub(crate) fn index_queue(&mut self, group: &GroupKey) {
-        if self.cluster_version() >= FormatVersion::V3 && self.is_awaited_queue(group) {
+        if self.has(Feature::WaitIndex) && self.is_awaited_queue(group) {
             self.wait_index.0.queues.insert(group.clone());
         } else {
             self.wait_index.0.queues.remove(group);

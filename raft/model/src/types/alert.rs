@@ -67,7 +67,7 @@ pub enum AlertKind {
     NodeLost,
     /// A lost voter is reachable again.
     NodeBack,
-    /// Voters have different states after applying the same log entry.
+    /// Voters have different states after applying the same log entry, or the log was rolled back.
     StatesDiffer,
     /// Logs or artifacts are lost or have too few copies. Subscribing to `disk` includes this.
     Copies,

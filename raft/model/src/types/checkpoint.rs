@@ -10,6 +10,11 @@ use crate::types::task::OUTPUT_BYTES_MAX;
 /// Maximum size of a checkpoint's state in bytes. It leaves room for the task's outputs.
 pub const CHECKPOINT_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
+/// The state that a restore gives to every checkpoint, because later ones may be lost. A worker
+/// before 0.5.0 reads it as a commit without evidence, whose outcome is unknown too.
+pub const RESTORED_CHECKPOINT: &str =
+    r#"{"commit":{"receipt":null,"outputs":{},"is_restored":true}}"#;
+
 /// The step that an attempt is about to take.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, FormatVersion, Since};
 use crate::types::checkpoint::{Checkpoint, Doubt};
 use crate::types::id::{Attempt, DurationMs, Name, RunId, TaskId, UnixMs, WorkerId};
 use crate::types::reason::ReasonCode;
@@ -258,7 +258,7 @@ impl Job {
         let is_routine = is_local && end == JobEnd::Confirmed && self.take_overs == 0;
         (self.may_exist() && !(is_routine && note.is_empty())).then(|| {
             let is_unsettled = self.doubt.is_some() || is_local && end == JobEnd::Abandoned;
-            let is_in_doubt = Since(is_unsettled && version >= FormatVersion::V4);
+            let is_in_doubt = Since(is_unsettled && version.has(Feature::OnceOnlyWork));
             let note_code = ReasonCode::default();
             Box::new(JobRecord { name, id, link, end, note, note_code, is_in_doubt })
         })

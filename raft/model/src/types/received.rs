@@ -27,13 +27,16 @@ pub struct Received {
 
 /// Returns the digest of a variable or an environment, or 0 if it does not exist.
 pub(crate) fn digest(setting: Option<&Setting>) -> u64 {
-    let text = setting.map(|Setting { value, .. }| {
+    setting.map_or(0, |Setting { value, .. }| {
         if let SettingValue::Variable(value) = value {
-            return value.as_str().to_owned();
+            return xxh3_64(value.as_str().as_bytes());
         }
-        serde_json::to_string(&(value.env(), value.setup())).unwrap_or_default()
-    });
-    text.map_or(0, |text| xxh3_64(text.as_bytes()))
+        environment_digest(&value.env(), value.setup())
+    })
+}
+
+pub(crate) fn environment_digest(variables: &impl Serialize, setup: Option<&str>) -> u64 {
+    xxh3_64(&serde_json::to_vec(&(variables, setup)).unwrap_or_default())
 }
 
 impl Received {

@@ -45,6 +45,9 @@ pub struct ReusedTask {
     /// The stored settings that the task received.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub received: Since<4, Option<Box<Received>>>,
+    /// Whether a task that resumes keeps the successes of its child run, whatever has changed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub keeps_results: Since<5, bool>,
 }
 
 /// The run that executed a reused task, with the details that expressions can read.
@@ -103,6 +106,7 @@ impl ReusedTask {
             item_ends: Since::default(),
             items_with_outputs: Since(0),
             received: Since(None),
+            keeps_results: Since(false),
         }
     }
 
@@ -128,9 +132,10 @@ impl ReusedTask {
         #[rustfmt::skip]
         let Self {
             task: _, end, branch, outputs, origin, item_ends, items_with_outputs, received,
+            keeps_results,
         } = self;
         if end == TaskEnd::Cancelled {
-            return Task { origin, received, ..Task::waiting() };
+            return Task { origin, received, keeps_results, ..Task::waiting() };
         }
         let (status, ended) = (TaskStatus::Ended(end), Some(now));
         Task {

@@ -10,6 +10,7 @@ use crate::format::Since;
 use crate::types::alert_outbox::{CHANNELS_MAX, Channel};
 use crate::types::calendar::Calendar;
 use crate::types::connection::Connection;
+use crate::types::environment_history::EnvironmentHistory;
 use crate::types::id::{Json, Name};
 use crate::types::namespace::{Audience, Namespace};
 use crate::types::secret::Sealed;
@@ -195,6 +196,17 @@ pub struct Setting {
     /// The other namespaces whose workflows may use the setting.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub shared_with: Since<3, Audience>,
+    /// The edits of an environment.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) history: Since<5, Option<Box<EnvironmentHistory>>>,
+}
+
+/// The first version of a setting that no log entry has stored.
+impl From<SettingValue> for Setting {
+    fn from(value: SettingValue) -> Self {
+        let (changed, workflows, shared_with, history) = Default::default();
+        Self { value, version: 1, changed, workflows, shared_with, history }
+    }
 }
 
 impl Setting {

@@ -89,6 +89,9 @@ pub struct Task {
     /// The stored settings that the task's templates have read.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub received: Since<4, Option<Box<Received>>>,
+    /// Whether a task that resumes keeps the successes of its child run, whatever has changed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub keeps_results: Since<5, bool>,
 }
 
 impl Task {
@@ -120,6 +123,7 @@ impl Task {
             note_code: ReasonCode::default(),
             past_met: Since(None),
             received: Since(None),
+            keeps_results: Since(false),
         }
     }
 

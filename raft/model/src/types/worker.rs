@@ -18,6 +18,35 @@ pub const SLOTS_MAX: u32 = 10_000;
 /// which workers are missing.
 const FORGET_AFTER: DurationMs = DurationMs(24 * 3_600_000);
 
+/// The same for an ephemeral worker, of which a day may see thousands.
+const FORGET_EPHEMERAL_AFTER: DurationMs = DurationMs(3_600_000);
+
+/// The label that every ephemeral worker has.
+const EPHEMERAL_LABEL: (&str, &str) = ("ephemeral", "yes");
+
+/// The settings with which a worker process was started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerProfile {
+    /// Display name.
+    pub name: Name,
+    /// The labels, without the one that `is_ephemeral` implies.
+    pub labels: BTreeMap<Name, String>,
+    /// Maximum number of concurrent tasks; 1 to [`SLOTS_MAX`].
+    pub slots: u32,
+    /// Total CPU and memory available to tasks that request resources.
+    pub resources: Resources,
+    /// How the worker contains the processes of a task.
+    pub containment: Containment,
+    /// Whether neither the process nor its disk will return.
+    pub is_ephemeral: bool,
+}
+
+/// Adds the label of ephemeral workers.
+pub(crate) fn add_ephemeral_label(labels: &mut BTreeMap<Name, String>) {
+    let (key, value) = EPHEMERAL_LABEL;
+    labels.extend(key.parse().map(|key| (key, value.to_owned())));
+}
+
 /// A node that executes tasks.
 ///
 /// Reachability is not part of the state. The leader times leases on its own clock, and writes a
@@ -72,6 +101,9 @@ pub struct Worker {
     /// Recorded only in a cluster that has another namespace.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_outdated: Since<3, bool>,
+    /// Whether neither the worker's process nor its disk will return.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_ephemeral: Since<5, bool>,
 }
 
 /// A user's request to assign no more tasks to a worker.
@@ -190,6 +222,19 @@ impl Worker {
         self.is_live() && !self.running.is_empty()
     }
 
+    /// Whether the worker is ephemeral and gone, and no task waits for it. Lists leave it out.
+    #[must_use]
+    pub fn has_departed(&self) -> bool {
+        *self.is_ephemeral && !self.is_live() && self.running.is_empty()
+    }
+
+    /// Returns the labels that the worker chose, which its credential must allow.
+    pub fn own_labels(&self) -> impl Iterator<Item = (&Name, &String)> {
+        self.labels
+            .iter()
+            .filter(|(key, _)| !*self.is_ephemeral || key.as_str() != EPHEMERAL_LABEL.0)
+    }
+
     /// Whether the worker is not drained, shutting down or quarantined. Ignores the lease.
     #[must_use]
     pub fn is_eligible(&self) -> bool {
@@ -241,7 +286,11 @@ impl Worker {
     pub(crate) fn removed_at(&self) -> Option<UnixMs> {
         match self.status {
             WorkerStatus::Gone { mark: stamp, .. } if self.running.is_empty() => {
-                Some(stamp.at.after(FORGET_AFTER))
+                Some(stamp.at.after(if *self.is_ephemeral {
+                    FORGET_EPHEMERAL_AFTER
+                } else {
+                    FORGET_AFTER
+                }))
             }
             WorkerStatus::Gone { .. } | WorkerStatus::Live => None,
         }

@@ -55,7 +55,7 @@ impl Follower {
         let mut session = PeerSession {
             inner: Arc::clone(&self.node.inner),
             frames: Frames { queue, format: FormatVersion::LATEST },
-            is_greeted: true,
+            greeted: Some(2),
             appends: None,
             incoming: None,
         };

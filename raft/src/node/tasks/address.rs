@@ -1,8 +1,10 @@
-//! Announces this node's address when it has changed since the last start.
+//! Announces this node's address when it has changed since the last start, and keeps the addresses
+//! behind the members' names.
 //!
 //! Peers cannot reach a node that has moved. The node can still reach them, unless they have moved
 //! too, so it must announce the change itself.
 
+use std::path::{Path, PathBuf};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -11,12 +13,36 @@ use tokio::time::Instant;
 use crate::error::ProposeError;
 use crate::node::Inner;
 use crate::node::forward::{ForwardRequest, Forwarder};
+use crate::platform::disk::Directory;
+use crate::platform::{self, ADDRESSES_FILE};
+use crate::store::identity::replace_file;
+use crate::transport::connection::connect;
 use crate::types::MemberNode;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Timeout for the membership change, and for each peer's response.
 const DEADLINE: Duration = Duration::from_secs(2);
+
+/// Recalls the addresses that the last process saved in `dir`. The returned task keeps them current.
+pub(crate) fn keep_addresses(node: Weak<Inner>, dir: &Path) -> impl Future<Output = ()> + use<> {
+    // A missing or damaged file only means that the first lookups must succeed.
+    let saved = std::fs::read_to_string(dir.join(ADDRESSES_FILE)).unwrap_or_default();
+    platform::recall_addresses(&saved);
+    let members = move || {
+        let members = node.upgrade()?.status().members;
+        Some(members.into_iter().map(|member| member.address).collect())
+    };
+    let dir = dir.to_owned();
+    platform::keep_addresses(saved, members, move |text| save_addresses(dir.clone(), text))
+}
+
+async fn save_addresses(dir: PathBuf, text: String) {
+    let write = move || replace_file(&Directory::open(&dir)?, ADDRESSES_FILE, &text);
+    if let Ok(Err(error)) = platform::blocking(write).await {
+        tracing::warn!(%error, "could not save the members' addresses; a restart will need DNS");
+    }
+}
 
 /// Retries until the membership lists this node at `address`.
 pub(crate) async fn announce_address(node: Weak<Inner>, address: String) {
@@ -51,10 +77,13 @@ impl Inner {
         }
         let request = ForwardRequest::Move { node: self.id, address: address.to_owned() };
         let mut result = Err(ProposeError::NoLeader { leader: None });
-        for peer in self.peer_addresses() {
-            let until = Instant::now() + self.delays.for_disks(DEADLINE);
-            result =
-                Forwarder::default().call(&self.endpoint, &peer, &request, until).await.map(drop);
+        for peer in self.status().members.into_iter().filter(|member| member.id != self.id) {
+            // A copy of a data folder stops at the greeting, before it can take the member's address.
+            if connect(&self.network, peer.id, &peer.address).await.is_err() {
+                continue;
+            }
+            let (to, until) = (&peer.address, Instant::now() + self.delays.for_disks(DEADLINE));
+            result = Forwarder::default().call(&self.endpoint, to, &request, until).await.map(drop);
             if result.is_ok() {
                 break;
             }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use quorate_model::{FormatVersion, LogIndex, State};
+use quorate_model::{Feature, LogIndex, State};
 use tokio::time::Instant;
 
 use crate::error::{HistoryError, ProposeError};
@@ -62,7 +62,7 @@ impl Node {
     /// Fails while a repair may still find the records.
     pub async fn accept_history_loss(&self) -> Result<(), HistoryError> {
         let inner = Arc::clone(&self.inner);
-        let keeps_dates = self.with_state(State::cluster_version) >= FormatVersion::V3;
+        let keeps_dates = self.with_state(State::cluster_version).has(Feature::CompleteDates);
         let accept = move |replica: &Replica| match replica.history.condition() {
             HistoryCondition::Complete => Ok(()),
             HistoryCondition::Repairing => Err(repairing()),

@@ -6,6 +6,7 @@
 pub(super) mod address;
 pub(super) mod disk_full;
 pub(crate) mod divergence;
+pub(super) mod handover;
 pub(super) mod history_repair;
 pub(super) mod maintenance;
 mod pace;

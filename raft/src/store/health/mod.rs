@@ -1,6 +1,6 @@
 //! Storage health, shared by all components of a node that write to disk.
 //!
-//! There are exactly two fault conditions:
+//! There are two fault conditions:
 //!
 //! - *Failed*: a write, fsync or checksum failed, and the contents of the disk are unknown. The
 //!   node stops, and acknowledges nothing after the first failure.
@@ -9,6 +9,9 @@
 //!   `node::tasks::disk_full`.
 //!
 //! An fsync that reports a full disk counts as failed, because it cannot be retried safely.
+//!
+//! A disk can also *stall*: an operation neither completes nor fails. Nothing is lost, but the node
+//! acknowledges nothing until the disk returns, so it must not count as healthy.
 
 mod ballast;
 mod syncs;
@@ -22,6 +25,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use ballast::Ballast;
 use syncs::Syncs;
@@ -37,6 +41,10 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The free bytes required to apply an entry or to start. Covers one entry's history writes, or the
 /// first writes at startup.
 const FREE_BYTES_MIN: u64 = 12 << 20;
+
+/// How long one write of the log may take before the disk counts as stalled. The slowest supported
+/// fsync takes 1 s.
+const STALL_AFTER: Duration = Duration::from_secs(5);
 
 /// A point-in-time view of a node's storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +103,8 @@ struct Shared {
     ballast: Ballast,
     syncs: Syncs,
     log: Mutex<LogBounds>,
+    /// The start of the log writer's current step. `None` while the writer is idle.
+    busy_since: Mutex<Option<Instant>>,
 }
 
 /// The bounds of the durable part of the log.
@@ -118,6 +128,7 @@ impl Storage {
             ballast: Ballast::in_dir(dir),
             syncs: Syncs::default(),
             log: Mutex::default(),
+            busy_since: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -229,6 +240,9 @@ impl Storage {
         if !self.shared.ballast.release() {
             thread::sleep(POLL_INTERVAL);
         }
+        // A disk that refuses a write is not stalled.
+        let mut since = self.shared.busy_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = since.map(|_| Instant::now());
         Ok(())
     }
 
@@ -273,9 +287,22 @@ impl Storage {
         self.shared.is_closing.store(true, Ordering::Release);
     }
 
+    /// Records that the log writer begins a step, or has become idle.
+    pub(crate) fn set_busy(&self, is_busy: bool) {
+        *self.shared.busy_since.lock().unwrap_or_else(PoisonError::into_inner) =
+            is_busy.then(Instant::now);
+    }
+
+    /// How long the log writer has waited for its disk, if that is too long. A wait for space does
+    /// not count, because it has its own state.
+    pub(crate) fn stalled_for(&self) -> Option<Duration> {
+        let since = (*self.shared.busy_since.lock().unwrap_or_else(PoisonError::into_inner))?;
+        Some(since.elapsed()).filter(|waited| *waited >= STALL_AFTER)
+    }
+
     /// Records the start of a log fsync, and returns its time.
-    pub(crate) fn syncing(&self) -> tokio::time::Instant {
-        let now = tokio::time::Instant::now();
+    pub(crate) fn syncing(&self) -> Instant {
+        let now = Instant::now();
         self.shared.syncs.begin(now);
         now
     }

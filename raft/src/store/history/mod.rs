@@ -44,8 +44,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::{
-    Amendment, ArchivedRun, AuditRecord, FormatVersion, LateReport, LogIndex, LogStamp, Name, Run,
-    RunEnd, RunId, RunOutline, RunSummary, UnixMs,
+    Amendment, ArchivedRun, AuditRecord, Feature, FormatVersion, LateReport, LogIndex, LogStamp,
+    Name, Run, RunEnd, RunId, RunOutline, RunSummary, UnixMs,
 };
 
 use crate::error::HistoryError;
@@ -487,7 +487,7 @@ impl History {
     /// From format 2, moves the history to compressed segments in the background. Older releases
     /// must already be locked out of the data directory. Blocks.
     pub(crate) fn use_format(&self, format: FormatVersion) -> Result<(), HistoryError> {
-        if format >= FormatVersion::V2 { self.trees()?.store.upgrade() } else { Ok(()) }
+        if format.has(Feature::HistorySegments) { self.trees()?.store.upgrade() } else { Ok(()) }
     }
 
     /// Verifies the checksum of every segment. Blocks.

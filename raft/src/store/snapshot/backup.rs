@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model::{AuditRecord, BundleId, FormatVersion, State, UnixMs};
+use quorate_model::{AuditRecord, BundleId, Feature, FormatVersion, State, UnixMs};
 use serde::Serialize;
 
 use super::{
@@ -148,7 +148,7 @@ pub(crate) fn write(
         HistoryCondition::Lost(loss) => (HistoryCoverage::Remains, Some(loss.to_string())),
     };
     let (mut head, format) = (Head::new(meta, state, carried), state.cluster_version());
-    head.loss.0 = loss.filter(|_| format >= FormatVersion::V3);
+    head.loss.0 = loss.filter(|_| format.has(Feature::HistoryLoss));
     sink(head.file_header().into())?;
     let mut outgoing = Outgoing { sink, format, sections: 0 };
     outgoing.push(&Section::Head(head))?;
@@ -220,7 +220,7 @@ fn is_archived_in(state: &State, record: &Record) -> io::Result<bool> {
     }
     if let Some(expired) = record.expired().map_err(io::Error::other)? {
         let has_ended = expired.ended.is_some_and(|(_, mark)| mark.index <= state.applied());
-        return Ok(has_ended && state.cluster_version() >= FormatVersion::V3);
+        return Ok(has_ended && state.has(Feature::CompleteDates));
     }
     let Some((id, run)) = record.run().map_err(io::Error::other)? else { return Ok(true) };
     Ok(run.created.index <= state.applied() && !state.runs().contains_key(&id))

@@ -119,9 +119,13 @@ impl Writer {
     /// Processes the queue until all senders are dropped.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Operation>) {
         while let Some(first) = queue.recv().await {
+            self.storage.set_busy(true);
             self.commit(first, &mut queue).await;
             // Deleting a large file takes milliseconds, so check for queued writes after each one.
-            while self.delete_oldest() && queue.is_empty() {}
+            while self.delete_oldest() && queue.is_empty() {
+                self.storage.set_busy(true);
+            }
+            self.storage.set_busy(false);
         }
         self.close().await;
     }
@@ -172,6 +176,7 @@ impl Writer {
             }
             self.sync(&pending)?;
             self.storage.synced(started.elapsed());
+            self.storage.set_busy(true);
         }
         Ok(())
     }

@@ -98,7 +98,14 @@ async fn corrupt_snapshot_falls_back_to_previous_one() {
     purge_log(cluster.node(0)).await;
     let hash = cluster.node(0).with_state(quorate_model::State::hash);
     cluster.stop(0).await;
-    let mut snapshots = files(&cluster.path(0).join("snapshots"));
+    let folder = cluster.path(0).join("snapshots");
+    // A stop can interrupt a snapshot, and leave its empty temporary file.
+    let finished = || {
+        let mut all = files(&folder);
+        all.retain(|file| file.extension().is_some_and(|it| it == "snapshot"));
+        all
+    };
+    let mut snapshots = finished();
     snapshots.sort();
     assert!(snapshots.len() >= 2, "{snapshots:?}");
     damage(snapshots.last().unwrap());
@@ -108,7 +115,7 @@ async fn corrupt_snapshot_falls_back_to_previous_one() {
     assert_eq!(cluster.node(0).with_state(quorate_model::State::hash), hash);
 
     cluster.stop(0).await;
-    files(&cluster.path(0).join("snapshots")).iter().for_each(|file| damage(file));
+    finished().iter().for_each(|file| damage(file));
     let refused = cluster.refusal(0, Start::Resume).await;
     assert!(refused.contains("no snapshot in"), "{refused}");
 }

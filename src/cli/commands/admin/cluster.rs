@@ -49,7 +49,7 @@ pub enum ClusterVerb {
         #[arg(long)]
         force: bool,
     },
-    /// Show, hold or finalize a rolling upgrade
+    /// Check, show, hold or finalize a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeVerb),
 }
@@ -128,7 +128,7 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
             print_id(&mut out, &args.output, MEMBER, &joined.node, &joined)?;
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
-        ClusterVerb::Upgrade(verb) => upgrade::run(&mut out, global, &client, verb).await?,
+        ClusterVerb::Upgrade(verb) => return upgrade::run(&mut out, global, &client, verb).await,
         ClusterVerb::Gc(args) => super::gc::run(&mut out, global, &client, args).await?,
         ClusterVerb::AcceptLoss => accept_loss(global, &client).await?,
         ClusterVerb::ResetClock { force } => clock::reset(global, &client, force).await?,

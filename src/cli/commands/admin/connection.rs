@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_model::{Name, WorkflowPattern};
+use quorate_spec::Warning;
 use quorate_spec::connection::{Parts, service};
 use quorate_wire::page::Page;
 use quorate_wire::request::{ConnectionAccess, TestConnectionRequest};
@@ -177,9 +178,10 @@ fn set(global: &Global, args: SetArgs) -> anyhow::Result<Exit> {
         let url = given.url.trim().to_ascii_lowercase();
         if service(&url).is_none() {
             let scheme = Parts::of(&url).scheme;
-            eprint_warning(format_args!(
-                "no task kind takes a {scheme}: URL, so only scripts can use it"
-            ));
+            eprint_warning(
+                Warning::ScriptOnlyConnection,
+                format_args!("no task kind takes a {scheme}: URL, so only scripts can use it"),
+            );
         }
         print_id(&mut stdout(), &output, "connection", &name, &put)?;
         Ok(Exit::Done)

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_model::{Namespace, Role};
+use quorate_spec::Warning;
 use quorate_wire::request::GcRequest;
 use quorate_wire::time::Span;
 use quorate_wire::view::{GcView, WorkerState, WorkerView};
@@ -126,7 +127,10 @@ async fn await_workers(
             continue;
         }
         for worker in workers.iter().filter(|it| is_behind(it) || it.machine.is_none()) {
-            eprint_warning(format_args!("worker {} has not reported its result", worker.name));
+            eprint_warning(
+                Warning::UnreportedCleanup,
+                format_args!("worker {} has not reported its result", worker.name),
+            );
         }
         return Ok(workers);
     }

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use quorate_client::Client;
+use quorate_spec::Warning;
 use quorate_wire::cluster::MemberMeasurements;
 use quorate_wire::time::{Span, Time};
 use quorate_wire::view::{ClusterView, CopiesView, MemberView};
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 use super::clock::rounded;
 use super::worker_health::WorkerHealth;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -90,6 +91,15 @@ struct Health {
     /// Whether the member cannot use the object store.
     #[serde(skip)]
     is_store_failing: bool,
+    /// Whether the cluster was rolled back.
+    #[serde(skip)]
+    is_rolled_back: bool,
+    /// Whether the member's disk is stalled.
+    #[serde(skip)]
+    is_stalled: bool,
+    /// Whether the member cannot connect to its leader.
+    #[serde(skip)]
+    is_cut_off: bool,
     /// Whether the member can acknowledge entries.
     #[serde(skip)]
     is_available: bool,
@@ -125,7 +135,7 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
     out.flush()?;
     if output.is_human_readable() {
         eprint_line(summary(available, voters, tolerance));
-        found.iter().flat_map(slowness).for_each(eprint_line);
+        found.iter().flat_map(slowness).for_each(|line| eprint_warning(Warning::SlowNode, line));
         if let Some(until) = found.iter().filter_map(|member| member.retention_waits_until).max() {
             eprint_line(format_args!(
                 "the log's time has jumped, after an outage or with a wrong clock; retention does \
@@ -133,6 +143,7 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
             ));
         }
         workers.problems.iter().chain(&workers.notes).for_each(eprint_line);
+        workers.warnings.iter().for_each(|(name, line)| eprint_warning(*name, line));
         copies.iter().flat_map(CopiesView::problems).for_each(eprint_line);
         if found.len() > 1 && copies.as_ref().is_some_and(|count| !count.current) {
             eprint_line("the leader is still counting the copies of logs and artifacts");
@@ -150,7 +161,14 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
     let is_wrong = |node: &Health| has_wrong_clock(node.clock_offset_ms);
     let is_right = |node: &&Health| node.voter && node.clock_offset_ms.is_some() && !is_wrong(node);
-    let hint = if found.iter().any(|node| node.is_log_ahead) {
+    let hint = if found.iter().any(|node| node.is_rolled_back) {
+        "no task starts; put the latest data back, or stop the servers and run `quorate recover \
+         --force-new-cluster --paused` on one"
+    } else if found.iter().any(|node| node.is_stalled) {
+        "check the disk; the node continues by itself when its write completes"
+    } else if found.iter().any(|node| node.is_cut_off) {
+        "allow connections from that node to the advertised addresses of the others"
+    } else if found.iter().any(|node| node.is_log_ahead) {
         "if the clocks are right, run `quorate cluster reset-clock`; schedules wait until then"
     } else if found.iter().any(is_wrong) && found.iter().filter(is_right).count() <= voters / 2 {
         "no quorum of clocks agrees, so any of them may be the wrong one; check them all"
@@ -177,7 +195,7 @@ fn slowness(member: &Health) -> impl Iterator<Item = String> {
     limits.into_iter().filter_map(|(what, us, max)| {
         let (node, time) = (member.node, millis(us.filter(|us| *us > max)?));
         Some(format!(
-            "warning: the {what} of node {node} takes {time}; with the default --lease, a failover \
+            "the {what} of node {node} takes {time}; with the default --lease, a failover \
              may restart tasks"
         ))
     })
@@ -254,7 +272,7 @@ async fn check(
     let (answered_by, is_available, problem) = match &answer {
         Ok(view) => {
             let other = identity_problem(view, cluster, member.id);
-            let can_store = !matches!(view.storage.state.as_str(), "full" | "failed");
+            let can_store = !matches!(view.storage.state.as_str(), "full" | "stalled" | "failed");
             let is_available = other.is_none() && view.quorate && can_store;
             let problem = other.or_else(|| node_problem(view, cluster.committed_index));
             ((view.id == cluster.id).then_some(view.node), is_available, problem)
@@ -277,6 +295,9 @@ async fn check(
         retention_waits_until: view.and_then(|view| view.retention_waits_until),
         is_log_ahead: view.is_some_and(|view| view.log_ahead_ms.is_some()),
         is_store_failing: view.is_some_and(|view| view.object_store_problem.is_some()),
+        is_rolled_back: view.is_some_and(|view| view.rollback.is_some()),
+        is_stalled: view.is_some_and(|view| view.storage.state == "stalled"),
+        is_cut_off: view.is_some_and(|view| view.quorate && view.cut_off),
         is_available,
     })
 }
@@ -309,8 +330,17 @@ async fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
 fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
     let behind = committed.saturating_sub(view.applied_index);
     let offset_ms = measured(view, view.node).and_then(|own| own.clock_offset_ms);
-    if !view.quorate {
+    if view.storage.state == "stalled" {
+        Some(format!(
+            "disk is stalled: a write has waited for {}",
+            rounded(view.storage.sync_max_ms)
+        ))
+    } else if view.rollback.is_some() {
+        view.rollback.clone()
+    } else if !view.quorate {
         Some("no quorum: a majority of the voters must be reachable".to_owned())
+    } else if view.cut_off {
+        Some("cannot connect to the leader, and so serves no requests".to_owned())
     } else if view.storage.state != "ok" {
         Some(format!("disk is {}", view.storage.state))
     } else if view.agreement.different_at.is_some() {

@@ -10,6 +10,7 @@ use quorate_model::{
     Access, Member, Namespace, NamespaceGrant, NamespaceUsage, QuotaKind, Role, SettingKind,
     WorkflowPattern,
 };
+use quorate_spec::Warning;
 use quorate_wire::page::Page;
 use quorate_wire::request::{GrantRequest, ShareRequest, UpdateNamespaceRequest};
 use quorate_wire::view::{NamespaceView, ShareView, WorkerState, WorkerView};
@@ -246,10 +247,13 @@ impl SetArgs {
             let is_own =
                 |it: &WorkerView| it.state == WorkerState::Live && it.namespaces.contains(name);
             if reserved_only && !client.workers().await?.iter().any(is_own) {
-                eprint_warning(format_args!(
-                    "no live worker is reserved for {name}, so its tasks wait; see `quorate worker \
-                     credential create --help`"
-                ));
+                eprint_warning(
+                    Warning::NoReservedWorker,
+                    format_args!(
+                        "no live worker is reserved for {name}, so its tasks wait; see `quorate \
+                         worker credential create --help`"
+                    ),
+                );
             }
         }
         Ok(print_id(out, output, "namespace", name, &client.get_namespace(name).await?)?)
@@ -342,7 +346,10 @@ fn save(global: &Global, name: &Namespace) -> anyhow::Result<()> {
     contexts.write()?;
     eprint_line(format_args!("context {context} now uses namespace {name}"));
     if let Some((other, by)) = namespace::written(global)?.filter(|it| it.0 != name.as_str()) {
-        eprint_warning(format_args!("{by} overrides the context, and selects {other}"));
+        eprint_warning(
+            Warning::OverriddenContext,
+            format_args!("{by} overrides the context, and selects {other}"),
+        );
     }
     Ok(())
 }

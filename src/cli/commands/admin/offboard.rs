@@ -5,6 +5,7 @@ use std::io::Write;
 
 use quorate_client::{AuditQuery, Client};
 use quorate_model::{Name, Namespace};
+use quorate_spec::Warning;
 use serde::Serialize;
 
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
@@ -82,10 +83,13 @@ pub(super) async fn run(
     }
     all.retain(|it| !args.kept.iter().any(|name| is_token(it, name)));
     if !unknown.is_empty() {
-        eprint_warning(format_args!(
-            "no person is recorded for these tokens, so they stay: {}",
-            unknown.join(", ")
-        ));
+        eprint_warning(
+            Warning::UnownedToken,
+            format_args!(
+                "no person is recorded for these tokens, so they stay: {}",
+                unknown.join(", ")
+            ),
+        );
     }
     warn_of_created(client, &args.who).await?;
     if all.is_empty() {
@@ -153,10 +157,13 @@ async fn warn_of_created(client: &Client, typed: &str) -> anyhow::Result<()> {
     };
     for record in client.clone().with_all_namespaces().audit(&query).await?.items {
         if is_person(typed, &record.who) && existing.remove(&record.subject) {
-            eprint_warning(format_args!(
-                "{} created {}, which stays; remove or replace it unless it is still needed",
-                record.who, record.subject
-            ));
+            eprint_warning(
+                Warning::RemainingAccess,
+                format_args!(
+                    "{} created {}, which stays; remove or replace it unless it is still needed",
+                    record.who, record.subject
+                ),
+            );
         }
     }
     Ok(())

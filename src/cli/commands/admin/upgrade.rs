@@ -19,6 +19,12 @@ const ASK_DEADLINE: Duration = Duration::from_secs(2);
 /// Subcommands of `quorate cluster upgrade`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum UpgradeVerb {
+    /// List the stored workflows and settings that an upgrade to this release affects
+    #[command(
+        after_help = "Changes nothing, and covers all namespaces. Exits with 1 if it names a \
+                            workflow or a setting, or could not read everything."
+    )]
+    Check(OutputArgs),
     /// Show the cluster version and the release of each node
     Status(OutputArgs),
     /// Keep the cluster version unchanged, so that nodes can be rolled back
@@ -37,17 +43,22 @@ pub(crate) async fn run(
     global: &Global,
     client: &Client,
     verb: UpgradeVerb,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Exit> {
     let (view, args) = match verb {
+        UpgradeVerb::Check(args) => {
+            return Box::pin(super::upgrade_check::run(out, global, client, &args)).await;
+        }
         UpgradeVerb::Status(args) => (status(global, client).await?, args),
         UpgradeVerb::Hold(args) => (complete(global, client.hold_upgrade().await?).await, args),
         UpgradeVerb::Finalize(args) => (finalize(global, client).await?, args),
     };
     if !args.is_human_readable() {
-        return Ok(print_id(out, &args, "cluster-version", &view.cluster_version, &view)?);
+        print_id(out, &args, "cluster-version", &view.cluster_version, &view)?;
+        return Ok(Exit::Done);
     }
     writeln!(out, "Cluster version {}\n", summary(&view))?;
-    Ok(print_list(out, &args, &view.members, &view.members, now_ms())?)
+    print_list(out, &args, &view.members, &view.members, now_ms())?;
+    Ok(Exit::Done)
 }
 
 /// Gets the cluster version and the release of each member, also from an old server.

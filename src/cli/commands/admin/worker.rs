@@ -5,9 +5,11 @@ use std::io::Write as _;
 use anyhow::bail;
 use quorate_client::Client;
 use quorate_model::WorkerId;
+use quorate_spec::Warning;
 use quorate_wire::view::WorkerState;
 
 use super::worker_credential::{self, CredentialVerb};
+use super::worker_demand::{self, DemandArgs};
 use crate::render::output::{OutputArgs, counted, print_done, print_id};
 use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
@@ -25,6 +27,8 @@ pub enum WorkerVerb {
     Eligible(EligibleArgs),
     /// Remove gone workers now instead of after a day; tasks still on them count as lost
     Forget(ForgetArgs),
+    /// Count the ephemeral workers of one description that the cluster can use
+    Demand(DemandArgs),
     /// Manage credentials that admit workers without the cluster key
     #[command(subcommand)]
     Credential(CredentialVerb),
@@ -76,6 +80,7 @@ async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
     let mut out = stdout();
     match verb {
         WorkerVerb::Credential(verb) => worker_credential::run(&client, verb).await?,
+        WorkerVerb::Demand(args) => worker_demand::run(&client, args).await?,
         WorkerVerb::Drain(DrainArgs { worker, reason, output }) => {
             let id = find(&client, &worker).await?;
             let accepted = client.drain(id, &by, &reason).await?;
@@ -89,7 +94,10 @@ async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
             print_id(&mut out, &output, "worker", &id, &accepted)?;
             let view = client.worker(id).await?;
             if let Some(why) = view.ineligible {
-                eprint_warning(format_args!("worker {} is still ineligible: {why}", names.of(id)));
+                eprint_warning(
+                    Warning::IneligibleWorker,
+                    format_args!("worker {} is still ineligible: {why}", names.of(id)),
+                );
             }
         }
         WorkerVerb::Forget(ForgetArgs { workers, output }) => {

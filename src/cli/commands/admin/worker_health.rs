@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::Client;
+use quorate_spec::Warning;
 use quorate_wire::view::{WorkerState, WorkerView};
 
 use crate::render::output::{counted, size};
@@ -16,8 +17,11 @@ const DEADLINE: Duration = Duration::from_secs(5);
 pub(super) struct WorkerHealth {
     /// One line for each standalone worker that is unhealthy. A node reports its own worker's disk.
     pub(super) problems: Vec<String>,
+    /// How many of those workers have a stalled disk.
+    stalled: usize,
     /// Lines that do not fail the check.
     pub(super) notes: Vec<String>,
+    pub(super) warnings: Vec<(Warning, String)>,
 }
 
 impl WorkerHealth {
@@ -28,7 +32,8 @@ impl WorkerHealth {
             match client.clone().with_deadline(DEADLINE).workers().await {
                 Ok(all) => all.iter().for_each(|worker| health.add(worker)),
                 Err(error) => {
-                    health.notes.push(format!("warning: cannot check the workers: {error}"))
+                    let message = format!("cannot check the workers: {error}");
+                    health.warnings.push((Warning::UncheckedWorkers, message));
                 }
             }
         }
@@ -36,9 +41,13 @@ impl WorkerHealth {
     }
 
     fn add(&mut self, worker: &WorkerView) {
+        let name = format!("worker {} ({})", worker.name, worker.id);
+        if worker.stalled {
+            self.stalled += 1;
+            return self.problems.push(format!("{name}: disk is stalled, so it gets no tasks"));
+        }
         let live = worker.machine.as_ref().filter(|_| worker.state == WorkerState::Live);
         let Some(machine) = live else { return };
-        let name = format!("worker {} ({})", worker.name, worker.id);
         if let Some(problem) = machine.disk_problem().filter(|_| machine.node.is_none()) {
             self.problems.push(format!("{name}: {problem}"));
         }
@@ -48,13 +57,18 @@ impl WorkerHealth {
         }
         if machine.is_memory_low() {
             let (left, all) = (size(machine.memory_available_bytes), size(machine.memory_bytes));
-            self.notes.push(format!("warning: {name} has only {left} of {all} memory available"));
+            let message = format!("{name} has only {left} of {all} memory available");
+            self.warnings.push((Warning::LowMemory, message));
         }
     }
 
     pub(super) fn verdict(&self) -> Result<Exit, Failure> {
         if self.problems.is_empty() {
             return Ok(Exit::Done);
+        }
+        if self.stalled > 0 {
+            let message = format!("the disk of {} is stalled", counted(self.stalled, "worker"));
+            return Err(Failure::new(Exit::Error, message).hint("check the disk there"));
         }
         let message =
             format!("the disk of {} is low or full", counted(self.problems.len(), "worker"));

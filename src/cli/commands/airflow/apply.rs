@@ -5,7 +5,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorate_client::Client;
-use quorate_model::{FormatVersion, Name};
+use quorate_model::{Feature, Name};
+use quorate_spec::Warning;
 use quorate_wire::view::EnvironmentDefinition;
 
 use super::folder::{Folder, FolderArgs, Request, WorkerArgs};
@@ -76,7 +77,8 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         settings: vec![stored],
         declared: declared.variables(),
         exports: Some(args.exports.read(&args.folder.python())?.snapshot()),
-        omits_links: client.upgrade_status().await?.cluster_version < FormatVersion::V4.0.into(),
+        omits_links: client.upgrade_status().await?.cluster_version
+            < Feature::AirflowLinks.format().0.into(),
     })?;
     folder.choose(&args.dags, dir)?;
     folder.report(dir);
@@ -88,9 +90,10 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     let selector = vec![(LABEL.0.parse::<Name>()?, LABEL.1.to_owned())];
     let replaced = namesakes(&client, &workflows, &selector).await?.join(", ");
     if !replaced.is_empty() {
-        eprint_warning(format_args!(
-            "DAGs replace these workflows, which are not DAGs: {replaced}"
-        ));
+        eprint_warning(
+            Warning::ReplacedWorkflow,
+            format_args!("DAGs replace these workflows, which are not DAGs: {replaced}"),
+        );
         if !args.dry_run {
             confirm(global, "Replace them?")?;
         }
@@ -118,7 +121,10 @@ fn check_refusals(folder: &Folder, may_skip: bool) -> Result<(), Failure> {
     let has_others = folder.dags.iter().any(|it| it.accepted.is_some());
     if may_skip && has_others {
         let refused = Vec::from_iter(folder.refused()).join(", ");
-        eprint_warning(format_args!("left out, because of the errors above: {refused}"));
+        eprint_warning(
+            Warning::AirflowSkippedDag,
+            format_args!("left out, because of the errors above: {refused}"),
+        );
         return Ok(());
     }
     let hint = if has_others {
@@ -200,10 +206,13 @@ async fn warn_of_lost_environment(
     let is_applied = |name: &&String| workflows.iter().any(|it| it.parsed.name.as_str() == *name);
     let Some(name) = stored.iter().find(is_applied) else { return Ok(()) };
     if let Some(environment) = client.workflow(name).await?.environment {
-        eprint_warning(format_args!(
-            "the tasks lose the variables of environment {environment}, which {name} had; to keep \
-             them, pass --environment {environment}"
-        ));
+        eprint_warning(
+            Warning::AirflowLostEnvironment,
+            format_args!(
+                "the tasks lose the variables of environment {environment}, which {name} had; to \
+                 keep them, pass --environment {environment}"
+            ),
+        );
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::problem::{self, Problem, shown};
 use crate::render::stdio::eprint_text;
+use crate::session::accepted;
 use crate::session::document::{self, Document};
 use crate::session::exit::{Exit, Failure};
 use crate::session::project::{self, FileCache, LocalWorkflow};
@@ -174,6 +175,8 @@ impl FolderArgs {
                 .problems
                 .extend(found.filter(|it| it.dag.is_some() || seen.insert(it.message.clone())));
         }
+        accepted::add_dir(&self.dir);
+        folder.problems.retain(|it| !it.name.is_some_and(accepted::is_accepted));
         Ok(folder)
     }
 }
@@ -187,6 +190,7 @@ impl Dag {
             runtime: Some(RUNTIME),
             dir: Some(dir.to_owned()),
             lines: take(&mut self.lines),
+            imports: None,
         };
         let document = Document::generated(shown(dir, &self.file), yaml, python);
         let (mut found, workflow) = match project::check(&document, cache) {
@@ -207,7 +211,7 @@ impl Dag {
             |path: &String| workflow.files.iter().any(|it| it.files.contains_key(path));
         let missing = self.reads.iter().filter(|path| !is_shipped(path)).map(|path| {
             let message = format!("it needs {path}, which an ignore rule keeps from the workers");
-            Diagnostic::new(Severity::Error, Code::BadValue, message).with_help(format!(
+            Diagnostic::error(Code::BadValue, message).with_help(format!(
                 "unless the file holds credentials, add `!{path}` to .quorateignore, and the same \
                  for its folder if that is ignored"
             ))

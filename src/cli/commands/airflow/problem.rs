@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use quorate_spec::{Code, Diagnostic, Severity, render_ansi};
+use quorate_spec::{Code, Diagnostic, Severity, Warning, render_ansi};
 use serde::{Deserialize, Serialize};
 
 use crate::render::output::counted;
@@ -11,8 +11,11 @@ use crate::session::python_file::span_of;
 use crate::session::text_file;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "Reported")]
 pub(super) struct Problem {
     pub(super) severity: Severity,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<Warning>,
     /// `None` if the problem concerns a whole file or the folder.
     pub(super) dag: Option<String>,
     /// Relative to the folder that the user named. Empty for the folder itself.
@@ -21,21 +24,40 @@ pub(super) struct Problem {
     pub(super) message: String,
     pub(super) help: Option<String>,
     /// A summary and a name. Problems with the same summary are shown as one list of names.
-    #[serde(default, skip_serializing)]
+    #[serde(skip_serializing)]
     listed: Option<(String, String)>,
+}
+
+/// A problem as the parser reports it. An error has no name.
+#[derive(Deserialize)]
+struct Reported {
+    name: Option<Warning>,
+    dag: Option<String>,
+    file: PathBuf,
+    line: Option<u32>,
+    message: String,
+    help: Option<String>,
+    listed: Option<(String, String)>,
+}
+
+impl From<Reported> for Problem {
+    fn from(Reported { name, dag, file, line, message, help, listed }: Reported) -> Self {
+        let severity = name.map_or(Severity::Error, Warning::severity);
+        Self { severity, name, dag, file, line, message, help, listed }
+    }
 }
 
 impl Problem {
     pub(super) fn new(found: Diagnostic, dag: &str, file: &Path) -> Self {
-        let Diagnostic { severity, message, span, help, pointer, .. } = found;
+        let Diagnostic { severity, name, message, span, help, pointer, .. } = found;
         // All DAGs ship the same files.
         if pointer.starts_with("/files") {
             let message = message.replace("`files`", "the bundle");
-            let file = PathBuf::new();
-            return Self { severity, dag: None, file, line: None, message, help, listed: None };
+            let (dag, file) = (None, PathBuf::new());
+            return Self { severity, name, dag, file, line: None, message, help, listed: None };
         }
         let (dag, line) = (Some(dag.to_owned()), span.map(|span| span.line));
-        Self { severity, dag, file: file.to_owned(), line, message, help, listed: None }
+        Self { severity, name, dag, file: file.to_owned(), line, message, help, listed: None }
     }
 
     pub(super) fn is_error(&self) -> bool {
@@ -56,7 +78,10 @@ impl Problem {
         let path = shown(dir, &self.file);
         let text = text_file::read_lossy(Path::new(&path)).unwrap_or_default();
         let prefix = self.dag.as_ref().map(|id| format!("DAG {id}: ")).unwrap_or_default();
-        let mut found = Diagnostic::new(self.severity, Code::Syntax, prefix + &self.message);
+        let mut found = match self.name {
+            Some(name) => Diagnostic::remark(name, prefix + &self.message),
+            None => Diagnostic::error(Code::Syntax, prefix + &self.message),
+        };
         (found.span, found.help) = (self.line.map(|line| span_of(&text, line)), self.help.clone());
         render_ansi(&[found], &path, &text)
     }

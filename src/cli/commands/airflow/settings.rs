@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use quorate_client::Client;
 use quorate_model::plan::SECRET_VARIABLE_PREFIX;
 use quorate_model::{Endpoint, Name};
+use quorate_spec::Warning;
 use quorate_spec::connection::{EXTRA_BYTES_MAX, separate};
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::ConnectionAccess;
@@ -164,11 +165,14 @@ impl Exports {
         let replaced = all.filter(|(kind, name)| declared.has(kind, name));
         let names: Vec<_> = replaced.map(|(kind, name)| format!("{kind} {name}")).collect();
         if !names.is_empty() {
-            eprint_warning(format_args!(
-                "the exports replace these settings of the project file: {}; to use the project's, \
-                 remove them from the exports",
-                names.join(", ")
-            ));
+            eprint_warning(
+                Warning::AirflowOverriddenSetting,
+                format_args!(
+                    "the exports replace these settings of the project file: {}; to use the \
+                     project's, remove them from the exports",
+                    names.join(", ")
+                ),
+            );
         }
     }
 
@@ -265,7 +269,7 @@ pub async fn import(global: &Global, args: ImportArgs) -> anyhow::Result<Exit> {
             .context("the import is incomplete; fix the cause and repeat it")?;
     }
     for note in &exports.notes {
-        eprint_line(format_args!("note: {note}"));
+        eprint_warning(Warning::AirflowImportedSetting, format_args!("{note}"));
     }
     let mut out = stdout();
     out.write_all(report.concat().as_bytes())?;

@@ -11,12 +11,13 @@ use futures_util::StreamExt as _;
 use quorate_client::Client;
 use quorate_model::RunId;
 use quorate_runtime::escape;
+use quorate_spec::Warning;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, TaskView};
 use serde::Serialize;
 
 use crate::render::output::{OutputArgs, print_list};
-use crate::render::stdio::{data_stdout, eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{data_stdout, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -146,17 +147,24 @@ async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result
         open.retain(|(_, tasks, _)| !tasks.is_empty());
     }
     if has_sub_workflows {
-        eprint_line(format_args!(
-            "note: sub-workflows keep their artifacts in child runs; list those with `quorate ls \
-             --of {run}`"
-        ));
+        eprint_warning(
+            Warning::ArtifactsInChildRuns,
+            format_args!(
+                "sub-workflows keep their artifacts in child runs; list those with `quorate ls \
+                 --of {run}`"
+            ),
+        );
     }
     artifacts.retain(|it| item.is_none() || Some(it.view.task.as_str()) == task);
     if let Some(cause) = artifacts.iter().find_map(|it| it.view.unavailable.as_ref()) {
-        eprint_warning(format_args!("the list is incomplete: {}", escape::line(cause)));
+        eprint_warning(
+            Warning::UnlistedArtifacts,
+            format_args!("the list is incomplete: {}", escape::line(cause)),
+        );
     } else if artifacts.iter().any(|artifact| artifact.view.size.is_none()) {
-        eprint_line(
-            "note: artifacts without a size have expired (see `quorate retention`), or the worker \
+        eprint_warning(
+            Warning::UnavailableArtifacts,
+            "artifacts without a size have expired (see `quorate retention`), or the worker \
              that has them is unreachable",
         );
     }
@@ -166,7 +174,10 @@ async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result
 async fn tasks_if_kept(client: &Client, run: RunId) -> anyhow::Result<Vec<TaskView>> {
     match client.tasks(run).await {
         Err(error) if error.status() == Some(404) => {
-            eprint_warning(format_args!("some artifacts were deleted with run {run}"));
+            eprint_warning(
+                Warning::DeletedArtifacts,
+                format_args!("some artifacts were deleted with run {run}"),
+            );
             Ok(Vec::new())
         }
         tasks => Ok(tasks?),

@@ -7,6 +7,8 @@ use std::io::Write as _;
 
 use anyhow::bail;
 use quorate_client::{self as client, Bulk, BulkAction, Client, RunSearch};
+use quorate_spec::Warning;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::{BULK_RUNS_MAX, BulkCancelOptions, BulkRetryOptions, RetryScope};
 use quorate_wire::time::Span;
 use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
@@ -15,8 +17,8 @@ use super::control::ReasonArgs;
 use super::retry::Version;
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
-use crate::session::confirm::{confirm, has_terminal};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_unfiltered, eprint_warning, stdout};
+use crate::session::confirm::{confirm, confirm_attended, has_terminal, is_attended};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -48,6 +50,9 @@ pub struct RetryArgs {
     /// Rerun every task, not only failed tasks and their downstream tasks
     #[arg(long)]
     all: bool,
+    /// Keep the results of successful tasks, even if their values have changed
+    #[arg(long, conflicts_with = "all")]
+    keep_results: bool,
     /// Include runs that already have a rerun
     #[arg(long)]
     again: bool,
@@ -105,10 +110,10 @@ impl BulkVerb {
     /// Returns the action, its runs, and its verb in the present and the past tense.
     fn into_parts(self) -> (BulkAction, SelectionArgs, [&'static str; 2]) {
         match self {
-            Self::Retry(RetryArgs { all, again, version, why, selection }) => {
+            Self::Retry(RetryArgs { all, keep_results, again, version, why, selection }) => {
                 let (mut options, words) = (BulkRetryOptions::default(), why.words());
                 (options.scope, options.again) = (all.then_some(RetryScope::All), again);
-                options.version = version.map(Into::into);
+                (options.version, options.keep_results) = (version.map(Into::into), keep_results);
                 (options.by, options.reason) = (words.by, words.reason);
                 (BulkAction::Retry(options), selection, ["rerun", "reran"])
             }
@@ -145,10 +150,12 @@ pub(crate) async fn bulk(global: &Global, verb: BulkVerb) -> anyhow::Result<Exit
         && let old @ 1.. = preview.outdated()
     {
         let runs = counted(old, "run");
-        eprint_warning(format_args!(
-            "a newer version exists for {runs}; use it with --version latest"
-        ));
+        eprint_warning(
+            Warning::NewerVersion,
+            format_args!("a newer version exists for {runs}; use it with --version latest"),
+        );
     }
+    print_warnings(&preview);
     if args.dry_run || preview.selected == 0 {
         let headline = match (preview.items.len(), preview.selected) {
             (0, _) => format!("no runs to {verb} match the filters"),
@@ -159,8 +166,12 @@ pub(crate) async fn bulk(global: &Global, verb: BulkVerb) -> anyhow::Result<Exit
     }
     if matches!(bulk.action, BulkAction::Delete) {
         confirm(global, &format!("permanently delete {}?", describe(&preview)))?;
-    } else if has_terminal() {
-        confirm(global, &format!("{verb} {}?", describe(&preview)))?;
+    } else if has_terminal() || (preview.repeating() > 0 && is_attended()) {
+        let repeats = match preview.repeating() {
+            0 => String::new(),
+            runs => format!(", and repeat work that has succeeded in {}", counted(runs, "run")),
+        };
+        confirm_attended(global, &format!("{verb} {}{repeats}?", describe(&preview)))?;
     }
     items = preview.items;
     let applied = apply(&client, &bulk, &mut items).await;
@@ -173,6 +184,25 @@ pub(crate) async fn bulk(global: &Global, verb: BulkVerb) -> anyhow::Result<Exit
     }
     applied?;
     finished
+}
+
+/// Prints each warning of a workflow's reruns once, with the number of runs that have it.
+fn print_warnings(preview: &BulkReport) {
+    let (mut counts, mut order) = (BTreeMap::<_, usize>::new(), Vec::new());
+    for item in &preview.items {
+        let workflow = item.workflow.as_ref().map_or("", |name| name.as_str());
+        for issue in &item.warnings {
+            let runs = counts.entry((workflow, &issue.message)).or_default();
+            order.extend((*runs == 0).then_some((workflow, issue)));
+            *runs += 1;
+        }
+    }
+    for (workflow, issue) in order {
+        let runs = counted(counts[&(workflow, &issue.message)], "run");
+        let message = format!("in {runs} of {workflow}, {}", issue.message);
+        let print = if issue.repeats_success() { eprint_unfiltered } else { eprint_issue };
+        print(&ValidationIssue { message, ..issue.clone() });
+    }
 }
 
 /// Returns the filters, or `None` if runs are named. An empty selection never means every run.

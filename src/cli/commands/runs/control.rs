@@ -50,8 +50,8 @@ pub struct PauseArgs {
 pub struct ResumeArgs {
     #[command(flatten)]
     paused: PauseArgs,
-    /// Resume the workflows that `snapshot restore --paused` paused, in all namespaces or in that of
-    /// --namespace
+    /// Resume what `snapshot restore --paused` or `recover --paused` paused, in all namespaces or in
+    /// that of --namespace
     #[arg(long, conflicts_with = "what")]
     restored: bool,
     /// Show what the workflow's schedules would catch up on, without resuming
@@ -126,12 +126,14 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
     let ResumeArgs { paused: mut args, restored, dry_run } = args;
     let client = connect::client(global).await?;
     if restored {
-        args.what = super::restored::paused_workflows(global).await?;
+        let super::restored::Paused { workflows, runs } = super::restored::paused(global).await?;
+        let mut count = counted(workflows.len(), "workflow");
+        if !runs.is_empty() {
+            count = format!("{count} and {}", counted(runs.len(), "run"));
+        }
+        args.what = [workflows, runs].concat();
         let verb = if dry_run { "would resume" } else { "resuming" };
-        eprint_line(format_args!(
-            "{verb} {} that the restore paused",
-            counted(args.what.len(), "workflow")
-        ));
+        eprint_line(format_args!("{verb} {count} that the restore paused"));
     }
     let (mut out, words) = (stdout(), args.why.words());
     for what in &args.what {

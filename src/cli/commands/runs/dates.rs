@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use quorate_client::DateQuery;
 use quorate_model::DateState;
+use quorate_spec::Warning;
 use quorate_wire::page::Page;
 use quorate_wire::view::{DateTaskView, DateView, TaskState};
 
@@ -69,7 +70,10 @@ pub(crate) async fn dates(global: &Global, args: DatesArgs) -> anyhow::Result<Ex
         eprint_line("earlier dates are not shown; raise --limit or set --to");
     }
     if page.items.iter().any(|date| date.stale.is_none()) {
-        eprint_warning("too many upstream dates to check, so more may be stale; narrow the range");
+        eprint_warning(
+            Warning::UncheckedDates,
+            "too many upstream dates to check, so more may be stale; narrow the range",
+        );
     }
     Ok(Exit::Done)
 }

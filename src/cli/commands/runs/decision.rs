@@ -4,11 +4,12 @@ use std::io::Write as _;
 
 use quorate_client::{Attribution, Error, Part, Retry, TaskDecision};
 use quorate_model::ManualAction;
-use quorate_wire::request::AbandonJobRequest;
+use quorate_wire::request::{AbandonJobRequest, RetryOptions};
 use serde_json::{Map, Value};
 
+use super::retry::confirm_repeats;
 use crate::render::output::{OutputArgs, print_id};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, stdout};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::{Global, key_value, user};
 use crate::session::{connect, last_run};
@@ -44,6 +45,9 @@ pub struct MarkArgs {
     /// If the run has finished, rerun the rest of it as a new run
     #[arg(long)]
     rerun: bool,
+    /// Keep the results of successful tasks, even if their values have changed
+    #[arg(long, requires = "rerun")]
+    keep_results: bool,
 }
 
 /// Skips a task, regardless of what it is waiting for.
@@ -119,7 +123,7 @@ pub(crate) async fn retry(
 ///
 /// Same as [`skip`].
 pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Result<Exit> {
-    let MarkArgs { task: args, outputs, rerun } = args;
+    let MarkArgs { task: args, outputs, rerun, keep_results } = args;
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &args.run).await?;
     let here = TaskArgs { run: id.to_string(), ..args.clone() };
@@ -140,7 +144,11 @@ pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Res
     }
     let words = Attribution { by: user(), reason: comment };
     let retry = Retry { part: Part::Failed, params: Map::new(), words, key: None };
-    let started = client.retry_marked(id, &retry, &[(task, as_json(outputs))].into()).await?;
+    let (marks, mut options) = ([(task, as_json(outputs))].into(), RetryOptions::default());
+    options.keep_results = keep_results;
+    let shown = confirm_repeats(global, &client, id, (&retry, &marks, &options)).await?;
+    let started = client.retry_with(id, &retry, &marks, &options).await?;
+    started.warnings.iter().filter(|it| !shown.contains(it)).for_each(eprint_issue);
     last_run::remember(&client, started.id).await;
     let mut out = stdout();
     print_id(&mut out, &output, "run", &started.id, &started)?;

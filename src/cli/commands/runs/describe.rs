@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use quorate_client::{Client, Error, RunQuery};
 use quorate_model::{AlertRule, BackfillId, BundleId, Name, ScheduleId, UNSAVED_VERSION};
+use quorate_spec::Warning;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
     AlertView, ArtifactView, BundleFileView, InterventionView, JobState, ParamView, ParentView,
@@ -140,9 +141,10 @@ async fn describe_workflow(
                 Ok(files) => {
                     print_files(&mut out, bundle, &files, args.output.format == Format::Wide)?
                 }
-                Err(error) => {
-                    eprint_warning(format_args!("could not list the project files: {error}"))
-                }
+                Err(error) => eprint_warning(
+                    Warning::UnlistedFiles,
+                    format_args!("could not list the project files: {error}"),
+                ),
             }
         }
     }

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use quorate_client::{Client, LogSearch};
 use quorate_model::Name;
 use quorate_runtime::escape;
+use quorate_spec::Warning;
 use quorate_wire::time::TimeRange;
 use quorate_wire::view::{LogGap, LogMatch};
 
@@ -74,7 +75,10 @@ pub(super) async fn search(
         let page = client.search_logs(workflow, &search).await?;
         page.items.iter().try_for_each(|found| print(found, zone.as_deref(), style))?;
         for LogGap { run, reason } in &page.incomplete {
-            eprint_warning(format_args!("run {run} was not searched completely: {reason}"));
+            eprint_warning(
+                Warning::IncompleteSearch,
+                format_args!("run {run} was not searched completely: {reason}"),
+            );
         }
         (runs, lines) = (runs + page.runs, lines + page.items.len());
         search.page_token = page.next_page_token;

@@ -10,12 +10,13 @@ use futures_util::{Stream, StreamExt as _};
 use quorate_client::{Client, Error, LogQuery};
 use quorate_model::RunId;
 use quorate_runtime::escape;
+use quorate_spec::Warning;
 use quorate_wire::view::{LogLine, LogStream, RunView, TaskView};
 use serde::Serialize;
 
 use super::log_search::{self, SearchArgs, Style};
 use crate::render::output::{DIM, PLAIN, Paint, YELLOW, print_line};
-use crate::render::stdio::{eprint_line, has_colours};
+use crate::render::stdio::{eprint_line, eprint_warning, has_colours};
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -151,6 +152,9 @@ async fn print_run<W: Write>(
     let mut printer = printer(&args);
     let run = follow(&mut logs, client.run(id).await?, &mut printer).await?;
     printer.finish()?;
+    if let Some((task, error)) = logs.missing {
+        eprint_line(format_args!("{}: {error}", missing(&task)));
+    }
     Ok(run)
 }
 
@@ -311,11 +315,14 @@ impl Logs {
         match self.client.tasks(run).await {
             Err(error) if error.status() == Some(404) && of.kind == "workflow" => {
                 if self.seen.insert((run, String::new(), 0)) {
-                    eprint_line(format_args!(
-                        "note: task {} started run {run}, which was deleted or which you may not \
-                         read; ask the owner of its workflow",
-                        of.id
-                    ));
+                    eprint_warning(
+                        Warning::UnreadableChildRun,
+                        format_args!(
+                            "task {} started run {run}, which was deleted or which you may not \
+                             read; ask the owner of its workflow",
+                            of.id
+                        ),
+                    );
                 }
                 Ok(Vec::new())
             }

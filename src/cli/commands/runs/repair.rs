@@ -4,13 +4,14 @@ use std::io::Write as _;
 
 use quorate_model::Name;
 use quorate_runtime::escape;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan};
 
 use super::backfill_wait;
 use super::control::ReasonArgs;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_id, print_list};
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, stdout};
 use crate::session::confirm::confirm;
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
@@ -100,7 +101,11 @@ fn show(plan: &RepairPlan, output: &OutputArgs, is_result: bool) -> anyhow::Resu
             eprint_line(escape::line(&format!("{}: {}", date.id(), work(date))));
         }
     }
-    plan.warnings.iter().for_each(eprint_warning);
+    plan.named_warnings.iter().for_each(eprint_issue);
+    // An older server sends only the messages.
+    for message in plan.warnings.iter().skip(plan.named_warnings.len()).cloned() {
+        eprint_issue(&ValidationIssue { message, ..ValidationIssue::default() });
+    }
     Ok(())
 }
 

@@ -1,7 +1,8 @@
-//! Finds the workflows that `snapshot restore --paused` has paused.
+//! Finds the workflows and runs that a restore or a recovery has paused.
 
-use quorate_client::AuditQuery;
-use quorate_model::{Namespace, Role};
+use quorate_client::{AuditQuery, RunQuery};
+use quorate_model::{Namespace, PauseScope, Role};
+use quorate_wire::view::{PauseView, RunState};
 
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -11,16 +12,24 @@ const PAGE_WORKFLOWS: usize = 1_000;
 
 const BY_NAME: &str = "resume workflows by name, as `quorate resume workflow/NAME`";
 
-/// Returns their targets for `resume`. A restore writes its pauses and its audit record in one log
-/// entry, which tells them from the pauses before and after it.
-pub(super) async fn paused_workflows(global: &Global) -> anyhow::Result<Vec<String>> {
+/// The targets for `resume`.
+pub(super) struct Paused {
+    pub(super) workflows: Vec<String>,
+    /// The runs that were not paused with a workflow.
+    pub(super) runs: Vec<String>,
+}
+
+/// A restore writes its pauses and its audit record in one log entry, which tells them from the
+/// pauses before and after it.
+pub(super) async fn paused(global: &Global) -> anyhow::Result<Paused> {
     let client = connect::cluster_client(global).await?;
     let me = client.me().await?;
     if me.no_role || me.role != Role::Admin {
         let failure = Failure::new(Exit::Denied, "only a cluster admin may use --restored");
         return Err(failure.hint(BY_NAME).into());
     }
-    let (verbs, subjects) = (vec!["restore".to_owned()], vec!["backup".to_owned()]);
+    let verbs = vec!["restore".to_owned(), "recover".to_owned()];
+    let subjects = vec!["backup".to_owned(), "cluster".to_owned()];
     let query = AuditQuery { verbs, subjects, limit: PAGE_WORKFLOWS, ..AuditQuery::default() };
     let restores = client.clone().with_namespace(Namespace::DEFAULT).audit(&query).await?.items;
     if restores.is_empty() {
@@ -31,19 +40,31 @@ pub(super) async fn paused_workflows(global: &Global) -> anyhow::Result<Vec<Stri
         Some(name) => client.with_namespace(name),
         None => client.with_all_namespaces(),
     };
-    let (mut targets, mut token) = (Vec::new(), None);
+    let is_restored = |pause: &PauseView| restores.iter().any(|it| it.index == pause.index);
+    let (mut workflows, mut token) = (Vec::new(), None);
     loop {
         let page = client.workflows(token.as_deref(), PAGE_WORKFLOWS).await?;
         for workflow in page.items {
-            if workflow.pause.is_some_and(|pause| restores.iter().any(|it| it.index == pause.index))
-            {
+            if workflow.pause.as_ref().is_some_and(is_restored) {
                 let (owner, name) = (workflow.name.namespace_str(), workflow.name.local_str());
-                targets.push(format!("workflow/{owner}::{name}"));
+                workflows.push(format!("workflow/{owner}::{name}"));
             }
         }
         token = page.next_page_token;
         if token.is_none() {
-            return Ok(targets);
+            break;
+        }
+    }
+    let is_own = |pause: &PauseView| pause.scope == PauseScope::Run && is_restored(pause);
+    let states = vec![RunState::Paused, RunState::Queued];
+    let (mut runs, mut query) = (Vec::new(), RunQuery { states, ..RunQuery::default() });
+    loop {
+        let page = client.runs(&query).await?;
+        let own = page.items.iter().filter(|run| run.pause.as_ref().is_some_and(is_own));
+        runs.extend(own.map(|run| format!("run/{}", run.id)));
+        query.page_token = page.next_page_token;
+        if query.page_token.is_none() {
+            return Ok(Paused { workflows, runs });
         }
     }
 }

@@ -1,6 +1,10 @@
 //! `retry`: reruns all or part of a finished run, or retries a task in an active run.
 
-use quorate_client::{Error, Part, Retry};
+use std::collections::BTreeMap;
+
+use quorate_client::{Client, Error, Part, Retry};
+use quorate_model::RunId;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::{RetryOptions, RetryVersion};
 use serde_json::{Map, Value};
 
@@ -9,6 +13,8 @@ use super::date_args::DateArgs;
 use super::decision;
 use super::submit::{FollowArgs, show_preview, start_and_follow};
 use crate::render::output::OutputArgs;
+use crate::render::stdio::eprint_unfiltered;
+use crate::session::confirm::{confirm_attended, is_attended};
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::{Global, key_value};
@@ -27,6 +33,9 @@ pub struct RetryArgs {
     /// Workflow version to run [default: original]
     #[arg(long, value_enum)]
     version: Option<Version>,
+    /// Keep the results of successful tasks, even if their values have changed
+    #[arg(long, conflicts_with_all = ["all", "only", "task"])]
+    keep_results: bool,
     /// Count this failed task as succeeded, and run its downstream tasks (repeatable)
     #[arg(long = "mark-success", value_name = "TASK", conflicts_with_all = ["all", "from", "only"])]
     marked: Vec<String>,
@@ -98,8 +107,8 @@ impl PartArgs {
 ///
 /// If the run does not exist, or there is nothing to retry.
 pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Exit> {
-    let RetryArgs { run, task, part, version, marked, params, date, follow_args: how, why, output } =
-        args;
+    let RetryArgs { run, task, part, version, marked, params, date, why, output, .. } = args;
+    let how = args.follow_args;
     if let Some(task) = task {
         if how.dry_run {
             let message = "--dry-run cannot preview a retry within an active run";
@@ -127,7 +136,7 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
     let retry = Retry { part: part.part(), params, words, key };
     let marks = marked.into_iter().map(|task| (task, Map::new())).collect();
     let mut options = RetryOptions::default();
-    options.version = version.map(Into::into);
+    (options.version, options.keep_results) = (version.map(Into::into), args.keep_results);
     (options.replace, options.ignore_upstream) = (date.replace, date.ignore_upstream);
     if how.dry_run {
         return show_preview(
@@ -135,8 +144,41 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
             &client.preview_retry_with(id, &retry, &marks, &options).await?,
         );
     }
-    let start = client.retry_with(id, &retry, &marks, &options);
+    let shown = confirm_repeats(global, &client, id, (&retry, &marks, &options)).await?;
+    let start = async {
+        let mut started = client.retry_with(id, &retry, &marks, &options).await?;
+        started.warnings.retain(|it| output.is_machine_readable() || !shown.contains(it));
+        Ok(started)
+    };
     start_and_follow(global, &client, start, async |_| (), &how, &output).await
+}
+
+/// The outputs of each task that counts as succeeded.
+type Marks = BTreeMap<String, Map<String, Value>>;
+
+/// In a terminal, asks before a rerun repeats a success. Returns the warnings that it has shown.
+pub(super) async fn confirm_repeats(
+    global: &Global,
+    client: &Client,
+    id: RunId,
+    (retry, marks, options): (&Retry, &Marks, &RetryOptions),
+) -> anyhow::Result<Vec<ValidationIssue>> {
+    if global.yes || !is_attended() || matches!(retry.part, Part::All | Part::Only(_)) {
+        return Ok(Vec::new());
+    }
+    let unkeyed = Retry { key: None, ..retry.clone() };
+    let mut repeats = match client.preview_retry_with(id, &unkeyed, marks, options).await {
+        Ok(preview) => preview.warnings,
+        // The request itself gets the same refusal, or the stored answer to its idempotency key.
+        Err(error) if error.status() == Some(409) && retry.key.is_some() => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    repeats.retain(ValidationIssue::repeats_success);
+    if !repeats.is_empty() {
+        repeats.iter().for_each(eprint_unfiltered);
+        confirm_attended(global, "repeat work that has already succeeded?")?;
+    }
+    Ok(repeats)
 }
 
 /// Returns a clearer error if a task retry was rejected because its run has finished.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_client::{self as client, Attribution, Client, InlineOptions, Start, WorkflowRef};
 use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
-use quorate_spec::{self as spec, Parsed};
+use quorate_spec::{self as spec, Parsed, Warning};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
 
@@ -17,8 +17,9 @@ use crate::commands::workflows::{notices, target, workflow};
 use crate::render::display::{self, Display};
 use crate::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::render::rows::TaskRow;
-use crate::render::stdio::{eprint_line, eprint_text, eprint_warning, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
+use crate::session::accepted;
 use crate::session::archive::{self, Upload};
 use crate::session::confirm::{confirm, has_terminal};
 use crate::session::connect::{self, now_ms};
@@ -211,14 +212,7 @@ pub(crate) fn show_preview(output: &OutputArgs, preview: &Preview) -> anyhow::Re
 
 /// Skips warnings that have a file position, because parsing the file already printed them.
 pub(super) fn warn(warnings: &[ValidationIssue]) {
-    for ValidationIssue { message, help, .. } in
-        warnings.iter().filter(|issue| issue.line.is_none())
-    {
-        eprint_warning(message);
-        if let Some(help) = help {
-            eprint_line(format_args!("hint: {help}"));
-        }
-    }
+    warnings.iter().filter(|issue| issue.line.is_none()).for_each(eprint_issue);
 }
 
 /// Starts a run, calls `on_started` to print notes about it, and follows it if requested.
@@ -295,11 +289,16 @@ async fn start(
             Some(version) => client.workflow_version(&name, version).await?,
             None => client.workflow(&name).await?,
         };
+        let own = spec::AcceptedWarnings::of(&stored.source);
+        accepted::add_workflow(&stored.name, accepted::by_project(".".as_ref()).union(&own));
         if args.params.logical_time.is_some() && stored.labels.contains_key(DAG_INTERVALS) {
-            eprint_warning(format_args!(
-                "this run's tasks see the given date, but the run counts for the data interval that \
-                 ends then; to run an interval, use `quorate backfill {name} --at END`"
-            ));
+            eprint_warning(
+                Warning::AirflowIntervalDate,
+                format_args!(
+                    "this run's tasks see the given date, but the run counts for the data interval \
+                     that ends then; to run an interval, use `quorate backfill {name} --at END`"
+                ),
+            );
         }
         let parsed = spec::parse(&stored.source, Some(stored.name.local_str())).map_err(|_| {
             let text = format!("this client cannot parse the stored workflow {name}");
@@ -319,12 +318,13 @@ async fn start(
     let unused: Vec<&str> =
         env.keys().map(String::as_str).filter(|name| !vars.contains_key(*name)).collect();
     if !unused.is_empty() {
-        eprint_text(format_args!(
-            "warning: --env-file sets only the variables that the workflow uses, and not {}\n\
-             hint: pass a value to tasks with `env: {{NAME: \"${{{{ vars.NAME }}}}\"}}`; store a \
-             secret with `quorate secret set NAME`",
-            unused.join(", ")
-        ));
+        let unused = unused.join(", ");
+        let message =
+            format!("--env-file sets only the variables that the workflow uses, and not {unused}");
+        let help = "pass a value to tasks with `env: {NAME: \"${{ vars.NAME }}\"}`; store a secret \
+                    with `quorate secret set NAME`";
+        let issue = ValidationIssue::remark(Warning::UnusedEnvFileVariable, message);
+        eprint_issue(&ValidationIssue { help: Some(help.to_owned()), ..issue });
     }
     let start = Start {
         what,

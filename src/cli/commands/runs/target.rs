@@ -2,6 +2,7 @@
 
 use quorate_client::{Client, Error};
 use quorate_model::{Name, RunId};
+use quorate_spec::Warning;
 
 use crate::render::stdio::eprint_warning;
 use crate::session::connect;
@@ -56,10 +57,12 @@ async fn find<'a>(client: &Client, word: &'a str, is_strict: bool) -> anyhow::Re
         }
         Ok(run) => {
             if is_workflow {
-                eprint_warning(format_args!(
-                    "{word} is a part of run ID {run}; for the workflow, write \
-                     workflow/{word}"
-                ));
+                eprint_warning(
+                    Warning::AmbiguousRunId,
+                    format_args!(
+                        "{word} is a part of run ID {run}; for the workflow, write workflow/{word}"
+                    ),
+                );
             }
             Ok(Target::Run(run))
         }

@@ -286,6 +286,9 @@ impl RunContext {
         let grace = task.disconnect_grace.as_ref().filter(|_| task.worker_kind.is_none());
         let (name, lease) =
             (WorkerNames::new(&self.workers).of(worker.id), grace.unwrap_or(&worker.lease));
+        if worker.stalled {
+            return Some(format!("running on {name}, whose disk is stalled; check that machine"));
+        }
         Some(format!("running on {name}; if that worker is unreachable for {lease}, {then}"))
     }
 
@@ -359,6 +362,10 @@ impl RunContext {
     fn print_leader(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.run.state.is_final() {
             return Ok(());
+        }
+        if let Some(rollback) = &self.cluster.rollback {
+            let advice = "no task can start; check `quorate cluster health`";
+            return writeln!(out, "\nthe cluster was {rollback}; {advice}");
         }
         let ClusterView { leader, term, quorate, applied_index, .. } = &self.cluster;
         match leader {

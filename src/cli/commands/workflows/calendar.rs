@@ -8,9 +8,8 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use quorate_client::{Client, Error};
 use quorate_expression::DaySet;
-use quorate_model::format::Since;
 use quorate_model::workflow::Definition;
-use quorate_model::{LogStamp, Name, Setting, SettingValue, Settings, Shift};
+use quorate_model::{Name, Setting, SettingValue, Settings, Shift};
 use quorate_wire::view::{Calendar, SettingView};
 use serde::Deserialize;
 
@@ -105,13 +104,7 @@ struct CalendarFile {
 pub(crate) fn setting(days: Calendar) -> Setting {
     let Calendar { include, exclude, shift } = days;
     let value = SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift });
-    Setting {
-        value,
-        version: 1,
-        changed: LogStamp::default(),
-        workflows: Since::default(),
-        shared_with: Since::default(),
-    }
+    value.into()
 }
 
 /// Fetches the cluster's calendars.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use quorate_client::{Client, Error};
 use quorate_model::{BundleId, Name};
+use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{BULK_WORKFLOWS_MAX, NextVersion};
 use quorate_wire::view::{DeployedWorkflow, Put};
 
 use super::notices::warn_about_removals;
 use super::workflow::find;
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::{eprint_line, eprint_warning};
 use crate::session::project::LocalWorkflow;
 use crate::session::{parallel, transfer};
 
@@ -127,10 +128,13 @@ pub(super) async fn store(
         if let Err(error) = result {
             bar.finish_and_clear();
             if !done.is_empty() {
-                eprint_line(format_args!(
-                    "note: the first {} of {total} workflows were applied; apply again to finish",
-                    done.len()
-                ));
+                eprint_warning(
+                    Warning::PartialApply,
+                    format_args!(
+                        "the first {} of {total} workflows were applied; apply again to finish",
+                        done.len()
+                    ),
+                );
             }
             return Err(error);
         }

@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_client::{Client, Error};
 use quorate_model::workflow::{Definition, EventSource};
 use quorate_model::{Name, NamespaceError, State, plan};
+use quorate_spec::Warning;
 use quorate_wire::view::{Connection, Content, EnvironmentDefinition, Secret};
 
 use super::notices::shared_with;
 use super::settings::Declarations;
 use crate::render::stdio::eprint_warning;
+use crate::session::accepted;
 use crate::session::exit::{Exit, Failure};
 use crate::session::project::LocalWorkflow;
 
@@ -81,6 +83,9 @@ pub(super) async fn warn(
     declared.overlay(&mut known.environments, &mut known.connections);
     let mut users: BTreeMap<Kind, BTreeMap<Name, Vec<&str>>> = BTreeMap::new();
     for LocalWorkflow { parsed, .. } in workflows {
+        if accepted::is_accepted_for(&parsed.name, Warning::MissingSetting) {
+            continue;
+        }
         for (kind, name) in known.named_by(&parsed.definition) {
             users.entry(kind).or_default().entry(name).or_default().push(parsed.name.as_str());
         }
@@ -95,9 +100,12 @@ pub(super) async fn warn(
         }
         for (name, users) in users {
             let (name, users) = (client.namespace().resolve(&name), subject(&users));
-            eprint_warning(format_args!(
-                "{users} missing {noun} {name}; run `quorate {noun} set {name}{arguments}`"
-            ));
+            eprint_warning(
+                Warning::MissingSetting,
+                format_args!(
+                    "{users} missing {noun} {name}; run `quorate {noun} set {name}{arguments}`"
+                ),
+            );
         }
     }
     Ok(())

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use quorate_client::{Client, Error};
 use quorate_model::workflow::{Action, Dependency, EventSource};
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
-use quorate_spec::Parsed;
 use quorate_spec::idle_wait::is_always_empty;
+use quorate_spec::{Parsed, Warning};
 use quorate_wire::view::{DeployedWorkflow, Secret, forecast};
 
 use super::schedule::{print_backlog, recovery_hint};
 use super::{calendar, target, workflow};
 use crate::render::local_time;
 use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::session::accepted::{is_accepted_for, warn_about};
 use crate::session::connect::now_ms;
 
 /// With more scheduled workflows than this, one listing of all schedules replaces their requests.
@@ -32,15 +33,20 @@ pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&DeployedWorkf
         .iter()
         .filter(|name| definition.schedules.iter().all(|kept| kept.name != **name))
         .map(|name| ScheduleId { workflow: parsed.name.clone(), name: name.clone() })
-        .map(|id| format!("schedule {id}"));
+        .map(|id| (Warning::RemovedSchedule, format!("schedule {id}")));
     let triggers = before
         .triggers
         .iter()
         .filter(|name| definition.triggers.iter().all(|kept| kept.name != **name))
-        .map(|name| format!("trigger {name} of {}", parsed.name));
-    let removed: Vec<String> = schedules.chain(triggers).collect();
-    for what in &removed {
-        eprint_warning(format_args!("this file removes {what}, which it does not define"));
+        .map(|name| (Warning::RemovedTrigger, format!("trigger {name} of {}", parsed.name)));
+    let mut removed: Vec<_> = schedules.chain(triggers).collect();
+    removed.retain(|(warning, _)| !is_accepted_for(&parsed.name, *warning));
+    for (warning, what) in &removed {
+        warn_about(
+            &parsed.name,
+            *warning,
+            format_args!("this file removes {what}, which it does not define"),
+        );
     }
     super::retention::warn_about_change(parsed, before) || !removed.is_empty()
 }
@@ -140,17 +146,25 @@ fn print_next_times(
             (Some(name), _) if shared.iter().any(|one| one.local() == name) => eprint_line(
                 format_args!("{id} uses shared calendar {name}; see `quorate schedule next {id}`"),
             ),
-            (Some(name), _) => eprint_warning(format_args!(
-                "{id} uses missing calendar {name}; run `quorate calendar set {}`",
-                parsed.name.namespace().resolve(&name)
-            )),
+            (Some(name), _) => warn_about(
+                &parsed.name,
+                Warning::MissingCalendar,
+                format_args!(
+                    "{id} uses missing calendar {name}; run `quorate calendar set {}`",
+                    parsed.name.namespace().resolve(&name)
+                ),
+            ),
             (None, Some(_)) if omits_paused && is_paused(&id) => {}
             (None, Some(next)) => {
                 let state =
                     if is_paused(&id) { "is paused; it would next run" } else { "next runs" };
                 eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
             }
-            (None, None) => eprint_warning(format_args!("{id} has no future scheduled times")),
+            (None, None) => warn_about(
+                &parsed.name,
+                Warning::ExpiredSchedule,
+                format_args!("{id} has no future scheduled times"),
+            ),
         }
     }
 }
@@ -158,7 +172,11 @@ fn print_next_times(
 /// Warns about webhook triggers whose signing secret is not set.
 async fn warn_missing_secrets(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
     let mut present = BTreeSet::new();
-    let triggers: Vec<_> = files.iter().flat_map(|parsed| &parsed.definition.triggers).collect();
+    let triggers: Vec<_> = files
+        .iter()
+        .filter(|it| !is_accepted_for(&it.name, Warning::MissingWebhookSecret))
+        .flat_map(|parsed| &parsed.definition.triggers)
+        .collect();
     for trigger in triggers {
         let EventSource::Webhook { secret } = &trigger.source else { continue };
         if present.contains(secret) {
@@ -171,11 +189,14 @@ async fn warn_missing_secrets(client: &Client, files: &[&Parsed]) -> Result<(), 
                 if shared.iter().any(|name| name.local() == *secret) {
                     continue;
                 }
-                eprint_warning(format_args!(
-                    "trigger {} rejects all requests until you run `quorate secret set {}`",
-                    trigger.name,
-                    client.namespace().resolve(secret)
-                ));
+                eprint_warning(
+                    Warning::MissingWebhookSecret,
+                    format_args!(
+                        "trigger {} rejects all requests until you run `quorate secret set {}`",
+                        trigger.name,
+                        client.namespace().resolve(secret)
+                    ),
+                );
             }
             Err(error) => return Err(error),
         }
@@ -187,7 +208,11 @@ async fn warn_missing_secrets(client: &Client, files: &[&Parsed]) -> Result<(), 
 async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
     let local: BTreeMap<_, _> = files.iter().map(|it| (&it.name, &it.definition)).collect();
     let mut stored: BTreeMap<&Name, Option<BTreeSet<Name>>> = BTreeMap::new();
-    let tasks: Vec<_> = files.iter().flat_map(|parsed| &parsed.definition.tasks).collect();
+    let tasks: Vec<_> = files
+        .iter()
+        .filter(|it| !is_accepted_for(&it.name, Warning::MissingAwaitedTask))
+        .flat_map(|parsed| &parsed.definition.tasks)
+        .collect();
     for task in tasks {
         let Action::Wait(wait) = &task.action else { continue };
         for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
@@ -206,10 +231,13 @@ async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Er
                 stored[workflow].as_ref().is_some_and(|ids| !ids.contains(awaited))
             };
             if is_missing {
-                eprint_warning(format_args!(
-                    "task {} waits for task {awaited} of {workflow}, which does not exist",
-                    task.id
-                ));
+                eprint_warning(
+                    Warning::MissingAwaitedTask,
+                    format_args!(
+                        "task {} waits for task {awaited} of {workflow}, which does not exist",
+                        task.id
+                    ),
+                );
             }
         }
     }
@@ -237,10 +265,14 @@ async fn note_empty_windows(client: &Client, files: &[&Parsed]) -> Result<(), Er
             let stored = stored.get(workflow).and_then(Option::as_ref).map(|it| &it.definition);
             let upstream = local.get(workflow).copied().or(stored).filter(|_| workflow != name);
             if upstream.is_some_and(|upstream| is_always_empty(definition, window, upstream)) {
-                eprint_line(format_args!(
-                    "note: task {task} of {name} waits for {workflow} in the window {window}, \
-                     which never holds a scheduled time of {workflow}; choose another `logical_time`"
-                ));
+                warn_about(
+                    name,
+                    Warning::EmptyWaitWindow,
+                    format_args!(
+                        "task {task} of {name} waits for {workflow} in the window {window}, which \
+                         never holds a scheduled time of {workflow}; choose another `logical_time`"
+                    ),
+                );
             }
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Context as _;
 use quorate_client::{Client, Error};
 use quorate_model::{Namespace, NamespaceGrant};
+use quorate_spec::Warning;
 use quorate_spec::project::read_project;
 use quorate_wire::request::{GrantRequest, UpdateNamespaceRequest};
 
@@ -88,7 +89,10 @@ pub(super) async fn establish(
             let given =
                 if is_dry { Ok(()) } else { client.grant_access(namespace, &request).await };
             if given.as_ref().is_err_and(is_absent) {
-                eprint_warning(format_args!("did not grant {what}, which does not exist yet"));
+                eprint_warning(
+                    Warning::MissingGrantSubject,
+                    format_args!("did not grant {what}, which does not exist yet"),
+                );
             } else {
                 given.with_context(|| format!("could not grant {what}"))?;
                 eprint_line(format_args!("{grant} {what}"));
@@ -121,9 +125,12 @@ pub(super) async fn check_origins(
     if native.is_empty() {
         return Ok(());
     }
-    eprint_warning(format_args!(
-        "imported workflows replace these, which have no origin: {}",
-        native.join(", ")
-    ));
+    eprint_warning(
+        Warning::ReplacedWorkflow,
+        format_args!(
+            "imported workflows replace these, which have no origin: {}",
+            native.join(", ")
+        ),
+    );
     if is_dry { Ok(()) } else { confirm(global, "Replace them?") }
 }

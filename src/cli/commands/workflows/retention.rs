@@ -2,13 +2,14 @@
 
 use std::io::{self, Write};
 
-use quorate_spec::Parsed;
+use quorate_spec::{Parsed, Warning};
 use quorate_wire::view::{
     DeployedWorkflow, NodeRetentionView, RetentionSpecView, RetentionView, size_text,
 };
 
 use crate::render::output::{OutputArgs, print_id};
 use crate::render::stdio::{eprint_warning, stdout};
+use crate::session::accepted;
 use crate::session::connect;
 use crate::session::exit::Exit;
 use crate::session::options::Global;
@@ -82,18 +83,37 @@ fn describe(spec: Option<&RetentionSpecView>) -> String {
     format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
 }
 
-/// Warns if a file changes the `retention` of a stored workflow. Returns whether it does.
+/// Whether no limit falls. A limit that is set on one side only may be above or below the cluster's.
+fn keeps_as_much(before: &RetentionSpecView, after: &RetentionSpecView) -> bool {
+    let limits = |it: &RetentionSpecView| {
+        [it.age_ms, it.runs.map(u64::from), it.log_age_ms, it.artifact_age_ms, it.size_bytes]
+    };
+    let mut pairs = limits(before).into_iter().zip(limits(after));
+    pairs.all(|(old, new)| old.is_some() == new.is_some() && old <= new)
+}
+
+/// Warns if a file may lower the `retention` of a stored workflow. Returns whether it warned.
 pub(crate) fn warn_about_change(parsed: &Parsed, before: &DeployedWorkflow) -> bool {
     let after = RetentionSpecView::of(*parsed.definition.retention);
-    if after == before.retention {
+    if after == before.retention
+        || before
+            .retention
+            .as_ref()
+            .zip(after.as_ref())
+            .is_some_and(|(old, new)| keeps_as_much(old, new))
+        || accepted::is_accepted_for(&parsed.name, Warning::ChangedRetention)
+    {
         return false;
     }
-    eprint_warning(format_args!(
-        "this file changes the retention of {} from {} to {}; runs and files beyond \
-         lower limits will be deleted",
-        parsed.name,
-        describe(before.retention.as_ref()),
-        describe(after.as_ref()),
-    ));
+    eprint_warning(
+        Warning::ChangedRetention,
+        format_args!(
+            "this file changes the retention of {} from {} to {}; runs and files beyond lower \
+             limits will be deleted",
+            parsed.name,
+            describe(before.retention.as_ref()),
+            describe(after.as_ref()),
+        ),
+    );
     true
 }

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use quorate_client::{Client, Error};
 use quorate_expression::Zone;
 use quorate_model::{PauseScope, ScheduleId, Settings, UnixMs};
-use quorate_spec::{self as spec, Diagnostic, Parsed, Severity};
+use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, Warning};
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
@@ -20,7 +20,7 @@ use crate::render::local_time;
 use crate::render::output::{
     self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_field, print_id, print_list,
 };
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::destination::{Destination, TargetArgs};
 use crate::session::exit::{Exit, Failure};
@@ -293,7 +293,10 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
                 } else {
                     format!("quorate namespace set {} --schedules on", client.namespace())
                 };
-                eprint_warning(format_args!("{id} is paused; resume it with `{resume}`"));
+                eprint_warning(
+                    Warning::PausedSchedule,
+                    format_args!("{id} is paused; resume it with `{resume}`"),
+                );
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
             client.next_instants(&id, from, count).await?.items
@@ -369,11 +372,9 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
         let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
         Failure::new(Exit::Usage, message).hint(help.unwrap_or_default())
     })?;
-    for found in parsed.warnings.iter().filter(|found| found.severity == Severity::Warning) {
-        eprint_warning(&found.message);
-        if let Some(help) = &found.help {
-            eprint_line(format_args!("hint: {help}"));
-        }
+    for found in parsed.warnings.iter().filter(|found| found.name != Some(Warning::MissingEdition))
+    {
+        eprint_issue(&found.clone().into());
     }
     Ok(parsed)
 }

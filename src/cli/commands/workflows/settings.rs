@@ -208,7 +208,7 @@ impl Declarations {
         document.check_text()?;
         let mut project = project::read_project(&document.source)?;
         let mut found = std::mem::take(&mut project.warnings);
-        let error = |code, message: String| Diagnostic::new(Severity::Error, code, message);
+        let error = |code, message: String| Diagnostic::error(code, message);
         for (name, channel) in &project.channels {
             let checked =
                 channel::Options::of(&channel.kind).and_then(|kind| kind.check(&channel.options));

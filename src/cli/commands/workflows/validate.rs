@@ -7,7 +7,7 @@ use quorate_model::workflow::Definition;
 use quorate_model::{Namespace, Settings, UnixMs};
 use quorate_spec::project::read_project;
 use quorate_spec::uses::{Template, read_template};
-use quorate_spec::{Code, Diagnostic, Parsed, Severity, render_ansi};
+use quorate_spec::{Diagnostic, Parsed, Severity, Warning, render_ansi};
 use quorate_wire::page::Page;
 use quorate_wire::view::{Forecast, forecast};
 use serde::Serialize;
@@ -16,6 +16,7 @@ use super::settings::Declarations;
 use crate::render::output::{BOLD, GREEN, PLAIN, RED, counted, print_json, size};
 use crate::render::sarif;
 use crate::render::stdio::{eprint_line, stdout};
+use crate::session::accepted;
 use crate::session::connect::now_ms;
 use crate::session::destination::{Destination, TargetArgs};
 use crate::session::discovery::{self, Found, Recursion};
@@ -64,7 +65,8 @@ enum ReportFormat {
 ///
 /// Fails if a file cannot be read or stdout cannot be written.
 pub(crate) fn validate(global: &Global, args: &ValidateArgs) -> anyhow::Result<Exit> {
-    let found = discovery::find(&args.files, args.recursion)?;
+    let mut found = discovery::find(&args.files, args.recursion)?;
+    found.add_invalid_projects();
     let mut checks = check_all(&found);
     if args.strict {
         checks.iter_mut().for_each(|(_, check)| reject_warnings(check));
@@ -90,7 +92,9 @@ pub(crate) fn validate(global: &Global, args: &ValidateArgs) -> anyhow::Result<E
         if args.target.target.is_some() {
             Destination::of_files(global, &args.target, &found.projects, &found.workflows)?;
         }
-        let is_incomplete = args.strict && !found.subdirectories.is_empty();
+        let is_incomplete = args.strict
+            && !found.subdirectories.is_empty()
+            && !accepted::is_accepted(Warning::SkippedSubdirectory);
         return Ok(if is_incomplete { Exit::Error } else { Exit::Done });
     }
     if checks.len() > 1 {
@@ -124,7 +128,9 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
         ));
     }
     for document in &found.templates {
-        let read = document.check_text().and_then(|()| read_template(&document.source));
+        let mut read = document.check_text().and_then(|()| read_template(&document.source));
+        let (Ok(Template { warnings, .. }) | Err(warnings)) = &mut read;
+        accepted::by_project(document.dir()).remove_from(warnings);
         checks.push((document, read.map(|template| Valid::Template(Box::new(template)))));
     }
     let mut cache = project::FileCache::default();
@@ -135,9 +141,10 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
             warnings.extend(too_large);
             if let Some(other) = files.insert((home(document), name.clone()), &document.file) {
                 let message = format!("{other} also defines workflow `{name}`");
-                let warning = Diagnostic::new(Severity::Warning, Code::Conflict, message);
+                let warning = Diagnostic::remark(Warning::DuplicateWorkflow, message);
                 warnings.push(warning.with_help("`apply` needs a different `name` in each file"));
             }
+            accepted::by_file(document).remove_from(warnings);
             document.relocate(warnings);
             Valid::Workflow(Box::new(workflow))
         });
@@ -261,7 +268,7 @@ fn annotate(out: &mut dyn Write, document: &Document, check: &Check) -> io::Resu
             write!(out, ",endColumn={}", span.end_column)?;
         }
         let help = found.help.iter().map(|help| format!(" ({help})"));
-        let message: String = std::iter::once(found.message.clone()).chain(help).collect();
+        let message: String = std::iter::once(found.named_message()).chain(help).collect();
         writeln!(out, "::{}", escape(&message, &[]))?;
     }
     Ok(())

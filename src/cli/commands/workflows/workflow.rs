@@ -5,6 +5,7 @@ use std::path::Path;
 
 use quorate_client::{Client, Error};
 use quorate_model::Name;
+use quorate_spec::Warning;
 use quorate_wire::page::Page;
 use quorate_wire::view::WorkflowView;
 
@@ -38,7 +39,10 @@ pub(crate) async fn warn_about_dependents(client: &Client, names: &[String]) -> 
         let staying = dependents.iter().filter(|found| !names.contains(&found.workflow.as_str()));
         let staying: Vec<String> = staying.map(ToString::to_string).collect();
         if !staying.is_empty() {
-            eprint_warning(format_args!("{name} is still in use: {}", staying.join(", ")));
+            eprint_warning(
+                Warning::WorkflowInUse,
+                format_args!("{name} is still in use: {}", staying.join(", ")),
+            );
         }
     }
     Ok(())

@@ -3,23 +3,46 @@
 use std::collections::BTreeSet;
 
 use quorate_client::Client;
-use quorate_model::workflow::Action;
-use quorate_spec::Parsed;
+use quorate_model::workflow::{Action, Definition};
+use quorate_model::{Settings, UnixMs};
+use quorate_spec::{Parsed, Warning};
+use quorate_wire::view::forecast;
 
-use crate::render::stdio::eprint_line;
+use crate::session::accepted::warn_about;
+use crate::session::connect::now_ms;
 
 const UTC: &str = "UTC";
+
+/// How many scheduled times are compared. For a daily schedule, they cover both clock changes.
+const SAMPLE: usize = 366;
+
+/// Whether a scheduled time may fall on another day in UTC than in the zone of its schedule.
+fn may_differ(definition: &Definition) -> bool {
+    let day = |time: &str| time.split_once('T').map(|(day, _)| day.to_owned());
+    forecast(definition, &Settings::default(), UnixMs(now_ms()), SAMPLE).iter().any(|schedule| {
+        let days: BTreeSet<_> = schedule.next.iter().map(|it| day(&it.local)).collect();
+        // The sample of a frequent schedule does not reach every time of day.
+        let is_partial = schedule.next.len() == SAMPLE && days.len() <= 2;
+        is_partial || schedule.next.iter().any(|it| day(&it.local) != day(&it.at.to_string()))
+    })
+}
 
 pub(super) async fn note_other_days(client: &Client, files: &[&Parsed]) {
     let mut calls = BTreeSet::new();
     for Parsed { name, definition, .. } in files {
         let Some(zone) = &definition.timezone else {
             let mut zones = definition.schedules.iter().filter_map(|it| it.timezone.as_ref());
-            if let Some(zone) = zones.find(|zone| *zone != UTC) {
-                eprint_line(format_args!(
-                    "note: {name} is scheduled in {zone}, but `ds` and the console use UTC, which \
-                     may be another day; set the workflow's `timezone`"
-                ));
+            if let Some(zone) = zones.find(|zone| *zone != UTC)
+                && may_differ(definition)
+            {
+                warn_about(
+                    name,
+                    Warning::ScheduleZoneDiffers,
+                    format_args!(
+                        "{name} is scheduled in {zone}, but `ds` and the console use UTC, which \
+                         may be another day; set the workflow's `timezone`"
+                    ),
+                );
             }
             continue;
         };
@@ -36,10 +59,14 @@ pub(super) async fn note_other_days(client: &Client, files: &[&Parsed]) {
             None => client.workflow(callee.as_str()).await.is_ok_and(|it| it.timezone == UTC),
         };
         if is_in_utc {
-            eprint_line(format_args!(
-                "note: {caller} is in {zone}, but its sub-workflow {callee} gets `ds` in UTC, which \
-                 may be another day; set the `timezone` of {callee}"
-            ));
+            warn_about(
+                caller,
+                Warning::SubWorkflowZoneDiffers,
+                format_args!(
+                    "{caller} is in {zone}, but its sub-workflow {callee} gets `ds` in UTC, which \
+                     may be another day; set the `timezone` of {callee}"
+                ),
+            );
         }
     }
 }

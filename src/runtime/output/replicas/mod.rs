@@ -179,7 +179,7 @@ pub struct ReplicaStore {
     folder: PathBuf,
     /// When each partly received copy got its last piece.
     arriving: Mutex<BTreeMap<(TaskId, Attempt), Instant>>,
-    /// Held while a repair merges its part with the existing pack.
+    /// Held while a pack is replaced, because a repair merges its part with the existing pack.
     installing: Mutex<()>,
 }
 
@@ -305,6 +305,7 @@ impl ReplicaStore {
             return Ok(Some(incoming));
         }
         let new = Pack::open(incoming.file.reopen()?)?;
+        let _turn = self.installing.lock().unwrap_or_else(PoisonError::into_inner);
         // A worker that has lost power may send an attempt again, from damaged originals.
         let size = |pack: &Pack, part| pack.list(part).iter().map(|(_, size)| size).sum::<u64>();
         let has_all = |old| Part::ALL.into_iter().all(|part| size(&old, part) >= size(&new, part));

@@ -10,8 +10,8 @@ use quorate_api::spec::check_variable;
 use quorate_api::spec::connection::{self, Credentials, Parts, decode, encode};
 use quorate_model::plan::{CONNECTION, ConnectionPlace, Service, connection_places};
 use quorate_model::{
-    AttemptConnections, Endpoint, FormatVersion, Json, Name, PinnedConnection, Sealed, SecretPlace,
-    SecretSlot,
+    AttemptConnections, Endpoint, Feature, FormatVersion, Json, Name, PinnedConnection, Sealed,
+    SecretPlace, SecretSlot,
 };
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::secret::{Secret, Secrets};
@@ -227,7 +227,7 @@ impl Order<'_> {
                 Service::Ssh => "this task needs an ssh: URL",
                 Service::Bucket => "this sensor needs an s3: URL",
             },
-            Service::Database if open.is_jdbc() && format < FormatVersion::V3 => {
+            Service::Database if open.is_jdbc() && !format.has(Feature::Jdbc) => {
                 "the worker is too old for JDBC, so no statement was run; upgrade it to 0.3.0"
             }
             Service::Database | Service::Http | Service::Ssh | Service::Bucket => {

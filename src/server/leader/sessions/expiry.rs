@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::{AdjustLease, EndLease};
-use quorate_model::{Command, DurationMs, Epoch, FormatVersion, LeaseEnd, State, Worker, WorkerId};
+use quorate_model::{
+    Command, DurationMs, Epoch, Feature, FormatVersion, LeaseEnd, State, Worker, WorkerId,
+};
 use quorate_runtime::protocol::messages::ToWorker;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,10 +45,13 @@ impl Sessions {
         mut commands: Vec<Command>,
         outdated: &BTreeMap<WorkerId, FormatVersion>,
     ) -> Vec<Command> {
-        let grace = self.grace.filter(|_| self.node.cluster_version() >= FormatVersion::V3);
+        let grace =
+            self.grace.filter(|_| self.node.cluster_version().has(Feature::DisconnectGrace));
         for command in &mut commands {
             if let Command::AssignTask(assign) = command
-                && outdated.get(&assign.worker).is_none_or(|&format| format >= FormatVersion::V3)
+                && outdated
+                    .get(&assign.worker)
+                    .is_none_or(|&format| format.has(Feature::DisconnectGrace))
             {
                 assign.grace.0 = grace;
             }
@@ -58,8 +63,7 @@ impl Sessions {
     /// extension is committed before any worker gets it (R15). A follower may call this too.
     pub async fn extend_leases(&self, worker: Option<WorkerId>) {
         let is_needed = self.node.with_state(|state| {
-            state.cluster_version() >= FormatVersion::V3
-                && state.workers().values().any(Worker::is_busy)
+            state.has(Feature::RestartLease) && state.workers().values().any(Worker::is_busy)
         });
         if !is_needed {
             return;
@@ -86,7 +90,7 @@ impl Sessions {
                 && received_at <= read_at
                 && let Some(session) = open.sessions.get(&found.worker)
                 && session.epoch == found.epoch
-                && session.format >= FormatVersion::V3
+                && session.format.has(Feature::RestartLease)
             {
                 drop(session.outgoing.try_send(ToWorker::Extended(sent_at)));
             }
@@ -174,6 +178,7 @@ impl Sessions {
             info!(%worker, %epoch, ?cause, "lease ended");
             self.open().clocks.end(worker);
             self.await_next_grace(worker, epoch);
+            self.account_for(worker);
         }
     }
 

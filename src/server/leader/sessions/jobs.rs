@@ -2,9 +2,7 @@
 
 use quorate_model::command::{JobChange, SetWorkerKinds, UpdateJob};
 use quorate_model::format::Since;
-use quorate_model::{
-    Command, FormatVersion, JobError, Rejection, State, TaskId, WorkerId, WorkerKinds,
-};
+use quorate_model::{Command, Feature, JobError, Rejection, State, TaskId, WorkerId, WorkerKinds};
 use quorate_runtime::protocol::job::{JOB_NAMES_MAX, JobVerdict};
 use quorate_runtime::protocol::messages::ToWorker;
 use tokio::sync::mpsc;
@@ -55,7 +53,7 @@ impl Sessions {
     /// because they would keep the task.
     fn may_give_back(&self, worker: WorkerId, task: TaskId) -> bool {
         let (mut connected, outdated) = (self.with_queue_space(), self.outdated());
-        connected.retain(|id| outdated.get(id).is_none_or(|&format| format >= FormatVersion::V3));
+        connected.retain(|id| outdated.get(id).is_none_or(|&format| format.has(Feature::GiveBack)));
         let now = self.node.log_time();
         connected.contains(&worker)
             && self.node.with_state(|state| state.has_other_worker(task, &connected, now))
@@ -83,7 +81,7 @@ impl Sessions {
     pub(super) async fn record_kinds(&self, term: u64, from: Admitted, kinds: WorkerKinds) {
         let Admitted { worker, epoch, .. } = from;
         let set = SetWorkerKinds { worker, epoch, kinds };
-        if self.node.cluster_version() < FormatVersion::V2
+        if !self.node.cluster_version().has(Feature::RemoteJobs)
             || !self.node.with_state(|state| set.is_change(state))
         {
             return;

@@ -56,7 +56,7 @@ impl Sessions {
     pub(super) fn set_lacking(&self, from: Admitted, is_lacking: bool) {
         warn!(worker = %from.worker, is_lacking, "worker's ability to start tasks changed");
         if let Some(session) = self.open().sessions.get_mut(&from.worker) {
-            session.is_lacking = is_lacking;
+            (session.is_lacking, session.is_stalled) = (is_lacking, false);
         }
         self.arrivals.send_modify(|count| *count += 1);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::FormatVersion;
+use quorate_model::Feature;
 use quorate_raft::Node;
 use quorate_runtime::protocol::messages::ToWorker;
 
@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// completes.
 pub(super) fn announce(node: &Node, link: &WorkerLink) -> impl Future<Output = ()> + use<> {
     let (node, outgoing) = (node.clone(), link.outgoing.clone());
-    let (is_understood, mut told) = (link.format >= FormatVersion::V4, Vec::new());
+    let (is_understood, mut told) = (link.format.has(Feature::MemberLists), Vec::new());
     let mut tell = move || {
         let members: Vec<_> = node.status().members.into_iter().map(|it| it.address).collect();
         if is_understood

@@ -7,8 +7,8 @@ use quorate_model::format::Since;
 use quorate_model::plan::{self, stored_secret};
 use quorate_model::workflow::{Action, KindFacts, OnMasterLoss, WorkKind};
 use quorate_model::{
-    AttemptConnections, Effect, Epoch, FormatVersion, JobEnd, JobPhase, Name, RunningAttempt,
-    Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name,
+    AttemptConnections, Effect, Epoch, Feature, FormatVersion, JobEnd, JobPhase, Name,
+    RunningAttempt, Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name,
 };
 use quorate_raft::{ClusterId, Effects};
 use quorate_runtime::protocol::job::{JobOrder, Tracking};
@@ -58,6 +58,9 @@ impl Sessions {
         let Some(session) = session.filter(|session| session.epoch >= dispatch.epoch) else {
             return;
         };
+        if self.open().returning.contains(&dispatch) {
+            return;
+        }
         // The session of a revoked credential may take a moment to close.
         if !self.may_act_as(session.principal.as_ref(), dispatch.worker) {
             return;
@@ -69,6 +72,9 @@ impl Sessions {
         });
         let start = start.map(|start| self.unseal(start, session.format, session.epoch));
         let start = start.map(|start| self.withhold_if_foreign(session.principal.as_ref(), start));
+        if start.is_some() {
+            self.send_position(&session);
+        }
         if start.into_iter().chain(stop).any(|order| session.outgoing.try_send(order).is_err()) {
             warn!(
                 worker = %dispatch.worker,
@@ -85,27 +91,31 @@ impl Sessions {
         if let Some((project, origin)) = task.project.0.as_mut().zip(origin) {
             // An older worker has only the import order of its release.
             project.prefers_installed.0 =
-                format >= FormatVersion::V4 && self.import_orders.prefers_installed(&origin);
+                format.has(Feature::ImportOrder) && self.import_orders.prefers_installed(&origin);
         }
-        if format < FormatVersion::V3 {
+        if !format.has(Feature::SqlCheckpoints) {
             // An older worker runs the task without checkpoints, and hands a take-over back.
             task.job.0.take_if(|job| job.tracking.0.take().is_some_and(|it| it.state.is_none()));
         }
         fit_grace(&mut task, format, epoch);
-        if format < FormatVersion::V3 && sealed.keys().chain([&task.workflow]).any(Name::is_full) {
+        if !format.has(Feature::Namespaces)
+            && sealed.keys().chain([&task.workflow]).any(Name::is_full)
+        {
             let reason = "the worker is too old for namespaces; upgrade it to 0.3.0 or later";
             let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
             return ToWorker::Start(Box::new(task));
         }
-        if format < FormatVersion::V3 && !drop_script(&mut task) {
+        if !format.has(Feature::ScriptProgress) && !drop_script(&mut task) {
             let reason = "the worker is too old for `exit_codes`; upgrade it to 0.3.0 or later";
             let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
             return ToWorker::Start(Box::new(task));
         }
-        if format < FormatVersion::V2 && needs_format_2(&task) {
+        if !format.has(Feature::ProjectFiles) && needs_format_2(&task) {
             return ToWorker::Start(Box::new(refused(task)));
         }
-        if may_resume(&task) && format.min(self.node.cluster_version()) >= FormatVersion::V3 {
+        if may_resume(&task)
+            && format.min(self.node.cluster_version()).has(Feature::ResumedAttempts)
+        {
             task.project.0.get_or_insert_default().resumes = Since(true);
         }
         task.secrets =
@@ -159,7 +169,7 @@ fn stop_order(state: &State, effect: &Effect, format: FormatVersion) -> Option<T
     let running = task.and_then(Task::running_attempt).filter(|it| it.token == dispatch.token);
     let ended = task.and_then(|task| task.attempts.iter().rfind(|it| it.token == dispatch.token));
     match ended.and_then(|ended| ended.job.as_ref()).map(|job| job.end) {
-        Some(JobEnd::Abandoned) if format >= FormatVersion::V2 => {
+        Some(JobEnd::Abandoned) if format.has(Feature::RemoteJobs) => {
             Some(ToWorker::AbandonJob { dispatch })
         }
         Some(JobEnd::Abandoned | JobEnd::Confirmed | JobEnd::TakenOver) => None,
@@ -238,8 +248,8 @@ fn job_order(
 ) -> Option<JobOrder> {
     let (run, job) = (state.runs().get(&task.run)?, flight.job.as_deref());
     let spec = state.definition(run.definition).tasks.get(task.position())?;
-    let is_tracked = state.cluster_version() >= FormatVersion::V3
-        && KindFacts::of(spec.action.kind()).has_session;
+    let is_tracked =
+        state.has(Feature::SqlCheckpoints) && KindFacts::of(spec.action.kind()).has_session;
     let tracking = is_tracked.then(|| Tracking {
         state: job.and_then(|job| job.checkpoint.as_ref()).map(|last| last.state.clone()),
         output_bytes_max: run.output_bytes_max() as u64,
@@ -309,7 +319,7 @@ fn preload(state: &State, owner: TaskId, env: &BTreeMap<String, String>) -> Opti
 /// Describes the progress of a local task.
 fn script(state: &State, task: TaskId) -> Option<Script> {
     let (found, spec) = (state.task(task).ok()?, state.task_definition(task).ok()?);
-    (state.cluster_version() >= FormatVersion::V3 && spec.demand.job.is_none()).then(|| Script {
+    (state.has(Feature::ScriptProgress) && spec.demand.job.is_none()).then(|| Script {
         exit_codes: *spec.exit_codes,
         failures: found.failures,
         retries_left: spec.retry.limit.saturating_sub(found.failures),
@@ -327,7 +337,10 @@ fn drop_script(task: &mut StartTask) -> bool {
 /// Removes the grace for a worker that was downgraded after the assignment, and so cannot end it.
 /// That worker never starts an attempt of an earlier registration, but must still report on it.
 fn fit_grace(task: &mut StartTask, format: FormatVersion, epoch: Epoch) {
-    if format < FormatVersion::V3 && task.grace.0.take().is_some() && task.dispatch.epoch == epoch {
+    if !format.has(Feature::DisconnectGrace)
+        && task.grace.0.take().is_some()
+        && task.dispatch.epoch == epoch
+    {
         task.on_master_loss = OnMasterLoss::Stop;
     }
 }

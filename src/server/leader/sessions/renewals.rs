@@ -81,6 +81,9 @@ impl Sessions {
         let finding = open.clocks.hear((worker, epoch), sent_at, heard, received_at);
         open.clocks.answer(worker, sent_at, Instant::now());
         drop(outgoing.try_send(ToWorker::Renewed { sent_at }));
+        let session = open.sessions.get(&worker).cloned();
+        drop(open);
+        session.iter().for_each(|session| self.send_position(session));
         Some(finding)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_api::spec::sql::{Dialect, Scanner};
 use quorate_model::workflow::{KindFacts, WorkKind};
-use quorate_model::{COLLECTED_BYTES_MAX, FormatVersion, Json, State, TaskId};
+use quorate_model::{COLLECTED_BYTES_MAX, Feature, FormatVersion, Json, State, TaskId};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::sql::{FACTS, Facts};
 use serde::Deserialize as _;
@@ -39,7 +39,7 @@ pub(super) fn fit(task: &mut StartTask, facts: Facts, format: FormatVersion) -> 
             .filter_map(|it| it.get_mut("params"))
             .collect()
     };
-    if format >= FormatVersion::V3 {
+    if format.has(Feature::SqlFacts) {
         for query in queries.into_iter().filter_map(Value::as_object_mut) {
             query.insert(FACTS.to_owned(), json!(facts));
         }

@@ -156,6 +156,8 @@ fn decode(slot: &[u8]) -> Option<Checkpoint> {
 impl Capture {
     /// Makes a new capture recoverable with [`recover`](Self::recover).
     pub(crate) fn with_checkpoints(mut self, checkpoints: Checkpoints) -> Self {
+        let marker = format!("unsaved-{}", checkpoints.dispatch.token.0);
+        self.log.backlog.marker = Some(checkpoints.path.with_file_name(marker));
         self.checkpoints = Some(checkpoints);
         self
     }
@@ -184,6 +186,7 @@ impl Capture {
         }
         let capture = Self::resume(stdout, stderr, place, follow, &checkpoints.masks);
         let mut capture = capture.with_checkpoints(checkpoints);
+        capture.recall_backlog();
         // After an orderly handover the log is longer, and already has the incomplete lines.
         let Some(last) = last.filter(|last| last.log_bytes == capture.log.bytes) else {
             return capture;

@@ -17,6 +17,8 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of files that `-r` and `-c` lines lead to.
 const FILES_MAX: usize = 100;
 
+const PYPI: &str = "https://pypi.org/simple";
+
 /// The endings of package files.
 pub(super) const ARCHIVES: [&str; 6] = [".whl", ".zip", ".tar", ".gz", ".tgz", ".bz2"];
 
@@ -30,8 +32,38 @@ struct References {
     editable: Option<String>,
 }
 
-/// Computes the key for a spec and an interpreter.
-pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
+/// The kinds of index that the requirements files name.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NamedIndexes {
+    pub(super) has_main: bool,
+    /// The main index is PyPI, so the extra one is the private one.
+    is_main_public: bool,
+    has_extra: bool,
+}
+
+impl NamedIndexes {
+    /// With both, uv would prefer the extra index to the main one.
+    pub(super) const fn has_both(self) -> bool {
+        self.has_main && !self.is_main_public && self.has_extra
+    }
+
+    fn read(&mut self, text: &str) {
+        for line in text.lines() {
+            let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+            let mut words = words.peekable();
+            while let Some(word) = words.next() {
+                let is_main = word.starts_with("-i") || word.starts_with("--index-url");
+                let address = if word.contains("://") { Some(&word) } else { words.peek() };
+                self.has_main |= is_main;
+                self.is_main_public |= is_main && address.is_some_and(|it| it.contains(PYPI));
+                self.has_extra |= word.starts_with("--extra-index-url");
+            }
+        }
+    }
+}
+
+/// Computes the key for a spec and an interpreter, and finds the indexes in the requirements.
+pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<(String, NamedIndexes)> {
     let mut hasher = Sha256::new();
     let mut add = |bytes: &[u8]| {
         hasher.update((bytes.len() as u64).to_le_bytes());
@@ -40,12 +72,9 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
     add(interpreter.as_bytes());
     // An environment holds its own path, so it does not survive a move of the worker directory.
     add(spec.venvs.as_os_str().as_encoded_bytes());
-    let env = pip_settings::environment();
+    let env = source::environment();
     source::describe(spec, &env, &mut add);
-    // Before 0.4.0, uv built such an environment without these settings.
-    if !spec.is_locked() && pip_settings::for_uv(spec, &env) != pip_settings::ForUv::default() {
-        add(b"pip's settings");
-    }
+    let mut named = NamedIndexes::default();
     let (mut pending, mut seen) = (vec![spec.root.join(&spec.requirements)], BTreeSet::new());
     if spec.is_locked() {
         lock::describe(spec, &mut add)?;
@@ -72,6 +101,7 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
             source::describe_packages(&value, &spec.root, &mut add);
         }
         source::describe_packages(&text, &spec.root, &mut add);
+        named.read(&text);
         let References { files, has_local_package, editable } = references(&text);
         if let Some(package) = editable {
             return Err(io::Error::other(format!(
@@ -85,8 +115,12 @@ pub(super) fn of(spec: &Spec, interpreter: &str) -> io::Result<String> {
         let folder = file.parent().unwrap_or(&spec.root);
         pending.extend(files.iter().map(|included| folder.join(included)));
     }
+    // Before 0.5.0, uv built such an environment, possibly from another index.
+    if !spec.is_locked() && (named.has_both() || pip_settings::may_matter(spec, &env)) {
+        add(b"installed by pip");
+    }
     // Short, because the path of the environment goes into `#!` lines.
-    Ok(hex::encode(&hasher.finalize()[..12]))
+    Ok((hex::encode(&hasher.finalize()[..12]), named))
 }
 
 pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {
@@ -167,7 +201,7 @@ mod tests {
             bundle: Some(BundleId([bundle; 32])),
             argv: Vec::new(),
         };
-        of(&spec, "python")
+        of(&spec, "python").map(|(key, _)| key)
     }
 
     #[test]
@@ -196,6 +230,18 @@ mod tests {
         ] {
             assert!(is_tied(line), "{line}");
         }
+    }
+
+    #[test]
+    fn extra_index_beside_pypi_stays_with_uv() {
+        let has_both = |main: &str| {
+            let mut named = NamedIndexes::default();
+            named.read(&format!("{main}\n--extra-index-url https://example.org/simple"));
+            named.has_both()
+        };
+        assert!(has_both("-i https://example.com/simple # not https://pypi.org/simple"));
+        assert!(!has_both("-i https://pypi.org/simple/"));
+        assert!(!has_both("--index-url=https://pypi.org/simple"));
     }
 
     #[test]

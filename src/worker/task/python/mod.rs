@@ -11,10 +11,12 @@
 //! task installs or removes packages, `ready` no longer matches, and later tasks get a new build.
 
 mod inline;
+mod installer;
 mod key;
 mod lock;
 mod pip_settings;
 mod source;
+mod uv_settings;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -29,6 +31,8 @@ use quorate_model::BundleId;
 use rustix::io::{FdFlags, fcntl_dupfd_cloexec, fcntl_setfd};
 use serde::{Deserialize, Serialize};
 
+use self::installer::Step;
+use self::key::NamedIndexes;
 use super::child::log_line;
 use super::find_program;
 use crate::workspace::remove_all;
@@ -114,12 +118,12 @@ fn activate(entry: &Entry, spec: &Spec) -> io::Result<(Command, File)> {
 /// Returns a complete environment for the spec, building it if necessary.
 fn provide(spec: &Spec) -> io::Result<Entry> {
     let (tools, interpreter) = Tools::find(spec)?;
-    let key = key::of(spec, &interpreter)?;
+    let (key, named) = key::of(spec, &interpreter)?;
     let mut generation = 0_u32;
     loop {
         let entry = Entry::open(spec.venvs.join(format!("{key}-{generation}")))?;
         if !entry.ready().exists() {
-            entry.build(spec, &tools)?;
+            entry.build(spec, &tools, named)?;
             trim(&spec.venvs, VENVS_MAX);
         }
         if fs::read(entry.ready())? == entry.packages() {
@@ -157,7 +161,9 @@ impl Tools {
             }
             (Ok(uv), python) => Ok((Self::Uv { uv, python }, identity)),
             (Err(_), Some(python)) => {
-                match pip_settings::ignored_by_pip(spec, &pip_settings::environment()) {
+                let env = source::environment();
+                let has_index = pip_settings::scope_of(&["index"], spec, &env).is_some();
+                match uv_settings::index_variable(&env).filter(|_| !has_index) {
                     None => Ok((Self::Pip { python }, identity)),
                     Some(name) => Err(io::Error::other(format!(
                         "{name} names an index, but this worker has no uv; install uv, or set \
@@ -172,34 +178,29 @@ impl Tools {
         }
     }
 
-    /// Returns the commands that create `venv` and install the requirements, each with its name.
-    fn commands(&self, venv: &Path, spec: &Spec) -> Vec<(&'static str, Command)> {
-        let requirements = spec.requirements.as_str();
-        let command = |program: &OsStr, arguments: &[&str]| {
-            let mut command = Command::new(program);
-            command.args(arguments);
-            command
-        };
-        let own_python = venv.join("bin/python");
+    /// Creates `venv` and installs the requirements, passing each command to `run`.
+    fn install(
+        &self,
+        venv: &Path,
+        spec: &Spec,
+        named: NamedIndexes,
+        run: impl Fn(Step) -> io::Result<()>,
+    ) -> io::Result<()> {
         match self {
-            Self::Lock { uv } => vec![("uv sync", lock::sync(uv, venv))],
+            Self::Lock { uv } => run(("uv sync", lock::sync(uv, venv))),
             Self::Uv { uv, python } => {
-                let mut create = command(uv.as_ref(), &["venv"]);
+                let mut create = Command::new(uv);
+                create.arg("venv");
                 create.args(python.iter().flat_map(|python| ["--python", python.as_str()]));
                 create.arg(venv);
-                let mut install = command(uv.as_ref(), &["pip", "install", "--python"]);
-                install.arg(own_python).args(["-r", requirements]);
-                let sources = pip_settings::for_uv(spec, &pip_settings::environment());
-                install.envs(sources.env).args(sources.has_no_index.then_some("--no-index"));
-                vec![("uv venv", create), ("uv pip install", install)]
+                run(("uv venv", create))?;
+                run(installer::choose(uv, python.as_deref(), venv, spec, named)?)
             }
-            // `-I` keeps project files and PYTHONPATH from shadowing modules or packages.
             Self::Pip { python } => {
-                let mut create = command(python.as_ref(), &["-Iu", "-m", "venv"]);
-                create.arg(venv);
-                let mut install = command(own_python.as_ref(), &["-Iu", "-m", "pip", "install"]);
-                install.args(["--disable-pip-version-check", "--no-input", "-r", requirements]);
-                vec![("python3 -m venv", create), ("pip install", install)]
+                let mut create = Command::new(python);
+                create.args(["-Iu", "-m", "venv"]).arg(venv);
+                run(("python3 -m venv", create))?;
+                run(installer::with_pip(&["-m", "pip"], venv, spec)?)
             }
         }
     }
@@ -259,7 +260,7 @@ impl Entry {
     }
 
     /// Builds the environment, unless another process does so first.
-    fn build(&self, spec: &Spec, tools: &Tools) -> io::Result<()> {
+    fn build(&self, spec: &Spec, tools: &Tools, named: NamedIndexes) -> io::Result<()> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
         let lock = options.open(self.path.join("build.lock"))?;
@@ -273,7 +274,7 @@ impl Entry {
         let Spec { root, requirements, .. } = spec;
         log_line(format_args!("quorate: building the Python environment for {requirements}"));
         remove_all(&self.venv())?;
-        for (name, mut command) in tools.commands(&self.venv(), spec) {
+        tools.install(&self.venv(), spec, named, |(name, mut command)| {
             // As stdin, the lock stays held by a child that outlives this process. Stdout is
             // reserved for the task's outputs.
             command.current_dir(root).stdin(lock.try_clone()?).stdout(io::stderr());
@@ -284,7 +285,8 @@ impl Entry {
                     "`{name}` failed for {requirements} ({status}); see its output above"
                 )));
             }
-        }
+            Ok(())
+        })?;
         let new = self.path.join("ready.new");
         fs::write(&new, self.packages())?;
         // After a power failure, `ready` must not exist without the files that it vouches for.

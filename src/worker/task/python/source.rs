@@ -19,11 +19,37 @@ const LOCATIONS: [&str; 6] = ["INDEX", "LINKS", "CONSTRAINT", "REQUIREMENT", "OV
 /// Maximum number of entries that are examined in one local package folder.
 const ENTRIES_MAX: usize = 100_000;
 
+pub(super) type Env = BTreeMap<String, String>;
+
+/// The places of an installer's settings, from the most general to the most specific.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    System,
+    User,
+    Project,
+    /// A variable, or a file that a variable names.
+    Task,
+    /// The source of a single dependency.
+    Package,
+}
+
+pub(super) fn environment() -> Env {
+    let pairs = std::env::vars_os();
+    pairs
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect()
+}
+
+pub(super) fn text_of(file: &Path) -> String {
+    String::from_utf8_lossy(&read(file).unwrap_or_default()).into_owned()
+}
+
 /// Passes the installers' variables, their configuration files and the local package files that
 /// these name to `add`.
 pub(super) fn describe(spec: &Spec, env: &BTreeMap<String, String>, add: &mut impl FnMut(&[u8])) {
     let has_any = |name: &str, parts: &[&str]| parts.iter().any(|part| name.contains(part));
-    let mut files = configuration_files(&spec.root, env);
+    let mut files: Vec<_> =
+        configuration_files(&spec.root, env).into_iter().map(|it| it.1).collect();
     // A lock lists the local packages exactly.
     files.retain(|file| !(spec.is_locked() && file.ends_with(super::lock::PROJECT)));
     let mut texts = Vec::new();
@@ -72,17 +98,23 @@ pub(super) fn describe_packages(text: &str, root: &Path, add: &mut impl FnMut(&[
     }
 }
 
-pub(super) fn configuration_files(root: &Path, env: &BTreeMap<String, String>) -> Vec<PathBuf> {
-    let home = Path::new(env.get("HOME").map_or("/", String::as_str));
-    let own = env.get("XDG_CONFIG_HOME").map_or_else(|| home.join(".config"), PathBuf::from);
-    let system = env.get("XDG_CONFIG_DIRS").map_or("/etc/xdg", String::as_str);
-    let folders = std::env::split_paths(system).chain([own, "/etc".into()]);
-    let mut files: Vec<_> =
-        folders.flat_map(|it| [it.join("pip/pip.conf"), it.join("uv/uv.toml")]).collect();
-    files.extend(["/etc/pip.conf".into(), home.join(".pip/pip.conf"), root.join("uv.toml")]);
+pub(super) fn configuration_files(root: &Path, env: &Env) -> Vec<(Scope, PathBuf)> {
+    let home = env.get("HOME").map(PathBuf::from).or_else(std::env::home_dir);
+    let home = home.unwrap_or_else(|| "/".into());
+    let variable = |name: &str| env.get(name).filter(|value| !value.trim().is_empty());
+    let own = variable("XDG_CONFIG_HOME").map_or_else(|| home.join(".config"), PathBuf::from);
+    let system = variable("XDG_CONFIG_DIRS").map_or("/etc/xdg", String::as_str);
+    let folders = std::env::split_paths(system).map(|folder| (Scope::System, folder));
+    let mut files: Vec<_> = folders
+        .chain([(Scope::User, own), (Scope::System, "/etc".into())])
+        .flat_map(|(scope, it)| [(scope, it.join("pip/pip.conf")), (scope, it.join("uv/uv.toml"))])
+        .collect();
+    files.push((Scope::System, "/etc/pip.conf".into()));
+    files.push((Scope::User, home.join(".pip/pip.conf")));
+    files.push((Scope::Project, root.join("uv.toml")));
     let project = root.join("pyproject.toml");
     if read(&project).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("tool.uv")) {
-        files.push(project);
+        files.push((Scope::Project, project));
     }
     files
 }

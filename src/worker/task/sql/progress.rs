@@ -29,7 +29,13 @@ pub(super) enum Stage {
     /// The work may commit, together with the completion record of `once`.
     Once,
     /// `COMMIT` may have been sent.
-    Commit { receipt: Option<Receipt>, outputs: Outputs },
+    Commit {
+        receipt: Option<Receipt>,
+        outputs: Outputs,
+        /// Set only in [`quorate_model::RESTORED_CHECKPOINT`]: any stage may have been reached.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_restored: bool,
+    },
 }
 
 /// See the [module](self). A sensor has no agent to ask, so all its steps are permitted.

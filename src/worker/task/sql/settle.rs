@@ -207,6 +207,10 @@ impl Attempt<'_> {
     async fn take_over<S: Session>(&self, order: &TakeOver) -> Result<(), Failure> {
         let stage = serde_json::from_str(&order.state)
             .map_err(|error| Failure::permanent(format!("invalid checkpoint: {error}")))?;
+        // The record of `once` needs no checkpoint.
+        let has_record =
+            self.params.once && matches!(stage, Stage::Commit { is_restored: true, .. });
+        let stage = if has_record { Stage::Once } else { stage };
         let finding = self.inquire::<S>(&stage, order.is_stopping).await?;
         writeln!(std::io::stdout(), "{}", json!(finding))
             .map_err(|error| Failure::transient(format!("cannot report the result: {error}")))
@@ -245,7 +249,7 @@ impl Attempt<'_> {
         session: &mut S,
         stage: &Stage,
     ) -> Result<Option<Finding>, Failure> {
-        if let Stage::Commit { receipt: Some(receipt), outputs } = stage {
+        if let Stage::Commit { receipt: Some(receipt), outputs, .. } = stage {
             return Ok(session.is_committed(receipt).await?.map(|is_committed| {
                 if is_committed { Finding::Committed(outputs.clone()) } else { Finding::RolledBack }
             }));
@@ -301,6 +305,11 @@ fn presumed(stage: &Stage, can_end: bool) -> Finding {
             "the outcome is unknown: the session was lost while statements could commit by \
              themselves; check the database",
             true,
+        ),
+        Stage::Commit { is_restored: true, .. } => (
+            "the outcome is unknown: the cluster was restored to a time when the task was running; \
+             check the database before you retry",
+            false,
         ),
         Stage::Commit { .. } => (
             "the outcome is unknown: the answer to COMMIT was lost; check the database before you \

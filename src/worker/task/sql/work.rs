@@ -104,7 +104,7 @@ async fn permit_commit<S: Session>(
         // of a commit would then leave a needless doubt.
         progress.confirm().await?;
     }
-    progress.enter(Stage::Commit { receipt, outputs: outputs.clone() }).await?;
+    progress.enter(Stage::Commit { receipt, outputs: outputs.clone(), is_restored: false }).await?;
     if !has_receipt && let Err(error) = session.ping().await {
         progress.assume(Stage::Open);
         return Err(failure(&error));

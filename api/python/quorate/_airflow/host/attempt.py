@@ -15,6 +15,7 @@ from datetime import timedelta
 from itertools import islice
 from pathlib import Path
 
+from ..._runtime import patiently
 from .. import listeners
 from ..cluster import Cluster
 from . import contract, deferral, listened_run, sdk
@@ -198,7 +199,7 @@ class Attempt:
     def _reschedule(self, seconds: float, **saved: object) -> int:
         after = f"{max(1000, math.ceil(seconds * 1000))}ms"
         state = json.dumps({**self.me.saved, **saved})
-        self.output.write_text(json.dumps({"after": after, "state": state}))
+        patiently(lambda: self.output.write_text(json.dumps({"after": after, "state": state})))
         return contract.RESCHEDULED
 
     def _succeed(self, notes: Json) -> int:
@@ -212,7 +213,7 @@ class Attempt:
             outputs.update(length=xcoms.length, skip=sorted(map(contract.stored_id, skip)))
         # A later mapping has one item for each item that has outputs.
         if self.me.map_index < 0 or outputs["pushed"]:
-            self.output.write_text(json.dumps(outputs))
+            patiently(lambda: self.output.write_text(json.dumps(outputs)))
         return 0
 
 

@@ -150,7 +150,7 @@ def check_dropped(request: Request, others: dict[tuple[str, str], str], conf: An
     flag = "--env-file" if request.command == "run" else "--environment"
     advice = f"set those that tasks need as AIRFLOW__SECTION__KEY through {flag}"
     message = f"DAG files and tasks do not get these options of Airflow: {names}"
-    return [Problem("", None, message, advice, "warning")]
+    return [Problem("", None, message, advice, "airflow-lost-option")]
 
 
 def check_bundles(request: Request, others: dict[tuple[str, str], str]) -> list[Problem]:
@@ -168,7 +168,7 @@ def check_bundles(request: Request, others: dict[tuple[str, str], str]) -> list[
         names = f"those of {BUNDLES[1]}, which is invalid"
     message = f"only {folder.name}/ is parsed, but Airflow has these DAG bundles too: {names}"
     advice = "apply the folder of each bundle, without --prune if they share a namespace"
-    return [Problem("", None, message, advice, "warning")] if names else []
+    return [Problem("", None, message, advice, "airflow-other-bundle")] if names else []
 
 
 def without_defaults(options: dict[str, str], conf: Any) -> dict[str, str]:

@@ -39,7 +39,15 @@ def check(request: Request, known: set[str]) -> list[Problem]:
     listed = ", ".join(sorted(set[str]().union(*lost.values())))
     flag = "--env-file" if request.command == "run" else "--environment"
     message = f"DAG files and tasks do not get these settings of {', '.join(lost)}: {listed}"
-    return [Problem("", None, message, f"set those that you need through {flag}", "warning")]
+    return [
+        Problem(
+            "",
+            None,
+            message,
+            f"set those that you need through {flag}",
+            "airflow-lost-deployment-setting",
+        )
+    ]
 
 
 def _names(path: Path, used: set[str]) -> set[str]:

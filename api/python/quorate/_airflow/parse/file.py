@@ -35,13 +35,13 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
     # Airflow lists a DAG twice if it changed after its `with` block.
     dags = {id(dag): dag for dag in bag.process_file(str(path), safe_mode=False)}.values()
     if dags and path.suffix != ".py":
-        watch.add("error", "DAGs in a zip file are not supported", "unpack it into the DAG folder")
+        watch.add(None, "DAGs in a zip file are not supported", "unpack it into the DAG folder")
     local_env = shell.check_reads(watch, inherited)
     check_modules(watch, watch.modules() - known)
     check_rest_api(watch)
-    if all(problem.severity != "error" for problem in watch.problems):
+    if all(problem.name for problem in watch.problems):
         watch.problems += [errors.explain(text, watch) for text in bag.import_errors.values()]
-    is_loaded = all(problem.severity != "error" for problem in watch.problems)
+    is_loaded = all(problem.name for problem in watch.problems)
     report, reads = Report([], watch.problems, local_env), watch.reads()
     awaited, pools = check_listeners(watch) if dags else [], request.stored("pools")
     for dag in sorted(dags, key=lambda dag: (dag.dag_id, watch.line_of(dag))):
@@ -52,11 +52,10 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
             continue
         entry.awaited_assets = sorted(links.awaited_assets(dag))
         result = translate(dag, str(path.relative_to(folder)), watch.line_of, awaited, pools)
-        for severity, found in (("error", result.refusals), ("warning", result.warnings)):
-            report.problems += [
-                Problem(watch.file, it.line, it.message, it.help, severity, entry.id)
-                for it in found
-            ]
+        report.problems += [
+            Problem(watch.file, it.line, it.message, it.help, it.name, entry.id)
+            for it in result.refusals + result.warnings
+        ]
         if not result.refusals:
             # JSON reduces subclasses, such as an enum that serves as a task id, to plain values.
             (document,) = json.loads(json.dumps(result.documents))
@@ -89,7 +88,9 @@ def dates_note(dag: Dag) -> Problem:
     reason = "Airflow 3's defaults for dates and catch-up, which differ from those of Airflow 2"
     advice = "if you come from Airflow 2, see docs/migrate/airflow-2.md"
     listed = (f"these DAGs have {reason}", dag.id)
-    return Problem(dag.file, dag.line, f"the DAG has {reason}", advice, "note", dag.id, listed)
+    return Problem(
+        dag.file, dag.line, f"the DAG has {reason}", advice, "airflow-date-defaults", dag.id, listed
+    )
 
 
 def check_listeners(watch: Watch) -> list[str]:
@@ -106,7 +107,7 @@ def check_rest_api(watch: Watch) -> None:
             reason = "to call Airflow's REST API, which Quorate does not serve"
             advice = "use the task's context, Quorate's API or a notification instead"
             listed = (f"these files seem {reason}", name)
-            watch.add("warning", f"{name} seems {reason}", advice, 1, listed)
+            watch.add("airflow-rest-api", f"{name} seems {reason}", advice, 1, listed)
 
 
 def check_modules(watch: Watch, imported: set[str]) -> None:
@@ -115,5 +116,9 @@ def check_modules(watch: Watch, imported: set[str]) -> None:
         is_standard = os.path.realpath(path).startswith((library, str(watch.request.scratch)))
         if not (is_standard or is_installed(path) or watch.is_own(path)):
             message = f"the file imports {path}, which is outside the folder that workers get"
-            watch.add("warning", message, "move it into the folder, or install it on the workers")
+            watch.add(
+                "airflow-outside-import",
+                message,
+                "move it into the folder, or install it on the workers",
+            )
             return

@@ -62,7 +62,7 @@ def parse(request: Request) -> dict[str, Any]:
     if not whole.dags and not whole.problems:
         advice = "Airflow reads the files that have the words `airflow` and `dag`"
         raise Fatal(f"found no DAG in {folder}", f"{advice}, unless .airflowignore lists them")
-    if not whole.dags and all(problem.severity != "error" for problem in whole.problems):
+    if not whole.dags and all(problem.name for problem in whole.problems):
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
     whole.problems += links.check_assets(whole.dags) + links.check_sensors(whole.dags)
@@ -183,7 +183,7 @@ def strays(root: Path, folder: str) -> list[Problem]:
     message, advice = f"this file is not parsed, because it is outside {folder}/", "move it there"
     paths = [path for path in sorted(root.glob("*.py")) if os.access(path, os.R_OK)]
     paths = [it for it in paths if it.is_file() and re.search(rb"\bDAG\(|@dag\b", it.read_bytes())]
-    return [Problem(path.name, None, message, advice, "warning") for path in paths]
+    return [Problem(path.name, None, message, advice, "airflow-stray-dag") for path in paths]
 
 
 def siblings(request: Request) -> list[Problem]:
@@ -204,4 +204,6 @@ def siblings(request: Request) -> list[Problem]:
     if not lost:
         return []
     message = f"these are outside the folder, so they have no effect: {', '.join(lost)}"
-    return [Problem("", None, message, f"name the whole repository, {parent}", "warning")]
+    return [
+        Problem("", None, message, f"name the whole repository, {parent}", "airflow-outside-folder")
+    ]

@@ -91,7 +91,11 @@ def check_policy() -> list[Problem]:
             message, "make the change in a task_policy of airflow_local_settings.py instead"
         )
     message = f"Quorate does not call the task_instance_mutation_hook of {', '.join(names)}"
-    return [Problem("", None, message, "if you need its change, use a task_policy", "warning")]
+    return [
+        Problem(
+            "", None, message, "if you need its change, use a task_policy", "airflow-mutation-hook"
+        )
+    ]
 
 
 def dag_bag() -> Any:

@@ -66,7 +66,7 @@ def check_triggers(dags: list[Dag]) -> list[Problem]:
     )
     advice = "give it `schedule=None`, or a timetable without data intervals"
     return [
-        Problem(it.file, it.line, message, advice, "warning", it.id)
+        Problem(it.file, it.line, message, advice, "airflow-triggered-interval", it.id)
         for it in dags
         if it.id in ambiguous
     ]
@@ -79,7 +79,7 @@ def check_sensors(dags: list[Dag]) -> list[Problem]:
     return [
         Problem(
             *(dag.file, dag.line, f"task `{link.task}` waits for `{task}`, which {link.dag} lacks"),
-            *("correct `external_task_id`", "warning", dag.id),
+            *("correct `external_task_id`", "airflow-missing-task", dag.id),
         )
         for dag, draft in drafts
         for link in draft.links
@@ -95,7 +95,14 @@ def check_assets(dags: list[Dag]) -> list[Problem]:
     advice = "start the other DAG with a TriggerDagRunOperator"
     return [
         Problem(
-            *(dag.file, dag.line, f"the DAG updates {reason}", advice, "warning", dag.id),
+            *(
+                dag.file,
+                dag.line,
+                f"the DAG updates {reason}",
+                advice,
+                "airflow-asset-event",
+                dag.id,
+            ),
             listed=(f"these DAGs update {reason}", dag.id),
         )
         for dag in dags
@@ -110,7 +117,7 @@ def check_unknown(dags: list[Dag], stored: dict[str, Labels]) -> list[Problem]:
     advice = "apply those DAGs, and then this folder again"
     return [
         Problem(
-            *(dag.file, dag.line, f"{summary}: {link.dag}", advice, "warning", dag.id),
+            *(dag.file, dag.line, f"{summary}: {link.dag}", advice, "airflow-missing-dag", dag.id),
             listed=(summary, link.dag),
         )
         for dag in dags

@@ -26,7 +26,7 @@ def check_declared(request: Request) -> list[Problem]:
         return []
     message = f"tasks read a secret instead of these variables of the project: {', '.join(hidden)}"
     advice = f"change or remove {settings.SECRET_PREFIX}{hidden[0]} with `quorate secret`"
-    return [Problem("", None, message, advice, "warning")]
+    return [Problem("", None, message, advice, "airflow-hidden-variable")]
 
 
 class Lookups:
@@ -48,11 +48,11 @@ class Lookups:
             if kind == "GetConnection":
                 return self.connection(msg.conn_id)
         except settings.Unsupported as error:
-            self.watch.add("error", str(error), None)
+            self.watch.add(None, str(error), None)
             raise
         if kind != "MaskSecret":
             message = f"the file sends the request {kind} to Airflow while it loads"
-            self.watch.add("error", message, "move this call into a task")
+            self.watch.add(None, message, "move this call into a task")
             raise RuntimeError(message)
         return None
 
@@ -82,7 +82,7 @@ class Lookups:
             message = f"the file reads {kind} {name!r} while it loads, but only tasks may read it"
             summary = f"DAG files read these {kind}s while they load, but only tasks may read them"
             advice = f"pass Airflow's export with --{kind}s FILE, or move the call into a task"
-            self.watch.add("error", message, advice, listed=(summary, name))
+            self.watch.add(None, message, advice, listed=(summary, name))
             raise
 
     def is_encrypted_on_import(self, key: str, text: str) -> bool:
@@ -95,5 +95,5 @@ class Lookups:
         message = f"the file reads {kind} {name!r} while it loads, which is not set"
         summary = f"DAG files read these {kind}s while they load, which are not set"
         advice = ADVICE[self.request.command].format(kind)
-        self.watch.add("warning", message, advice, listed=(summary, name))
+        self.watch.add("airflow-missing-setting", message, advice, listed=(summary, name))
         return self.messages.ErrorResponse(error=f"{kind.upper()}_NOT_FOUND", detail={"key": name})

@@ -22,7 +22,7 @@ class Problem:
     line: int | None
     message: str
     help: str | None
-    severity: str = "error"
+    name: str | None = None  # A row of api/spec/src/warning.rs. An error has none.
     dag: str | None = None
     # A summary and a name. Problems with the same summary are shown as one list of names.
     listed: tuple[str, str] | None = None

@@ -25,7 +25,7 @@ def check_reads(watch: Watch, inherited: dict[str, str]) -> dict[str, str]:
         subject = f"${name}"
         if name in request.env and name not in inherited:
             message = f"the file reads {subject} while it loads, but its value is a template"
-            watch.add("error", message, f"set {name} for this command too", line)
+            watch.add(None, message, f"set {name} for this command too", line)
         elif name in request.env or name.startswith(PROVIDED):
             continue
         elif request.command == "run":
@@ -33,12 +33,12 @@ def check_reads(watch: Watch, inherited: dict[str, str]) -> dict[str, str]:
         elif name in inherited:
             message = f"the file reads {subject} from your shell, which tasks do not inherit"
             summary = "DAG files read these from your shell, which tasks do not inherit"
-            watch.add("warning", message, ADVICE, line, (summary, subject))
+            watch.add("airflow-shell-variable", message, ADVICE, line, (summary, subject))
         else:
             message = f"the file reads {subject} while it loads, which is not set"
             summary = "DAG files read these environment variables, which are not set"
             advice = "if Airflow has a value, see `quorate environment set` and --environment"
-            watch.add("warning", message, advice, line, (summary, subject))
+            watch.add("airflow-unset-variable", message, advice, line, (summary, subject))
     return local
 
 
@@ -53,7 +53,7 @@ def check_settings(request: Request) -> list[Problem]:
         return []
     message = f"tasks would not get these values of your shell: {', '.join(sorted(lost))}"
     advice = "store them with `quorate variable set` or `connection set`, or use --environment"
-    return [Problem("", None, message, advice, "warning")]
+    return [Problem("", None, message, advice, "airflow-shell-setting")]
 
 
 def stored(request: Request) -> dict[str, str | None]:

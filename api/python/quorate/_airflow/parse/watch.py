@@ -61,7 +61,7 @@ class Watch:
 
     def add(
         self,
-        severity: str,
+        name: str | None,
         message: str,
         help: str | None,
         line: int | None = None,
@@ -69,7 +69,7 @@ class Watch:
     ) -> None:
         if all(message != known.message for known in self.problems):
             line = line or self.line()
-            self.problems.append(Problem(self.file, line, message, help, severity, listed=listed))
+            self.problems.append(Problem(self.file, line, message, help, name, listed=listed))
 
     def is_own(self, path: str) -> bool:
         return path.startswith(f"{self.request.root}/") and not is_installed(path)

@@ -55,7 +55,10 @@ def translate(
     except dates.Unsupported as error:
         result.refusals.insert(0, Problem(error.message, error.help, line_of(dag)))
         return result
-    result.warnings += [Problem(message, fix, line_of(dag)) for message, fix in plan.warnings]
+    result.warnings += [
+        Problem(message, fix, line_of(dag), "airflow-changed-timetable")
+        for message, fix in plan.warnings
+    ]
     if not result.refusals:
         document["labels"].update(plan.labels)
         document["env"].update(contract.workflow_env(dag, file, dates.summary(dag)))
@@ -95,7 +98,9 @@ def _labels(dag: Any, report: Report) -> dict[str, str]:
             labels[name] = "true"
         else:
             fix = f"use at most {TAGS_MAX} short tags"
-            report.warn(dag, f"has the tag {tag!r}, which gets no label", fix)
+            report.warn(
+                "airflow-dropped-tag", dag, f"has the tag {tag!r}, which gets no label", fix
+            )
     return labels
 
 

@@ -74,7 +74,9 @@ def check_dag(dag: Any, report: Report) -> None:
         report.refuse(dag, "has no tasks", "add a task, or list the file in .airflowignore")
     for name, fix in _DAG_IGNORED.items():
         if getattr(dag, name, None):
-            report.warn(dag, f"sets `{name}`, which Quorate ignores", fix)
+            report.warn(
+                "airflow-ignored-argument", dag, f"sets `{name}`, which Quorate ignores", fix
+            )
     kind: type = type(dag)
     _check(dag, _DAG_REFUSED, unknown_arguments(kind, "DAG", KNOWN_OF_DAG), report)
 

@@ -148,7 +148,7 @@ class Conditions:
         fix = "use `all_success`, `all_done` or `none_failed`"
         if self._never_expands(name):
             problem = f"never runs, because this Airflow release skips `{rule}` in a mapped group"
-            self.report.warn(graph.tasks[name], problem, fix)
+            self.report.warn("airflow-never-runs", graph.tasks[name], problem, fix)
         elif members and (rule.endswith("_min_one_success") or self._is_decided_whole(name)):
             problem = f"uses `{rule}` in a group that is mapped over the result of a task"
             self.report.refuse(graph.tasks[name], problem, fix)

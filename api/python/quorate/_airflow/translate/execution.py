@@ -58,7 +58,12 @@ def placement_keys(task: Any, pools: Collection[str], report: Report) -> Keys:
         keys["pool"] = {"name": stored_name(task.pool), "slots": task.pool_slots}
     elif task.pool_slots != 1:
         fix = "import the pools; without a pool, the task takes one slot of its worker"
-        report.warn(task, "sets `pool_slots` in the default pool, which does not exist", fix)
+        report.warn(
+            "airflow-missing-pool",
+            task,
+            "sets `pool_slots` in the default pool, which does not exist",
+            fix,
+        )
     if task.queue and task.queue != _setting("operators", "default_queue"):
         if not text.is_label(task.queue):
             fix = f"use plain text of up to {text.LABEL_BYTES_MAX} bytes"

@@ -45,6 +45,7 @@ def translate_params(dag: Any, report: Report) -> tuple[Keys, dict[str, str]]:
         room -= size
     if others:
         report.warn(
+            "airflow-conf-only-param",
             dag,
             f"has params that `-p NAME=VALUE` cannot set: {', '.join(others)}",
             """set them with -p conf='{"NAME": VALUE}'""",

@@ -14,6 +14,7 @@ class Problem:
     message: str
     help: str
     line: int
+    name: str | None = None  # A row of api/spec/src/warning.rs. A refusal has none.
 
 
 @dataclass
@@ -47,20 +48,20 @@ class Report:
     def __init__(self, line_of: Callable[[Any], int]) -> None:
         self._line_of = line_of
         # `default_args` gives every task the same problem, so equal problems are merged.
-        self._found: dict[tuple[bool, str, str], list[Any]] = {}
+        self._found: dict[tuple[str | None, str, str], list[Any]] = {}
 
     def refuse(self, subject: Any, predicate: str, fix: str) -> None:
         """`predicate` continues a sentence that starts with the name of `subject`."""
-        self._found.setdefault((True, predicate, fix), []).append(subject)
+        self._found.setdefault((None, predicate, fix), []).append(subject)
 
-    def warn(self, subject: Any, predicate: str, fix: str) -> None:
-        self._found.setdefault((False, predicate, fix), []).append(subject)
+    def warn(self, name: str, subject: Any, predicate: str, fix: str) -> None:
+        self._found.setdefault((name, predicate, fix), []).append(subject)
 
     def finish(self) -> Translation:
         result = Translation()
-        for (is_refusal, predicate, fix), (first, *others) in self._found.items():
+        for (warning, predicate, fix), (first, *others) in self._found.items():
             name = f"task `{first.task_id}`" if hasattr(first, "task_id") else "the DAG"
             more = f" (and {len(others)} more)" if others else ""
-            problem = Problem(f"{name}{more} {predicate}", fix, self._line_of(first))
-            (result.refusals if is_refusal else result.warnings).append(problem)
+            problem = Problem(f"{name}{more} {predicate}", fix, self._line_of(first), warning)
+            (result.warnings if warning else result.refusals).append(problem)
         return result

@@ -75,7 +75,7 @@ class Skips:
 
     def _warn(self, name: str, target: str, fix: str) -> None:
         problem = f"is never skipped by `{name}` in this Airflow release, because of the mapping"
-        self._report.warn(self._graph.tasks[target], problem, fix)
+        self._report.warn("airflow-never-skipped", self._graph.tasks[target], problem, fix)
 
     def _check_order(self, name: str) -> None:
         """Refuses a target that Airflow decides before the choice. Quorate would wait for it."""
@@ -102,5 +102,7 @@ class Skips:
                 )
                 problem = f"can be decided by its rule `{rule}` before `{name}` skips it"
                 fix = f"make it depend only on `{name}` and later tasks, with the default rule"
-                tell = self._report.warn if is_race else self._report.refuse
-                tell(graph.tasks[target], problem, fix)
+                if is_race:
+                    self._report.warn("airflow-skip-race", graph.tasks[target], problem, fix)
+                else:
+                    self._report.refuse(graph.tasks[target], problem, fix)

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{ResolvedParams, StartRun, WorkflowSource};
 use crate::apply::output::Output;
 use crate::apply::reason;
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::backfill::Variant;
 use crate::types::id::BackfillId;
@@ -73,8 +73,7 @@ impl AdvanceBackfill {
                     }
                     Some(_) | None => WorkflowSource::Stored { name, version },
                 };
-                let explicit =
-                    spec.as_ref().filter(|_| state.cluster_version() >= FormatVersion::V4);
+                let explicit = spec.as_ref().filter(|_| state.has(Feature::ExplicitDefaults));
                 let explicit =
                     explicit.map(|spec| spec.explicit_defaults(&chosen.value(), &params));
                 let labels = spec.map(|spec| spec.labels.clone());

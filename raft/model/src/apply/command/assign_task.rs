@@ -66,6 +66,9 @@ impl AssignTask {
         let (timeout, deadline) = (spec.timeout, spec.deadline);
         let holder = state.live_worker(worker, epoch)?;
         check_worker(task, &spec.demand, (worker, holder))?;
+        if !state.tolerates(task, holder) {
+            return Err(Rejection::Ineligible { worker });
+        }
         let grace = Since(spec.grace(*grace, holder.lease));
         check_pool(state, task, &spec.demand)?;
         if state.reached_limit(task).is_some() {

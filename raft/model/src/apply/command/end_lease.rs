@@ -32,15 +32,18 @@ pub struct EndLease {
 impl EndLease {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { worker, epoch, cause } = self;
-        let name = state.live_worker(worker, epoch)?.name.clone();
-        let running = state.live_worker(worker, epoch)?.running.clone();
+        let found = state.live_worker(worker, epoch)?;
+        let (name, running) = (found.name.clone(), found.running.clone());
+        let is_missed = !*found.is_ephemeral;
 
         if cause == LeaseEnd::Released {
             attempt::lose_all(state, output, worker);
         } else {
             attempt::lose_leased(state, output, worker);
-            let about = Subject::Worker { worker, name };
-            alert::for_cluster(state, AlertKind::WorkerLost, about, String::new());
+            if is_missed {
+                let about = Subject::Worker { worker, name };
+                alert::for_cluster(state, AlertKind::WorkerLost, about, String::new());
+            }
         }
         let stamp = state.stamp();
         if let Some(found) = state.workers.get_mut(&worker) {

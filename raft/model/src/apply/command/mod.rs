@@ -47,6 +47,7 @@ mod raise_alert;
 mod record_audit;
 mod record_clock_drift;
 mod record_delivery;
+mod record_rollback;
 mod record_settings;
 mod refresh_wait;
 mod refuse_event;
@@ -72,6 +73,7 @@ mod set_pool;
 mod set_retention;
 mod set_worker_kinds;
 mod set_worker_outdated;
+mod set_worker_profile;
 mod share_setting;
 mod skip_task;
 mod start_backfill;
@@ -141,6 +143,7 @@ pub use raise_alert::RaiseAlert;
 pub use record_audit::RecordAudit;
 pub use record_clock_drift::RecordClockDrift;
 pub use record_delivery::RecordDelivery;
+pub use record_rollback::RecordRollback;
 pub use record_settings::RecordSettings;
 pub use refresh_wait::RefreshWait;
 pub use refuse_event::RefuseEvent;
@@ -166,6 +169,7 @@ pub use set_pool::SetPool;
 pub use set_retention::SetRetention;
 pub use set_worker_kinds::SetWorkerKinds;
 pub use set_worker_outdated::SetWorkerOutdated;
+pub use set_worker_profile::SetWorkerProfile;
 pub use share_setting::ShareSetting;
 pub use skip_task::SkipTask;
 pub use start_backfill::{BackfillSegment, StartBackfill};
@@ -381,6 +385,12 @@ pub enum Command {
     /// See [`RecordSettings`].
     #[serde(serialize_with = "crate::format::since::<4, _, _>")]
     RecordSettings(RecordSettings),
+    /// See [`RecordRollback`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    RecordRollback(RecordRollback),
+    /// See [`SetWorkerProfile`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    SetWorkerProfile(SetWorkerProfile),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -495,6 +505,8 @@ impl Command {
             Self::RefreshWait(c) => c.apply(state, output),
             Self::CheckGate(c) => c.apply(state, output),
             Self::RecordSettings(c) => c.apply(state),
+            Self::RecordRollback(c) => Ok(c.apply(state)),
+            Self::SetWorkerProfile(c) => c.apply(state, output),
             Self::ExpireRuns(c) => c.apply(output),
             Self::FireTrigger(c) => c.apply(state, output),
             Self::AmendRun(c) => c.apply(state, output),

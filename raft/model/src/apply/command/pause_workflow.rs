@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::truncate_reason;
 use crate::apply::intervention;
 use crate::apply::output::Output;
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId};
@@ -36,7 +36,7 @@ impl PauseWorkflow {
         };
         if let Some(pause) = &mut found.pause {
             // `resume --restored` leaves a pause that a later entry has confirmed.
-            if version >= FormatVersion::V4 {
+            if version.has(Feature::ConfirmedPauses) {
                 pause.mark.index = stamp.index;
             }
             return Ok(Reply::Done);

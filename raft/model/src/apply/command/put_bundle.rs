@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::bundle::{BUNDLES_MAX, Bundle, BundleId};
 use crate::types::id::LogIndex;
@@ -30,7 +30,7 @@ impl PutBundle {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         let Self { id, bytes, files, uploader } = self;
         let created_at = state.now();
-        let is_ownerless = state.cluster_version() >= FormatVersion::V4
+        let is_ownerless = state.has(Feature::BundleHeirs)
             && state.bundles.get(&id).is_some_and(|found| {
                 state.namespaces().all(|(_, record)| record.created.index != *found.uploader)
             });

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::Since;
+use crate::format::{Feature, Since};
 use crate::state::State;
+use crate::types::environment_history::EnvironmentHistory;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
@@ -58,6 +59,10 @@ impl PutSetting {
         }
         let current = found.map_or(0, |found| found.version);
         let shared_with = found.map(|found| found.shared_with.clone()).unwrap_or_default();
+        let edited = found.filter(|_| state.has(Feature::EnvironmentHistory));
+        let history = Since(
+            edited.and_then(|old| EnvironmentHistory::after(old, &value, state.stamp().index)),
+        );
         drop(settings);
         if let (Some(sealed), Some(key)) = (value.sealed(), state.secret_key())
             && sealed.key != key
@@ -67,7 +72,7 @@ impl PutSetting {
 
         let (version, changed) = (current.saturating_add(1), state.stamp());
         let settings = Arc::make_mut(state.settings.entry(kind).or_default());
-        let setting = Setting { value, version, changed, workflows, shared_with };
+        let setting = Setting { value, version, changed, workflows, shared_with, history };
         let tag = setting.tag();
         settings.insert(name.clone(), setting);
         if kind == SettingKind::Channel {

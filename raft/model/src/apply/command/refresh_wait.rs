@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
 use crate::apply::wait;
-use crate::format::FormatVersion;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{LogIndex, TaskId};
 use crate::types::rejection::Rejection;
@@ -28,7 +28,7 @@ impl RefreshWait {
         let Self { task, as_of, terms } = self;
         let Some(awaited) = &state.task(task)?.awaited else { return Ok(Reply::Done) };
         let mut current = awaited.terms.clone();
-        let can_widen = state.cluster_version() >= FormatVersion::V4;
+        let can_widen = state.has(Feature::PreviousDate);
         let found = terms.iter().flat_map(Progress::windows);
         for (window, found) in current.iter_mut().flat_map(Progress::windows_mut).zip(found) {
             let is_same = (window.from, window.to) == (found.from, found.to);

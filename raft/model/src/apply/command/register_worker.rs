@@ -68,7 +68,7 @@ impl RegisterWorker {
         let drain = known.and_then(|known| known.drain.clone());
         let quarantine = known.and_then(|known| known.quarantine);
         let extension = known.map(|known| known.extension).unwrap_or_default();
-        let status = known.map(|known| known.status);
+        let status = known.filter(|known| !*known.is_ephemeral).map(|known| known.status);
         let was_lost = matches!(status, Some(WorkerStatus::Gone { cause: LeaseEnd::Expired, .. }));
         if let Some(worker) = worker {
             attempt::lose_leased(state, output, worker);
@@ -90,7 +90,7 @@ impl RegisterWorker {
             name, labels, slots, resources, taken, containment, lease, epoch, registered, status,
             running, drain, leaving: None, quarantine, changed: registered,
             credential: Since(None), kinds: Since(kinds.0.bounded()), remote_running, extension,
-            is_outdated: Since(false),
+            is_outdated: Since(false), is_ephemeral: Since(false),
         };
         state.workers.insert(worker, new);
         output.events.push(Event::Worker(worker));

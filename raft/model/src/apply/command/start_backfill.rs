@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PARAMS_BYTES_MAX, truncate_reason};
 use crate::apply::output::Output;
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::backfill::{
     BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillRuns, BackfillStatus, BackfillTime,
@@ -166,8 +166,7 @@ impl StartBackfill {
                 definition,
                 runs,
             };
-            if let Some(before) = new.after.filter(|_| state.cluster_version() >= FormatVersion::V3)
-            {
+            if let Some(before) = new.after.filter(|_| state.has(Feature::ChainedBackfills)) {
                 state.change_backfill(before, |before| before.next = Since(Some(backfill)));
             }
             state.backfills.insert(backfill, Arc::new(new));
@@ -181,7 +180,7 @@ impl StartBackfill {
 
 /// Retains the definition that a backfill executes.
 fn hold_definition(state: &mut State, segment: &mut BackfillSegment) -> Option<DefinitionId> {
-    if state.cluster_version() < FormatVersion::V4 {
+    if !state.has(Feature::BackfillDefinitions) {
         return None;
     }
     if let Some(changed) = segment.changed.0.take() {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::PARAMS_BYTES_MAX;
 use crate::apply::output::Output;
 use crate::apply::{attempt, child, reason};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::concurrency::{check_admission, inherits_preemptible, is_in_group};
 use crate::state::deadlock::find_deadlock;
 use crate::state::writers::{self, values_digest};
@@ -86,7 +86,7 @@ impl StartChild {
         if depth > NESTING_MAX {
             return Err(Rejection::NestedTooDeep { task });
         }
-        let has_dates = state.cluster_version() >= FormatVersion::V3;
+        let has_dates = state.has(Feature::CompleteDates);
         #[rustfmt::skip]
         let parent = Parent {
             task, name: spec.id.clone(), attempt, depth, is_awaited: true, timeout: None,
@@ -116,14 +116,15 @@ impl StartChild {
                 let is_within = is_in_group(state, task.run, &new.workflow, &concurrency_key);
                 let counts = !(parent.is_awaited && is_within);
                 let is_preemptible = inherits_preemptible(state, task.run);
-                let is_v4 = state.cluster_version() >= FormatVersion::V4;
-                let is_foreign_call = is_v4 && (*parent.is_foreign || *parent_run.is_foreign_call);
+                let is_foreign_call = state.has(Feature::CallOrigins)
+                    && (*parent.is_foreign || *parent_run.is_foreign_call);
                 let turn = counts.then(|| ConcurrencyTicket {
                     key: concurrency_key,
                     gives_way: is_preemptible,
                     must_queue: Since(is_foreign_call),
                     date_claim: Since(
-                        date_claim(state, (&new, &made, &parent), &env).filter(|_| is_v4),
+                        date_claim(state, (&new, &made, &parent), &env)
+                            .filter(|_| state.has(Feature::DateGate)),
                     ),
                     ..ConcurrencyTicket::default()
                 });
@@ -191,8 +192,8 @@ fn calling_parent(
     let (timeout, deadline) = (spec.timeout, spec.deadline);
     let calls = |it: &&TaskDefinition| matches!(&it.action, Action::Workflow(it) if it.workflow == call.workflow);
     let mut calls = state.definition(parent_run.definition).tasks.iter().filter(calls);
-    let has_siblings = state.cluster_version() >= FormatVersion::V4
-        && (parent_run.items().is_some() || calls.nth(1).is_some());
+    let has_siblings =
+        state.has(Feature::CallOrigins) && (parent_run.items().is_some() || calls.nth(1).is_some());
     let (is_awaited, has_siblings) = (call.is_awaited, Since(has_siblings));
     Ok(Parent { is_awaited, timeout, deadline, is_foreign, has_siblings, ..parent })
 }

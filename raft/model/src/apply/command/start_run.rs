@@ -11,7 +11,7 @@ use crate::apply::output::Output;
 use crate::apply::propagate;
 use crate::apply::schedule_switch;
 use crate::apply::version::put;
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::state::concurrency::check_admission;
 use crate::state::handover::is_date_awaited;
@@ -190,7 +190,7 @@ impl StartRun {
             return Ok(false);
         }
         let group = (self.source.name(), self.concurrency_key.as_str());
-        let must_queue = state.cluster_version() >= FormatVersion::V3
+        let must_queue = state.has(Feature::QueuedReruns)
             && matches!(spec.on_conflict, OnConflict::Skip | OnConflict::Replace)
             && (*self.must_queue
                 || *self.is_foreign_call
@@ -227,7 +227,7 @@ impl StartRun {
             | Trigger::Task { .. } => true,
             Trigger::Import { .. } => false,
         };
-        (has_date && state.cluster_version() >= FormatVersion::V4).then(|| {
+        (has_date && state.has(Feature::DateGate)).then(|| {
             let (params, vars) = ((definition, &self.params), hash_vars(&self.vars));
             self.options.values.unwrap_or_else(|| values_digest(params, vars, &BTreeMap::new()))
         })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
-use crate::format::{FormatVersion, Since, UPGRADE_HOLD};
+use crate::format::{Feature, FormatVersion, Since, UPGRADE_HOLD};
 use crate::state::State;
 use crate::state::wait_index::WaitIndex;
 use crate::types::effect::Event;
@@ -28,7 +28,7 @@ pub struct UpgradeCluster {
 impl UpgradeCluster {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { to, release_hold } = self;
-        if state.cluster_version() < FormatVersion::V3 && to >= FormatVersion::V3 {
+        if !state.has(Feature::CompactVersions) && to.has(Feature::CompactVersions) {
             state.packing_backlog = Since(state.workflows.keys().cloned().collect());
             state.pack_backlog();
         }

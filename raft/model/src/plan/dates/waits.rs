@@ -3,7 +3,7 @@
 use super::last_run::{self, Order};
 use super::{Dates, PAGE_DATES, PREVIOUS, instant};
 use crate::apply::command::{BeginWait, Command, RefreshWait};
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::date::{Date, DateState};
 use crate::types::id::{Name, TaskId, UnixMs};
@@ -113,7 +113,7 @@ impl Dates<'_> {
             // Apply makes the other windows due, so that they miss no schedule change.
             if !*wanted.every_time {
                 self.look_up(&waiter, wanted, window)?;
-                if version < FormatVersion::V3 {
+                if !version.has(Feature::CompleteDates) {
                     window.lookup.0 = Lookup::None;
                 }
             }
@@ -239,7 +239,7 @@ impl Dates<'_> {
         let (workflow, none) = (&wanted.workflow, Finding::without_run(Lookup::Empty, window.from));
         let view = |date| waiter.view(wanted, date);
         // Apply would not notice a change outside the window, which grows only from format 4.
-        let date = if self.read(State::cluster_version) >= FormatVersion::V4 {
+        let date = if self.read(State::cluster_version).has(Feature::PreviousDate) {
             self.previous((workflow, wanted.task.as_ref()), (waiter.at, waiter.since), view)?
         } else {
             Some(view(self.get(workflow, window.from)?)).filter(|date| date.at < waiter.at)

@@ -19,7 +19,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::{FormatVersion, Since};
+use crate::format::{Feature, FormatVersion, Since};
 use catalog::{CATALOG, Declaration};
 
 /// The code of free text, and the name of its only argument.
@@ -84,7 +84,7 @@ impl Reason {
 
     /// Returns the content of a record's code field in a cluster of this version.
     pub(crate) fn stored_code(&self, version: FormatVersion) -> ReasonCode {
-        if version < FormatVersion::V3 || *self == Self::default() {
+        if !version.has(Feature::ReasonCodes) || *self == Self::default() {
             return Since(None);
         }
         // The text field already holds free text.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::format::FormatVersion;
+use crate::format::{Feature, FormatVersion};
 use crate::types::id::{DurationMs, TaskId};
 use crate::types::task::{Outcome, TaskEnd};
 
@@ -101,7 +101,7 @@ impl Retry {
         version: FormatVersion,
     ) -> bool {
         let is_timeout = end == TaskEnd::TimedOut;
-        let has_both_forms = version >= FormatVersion::V4;
+        let has_both_forms = version.has(Feature::SignalExitCodes);
         let applies = |cause: &RetryCause| match (cause, outcome) {
             (RetryCause::Timeout, _) => is_timeout,
             _ if is_timeout => false,

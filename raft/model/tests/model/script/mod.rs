@@ -181,6 +181,7 @@ impl goldenscript::Runner for Script {
             "tokens" => token::show(&self.replicas.state),
             "why" => self.show_obstacle(args.next_pos())?,
             "happened" => self.show_due_triggers(),
+            "demand" => self.show_demand(&mut args)?,
             "outstanding" => self.show_outstanding(args.next_pos())?,
             "keys" => format!("{} keys\n", self.replicas.state.keys_count()),
             "outputs" => self.show_outputs(args.next_pos())?,

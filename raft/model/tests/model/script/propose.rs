@@ -136,6 +136,8 @@ impl Script {
             }
             "report" => Command::ReportTask(self.report(args)?),
             "kinds" => Command::SetWorkerKinds(self.set_kinds(args)?),
+            "rolled_back" => Command::RecordRollback(super::worker::rollback(args)?),
+            "profile" => Command::SetWorkerProfile(self.profile(args)?),
             "outdated" => Command::SetWorkerOutdated(self.outdated(args)?),
             "job" => Command::UpdateJob(self.update_job(args)?),
             "take_over" => Command::TakeOverJob(self.take_over(args)?),

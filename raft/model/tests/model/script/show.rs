@@ -266,21 +266,23 @@ fn ineligibility(worker: &quorate_model::Worker) -> String {
     [drain, leaving, quarantine, extension].into_iter().flatten().collect()
 }
 
+fn assign_line(assign: &quorate_model::command::AssignTask) -> String {
+    let rendered = assign.rendered.as_ref();
+    let details = rendered.map(|details| {
+        let secrets = details
+            .secrets
+            .iter()
+            .map(|slot| format!(" {} in {:?} at {}", slot.secret, slot.place, slot.at));
+        let setup = details.setup.iter().map(|setup| format!(" after {setup:?}"));
+        let extras: String = secrets.chain(setup).collect();
+        format!(": {} {:?}{extras}", details.params, details.env)
+    });
+    format!("assign {} to {}{}\n", assign.task, assign.worker, details.unwrap_or_default())
+}
+
 pub(super) fn plan_line(command: &Command) -> String {
     match command {
-        Command::AssignTask(assign) => {
-            let rendered = assign.rendered.as_ref();
-            let details = rendered.map(|details| {
-                let secrets = details
-                    .secrets
-                    .iter()
-                    .map(|slot| format!(" {} in {:?} at {}", slot.secret, slot.place, slot.at));
-                let setup = details.setup.iter().map(|setup| format!(" after {setup:?}"));
-                let extras: String = secrets.chain(setup).collect();
-                format!(": {} {:?}{extras}", details.params, details.env)
-            });
-            format!("assign {} to {}{}\n", assign.task, assign.worker, details.unwrap_or_default())
-        }
+        Command::AssignTask(assign) => assign_line(assign),
         Command::PassTask(pass) => format!("pass {}\n", pass.task),
         Command::SkipTask(skip) => format!("skip {}: {}\n", skip.task, skip.because),
         Command::AskPerson(ask) => format!("ask {}: {}\n", ask.task, ask.question),
@@ -311,6 +313,8 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::RefreshWait(_)
         | Command::CheckGate(_)
         | Command::RecordSettings(_)
+        | Command::RecordRollback(_)
+        | Command::SetWorkerProfile(_)
         | Command::MintNodeId(_)
         | Command::ResetClock(_)
         | Command::UpgradeCluster(_)

@@ -1,11 +1,15 @@
 //! The verbs for worker registration, clock drift and leases.
 
 use quorate_model::command::{
-    AdjustLease, EndLease, RecordClockDrift, RegisterWorker, SetWorkerOutdated,
+    AdjustLease, EndLease, RecordClockDrift, RecordRollback, RegisterWorker, SetWorkerOutdated,
+    SetWorkerProfile,
 };
 use quorate_model::format::Since;
+use quorate_model::plan::{WorkerOffer, demand};
 use quorate_model::workflow::Resources;
-use quorate_model::{Containment, DurationMs, Epoch, LeaseEnd, LogIndex, Registration, WorkerId};
+use quorate_model::{
+    Containment, DurationMs, Epoch, LeaseEnd, LogIndex, Registration, WorkerId, WorkerProfile,
+};
 
 use super::propose::{Args, labels, next, required, take};
 use super::{Outcome, Script};
@@ -31,6 +35,26 @@ impl Script {
         let kinds = Since(super::job::kinds(args)?);
         let (name, labels) = (notation::name("node"), labels(args)?);
         Ok(RegisterWorker { last, name, labels, slots, resources, containment, lease, kinds })
+    }
+
+    /// `profile WORKER [ephemeral]`, with the keys of `register`.
+    pub(super) fn profile(&self, args: &mut Args<'_>) -> Outcome<SetWorkerProfile> {
+        let worker: WorkerId = next(args, "worker")?;
+        let (is_ephemeral, epoch) = (args.next_pos() == Some("ephemeral"), self.epoch(worker));
+        let RegisterWorker { name, labels, slots, resources, containment, .. } =
+            self.register(args)?;
+        let profile = WorkerProfile { name, labels, slots, resources, containment, is_ephemeral };
+        Ok(SetWorkerProfile { worker, epoch, profile })
+    }
+
+    /// `demand [max=N]`, with the keys of `register`.
+    pub(super) fn show_demand(&self, args: &mut Args<'_>) -> Outcome<String> {
+        let mut offer = WorkerOffer::default();
+        offer.max = take(args, "max")?.unwrap_or(100);
+        let RegisterWorker { labels, slots, resources, kinds, .. } = self.register(args)?;
+        (offer.labels, offer.slots, offer.resources, offer.kinds) =
+            (labels, slots, resources, kinds.0);
+        Ok(format!("{:?}\n", demand(&self.replicas.state, &offer)))
     }
 
     pub(super) fn epoch(&self, worker: WorkerId) -> Epoch {
@@ -82,4 +106,9 @@ impl Script {
 fn containment(text: &str) -> Outcome<Containment> {
     let known = Containment::ALL.into_iter().find(|known| known.text() == text);
     Ok(known.ok_or_else(|| format!("no containment {text}"))?)
+}
+
+pub(super) fn rollback(args: &mut Args<'_>) -> Outcome<RecordRollback> {
+    let (seen, worker) = (quorate_model::LogIndex(next(args, "entry")?), next(args, "worker")?);
+    Ok(RecordRollback { node: 1, rollback: quorate_model::Rollback { seen, worker } })
 }

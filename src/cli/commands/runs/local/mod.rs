@@ -27,6 +27,7 @@ use quorate_model::workflow::{Action, Definition};
 use quorate_model::{BundleId, Command, Json, Name, RunId, Settings, Trigger};
 use quorate_runtime::output::saved::SavedArtifacts;
 use quorate_spec as spec;
+use quorate_spec::Warning;
 use quorate_wire::time::Time;
 use quorate_wire::view::RunView;
 use serde_json::Value;
@@ -116,7 +117,10 @@ impl LocalRun {
         let opened = cache.map(std::path::absolute).transpose()?.and_then(|cache| {
             let warn = |error| {
                 let (cache, fix) = (cache.display(), "set XDG_CACHE_HOME, or pass --no-cache");
-                eprint_warning(format_args!("cannot keep results in {cache}: {error}; {fix}"));
+                eprint_warning(
+                    Warning::UnsavedResults,
+                    format_args!("cannot keep results in {cache}: {error}; {fix}"),
+                );
             };
             Some((Store::open(&cache, &key).map_err(warn).ok()?, cache))
         });
@@ -288,9 +292,10 @@ impl LocalRun {
                 && let Some(version) = call.version.take()
             {
                 let (id, callee) = (&task.id, &call.workflow);
-                eprint_warning(format_args!(
-                    "{id} calls the file of {callee}, not version {version}"
-                ));
+                eprint_warning(
+                    Warning::IgnoredVersion,
+                    format_args!("{id} calls the file of {callee}, not version {version}"),
+                );
             }
         }
         definition
@@ -300,7 +305,10 @@ impl LocalRun {
     fn trimmed(&self, mut definition: Definition) -> Definition {
         let (count, namespace) = (part::dag(&definition).count(), self.name.namespace());
         if count < definition.tasks.len() && self.is_partial() {
-            eprint_line("note: hooks do not run with --only, --from or --until");
+            eprint_warning(
+                Warning::SkippedHooks,
+                "hooks do not run with --only, --from or --until",
+            );
             definition.tasks.truncate(count);
         }
         let mut absent = Vec::new();
@@ -309,17 +317,21 @@ impl LocalRun {
             if task.hook.is_none() && !self.part.selected.contains(&at) {
                 absent.extend((!self.reused.contains_key(id)).then_some(task));
             } else if task.action.wait().is_some_and(|wait| wait.dependencies().next().is_some()) {
-                eprint_line(format_args!(
-                    "note: {id} waits for runs on a cluster; see --skip-waits"
-                ));
+                eprint_warning(
+                    Warning::WaitNeedsCluster,
+                    format_args!("{id} waits for runs on a cluster; see --skip-waits"),
+                );
             } else if let Some(name) = callees::called(task, &namespace)
                 && name != self.name
                 && !self.callees.contains_key(&name)
             {
-                eprint_warning(format_args!(
-                    "{id} calls {name}, which no valid file beside the workflow or below its \
-                     project file defines"
-                ));
+                eprint_warning(
+                    Warning::MissingSubWorkflow,
+                    format_args!(
+                        "{id} calls {name}, which no valid file beside the workflow or below its \
+                         project file defines"
+                    ),
+                );
             }
         }
         definition.outputs.retain(|_, text| {

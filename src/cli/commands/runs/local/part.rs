@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use quorate_model::plan::Reads;
 use quorate_model::workflow::{Action, Definition, TaskDefinition};
 use quorate_model::{DurationMs, Name, plan};
+use quorate_spec::Warning;
 
 use super::PartArgs;
 use super::recipe::ids;
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::eprint_warning;
 use crate::session::exit::{Exit, Failure};
 
 /// How many names a message lists.
@@ -119,10 +120,10 @@ fn skip_waits(written: &Definition, tasks: &mut [TaskDefinition]) {
     for task in tasks {
         task.delay = DurationMs(0);
         if task.poll.is_some() && reads.has_task(task) {
-            eprint_line(format_args!(
-                "note: sensor {} is kept, because its result is used",
-                task.id
-            ));
+            eprint_warning(
+                Warning::KeptSensor,
+                format_args!("sensor {} is kept, because its result is used", task.id),
+            );
         } else if task.hook.is_none() && (task.poll.is_some() || task.action.wait().is_some()) {
             let TaskDefinition { id, needs, trigger_rule, when, judges, disabled, .. } =
                 task.clone();

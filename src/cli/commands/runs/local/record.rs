@@ -7,6 +7,7 @@ use quorate_model::plan::Reads;
 use quorate_model::workflow::{Definition, TaskDefinition, TriggerRule};
 use quorate_model::{BundleId, Name, Reason, RunId, TaskEnd};
 use quorate_spec as spec;
+use quorate_spec::Warning;
 use quorate_wire::view::{ReasonView, RunView, TaskState, TaskView};
 
 use super::download::Downloader;
@@ -119,10 +120,13 @@ impl LocalRun {
         let stored = stored.filter(|stored| stored.index <= run.created_index);
         let old = stored.and_then(|stored| Some((parse(&stored.source)?, stored.bundle)));
         let Some(((mut old, bundle), mut new)) = old.zip(parse(&self.written().source)) else {
-            eprint_warning(format_args!(
-                "could not read the version of run {}, so its tasks may differ from this file",
-                run.id
-            ));
+            eprint_warning(
+                Warning::UnreadableVersion,
+                format_args!(
+                    "could not read the version of run {}, so its tasks may differ from this file",
+                    run.id
+                ),
+            );
             return Ok(BTreeSet::new());
         };
         inputs.files.retain(|name, _| name.starts_with('('));

@@ -10,6 +10,7 @@ use quorate_model::plan::Reads;
 use quorate_model::workflow::TaskDefinition;
 use quorate_model::{Json, Name, Origin, ReusedTask, ReusedTasks, RunId, TaskEnd, TaskId, UnixMs};
 use quorate_runtime::output::saved::SavedArtifacts;
+use quorate_spec::Warning;
 use quorate_wire::time::Time;
 use serde_json::Value;
 
@@ -90,7 +91,10 @@ impl LocalRun {
         }
         for (text, ids) in warnings {
             let subject = if ids.len() == 1 { "upstream task" } else { "each of the tasks" };
-            eprint_warning(format_args!("{subject} {} {text}", listed(&ids)));
+            eprint_warning(
+                Warning::DoubtfulUpstreamResult,
+                format_args!("{subject} {} {text}", listed(&ids)),
+            );
         }
         self.report(&reuse.origins, results);
         reuse.tasks.first = self.part.first;
@@ -133,10 +137,11 @@ impl LocalRun {
             if ids.is_empty() {
                 continue;
             }
-            eprint_line(format_args!("using the results of {ids} from run {run}"));
-            if !changed.is_empty() {
-                eprint_warning(format_args!("changed since {ids} ran: {}", listed(&changed)));
-            }
+            // Editing a file is the usual reason for a partial run, so it is no warning.
+            let edits = (!changed.is_empty())
+                .then(|| format!(", before the changes to {}", listed(&changed)));
+            let edits = edits.unwrap_or_default();
+            eprint_line(format_args!("using the results of {ids} from run {run}{edits}"));
         }
     }
 

@@ -73,7 +73,7 @@ impl Url {
             "password" => _ = self.password.get_or_insert_with(|| decode(value)),
             "timezone" => _ = self.timezone.get_or_insert_with(|| decode(value)),
             "connect_timeout" => {
-                let limit = super::super::connection::timeout(value)?;
+                let limit = quorate_runtime::database_url::timeout(value)?;
                 self.connect_timeout.get_or_insert(limit);
             }
             _ => return Err(unknown_option()),

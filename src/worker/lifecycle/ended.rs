@@ -1,53 +1,53 @@
-//! Remembers finished attempts so that none starts twice.
+//! Remembers ended attempts so that none starts twice.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
-use quorate_model::{Dispatch, FencingToken, TaskId};
+use quorate_model::{Dispatch, FencingToken};
 
-/// Maximum number of tasks remembered. This takes a few megabytes, and is more than a deposed
+use super::{Id, id};
+
+/// Maximum number of attempts remembered. This takes a few megabytes, and is more than a deposed
 /// leader could start here before it notices.
 const ENDED_MAX: usize = 65_536;
 
-/// The fencing token of the last attempt that finished here, for each task.
-///
-/// The oldest entries are evicted. For an unknown task, any token up to the highest evicted one is
-/// rejected.
-#[derive(Debug, Default)]
+/// The attempts that ended here. The oldest entries are evicted, and any token up to the highest
+/// evicted one is rejected.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ended {
-    tokens: BTreeMap<TaskId, FencingToken>,
-    order: VecDeque<TaskId>,
+    all: BTreeSet<Id>,
+    order: VecDeque<Id>,
     /// The highest evicted token.
     floor: FencingToken,
 }
 
 impl Ended {
     pub(super) fn insert(&mut self, dispatch: &Dispatch) {
-        let token = self.tokens.entry(dispatch.task).or_default();
-        if *token == FencingToken::default() {
-            self.order.push_back(dispatch.task);
+        if self.all.insert(id(dispatch)) {
+            self.order.push_back(id(dispatch));
         }
-        *token = dispatch.token.max(*token);
         if self.order.len() > ENDED_MAX
-            && let Some(token) = self.order.pop_front().and_then(|task| self.tokens.remove(&task))
+            && let Some(oldest) = self.order.pop_front()
         {
-            self.floor = self.floor.max(token);
+            self.all.remove(&oldest);
+            self.floor = self.floor.max(oldest.1);
         }
     }
 
-    /// Returns whether this exact attempt is the last one of its task that finished.
-    pub(super) fn is(&self, dispatch: &Dispatch) -> bool {
-        self.tokens.get(&dispatch.task) == Some(&dispatch.token)
+    pub(super) fn has(&self, dispatch: &Dispatch) -> bool {
+        self.all.contains(&id(dispatch))
     }
 
-    /// Returns whether an attempt is newer than every attempt of its task that finished here.
+    /// Returns whether an attempt is newer than every attempt of its task that ended here.
     pub(super) fn admits(&self, dispatch: &Dispatch) -> bool {
-        dispatch.token > *self.tokens.get(&dispatch.task).unwrap_or(&self.floor)
+        let mut same_or_newer =
+            self.all.range(id(dispatch)..=(dispatch.task, FencingToken(u64::MAX)));
+        dispatch.token > self.floor && same_or_newer.next().is_none()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{Attempt, Epoch, RunId, WorkerId};
+    use quorate_model::{Attempt, Epoch, RunId, TaskId, WorkerId};
     use uuid::Uuid;
 
     use super::*;
@@ -66,7 +66,7 @@ mod tests {
     fn admits_only_newer_attempts_of_a_task() {
         let mut ended = Ended::default();
         ended.insert(&dispatch(1, 10));
-        assert!(ended.is(&dispatch(1, 10)));
+        assert!(ended.has(&dispatch(1, 10)));
         assert!(!ended.admits(&dispatch(1, 10)));
         assert!(!ended.admits(&dispatch(1, 9)));
         assert!(ended.admits(&dispatch(1, 11)));
@@ -79,7 +79,7 @@ mod tests {
         for task in 0..=ENDED_MAX {
             ended.insert(&dispatch(task, 100 + task as u64));
         }
-        assert_eq!(ended.tokens.len(), ENDED_MAX);
+        assert_eq!(ended.all.len(), ENDED_MAX);
         assert!(!ended.admits(&dispatch(0, 100)));
         assert!(!ended.admits(&dispatch(ENDED_MAX + 7, 99)));
         assert!(ended.admits(&dispatch(ENDED_MAX + 7, 101)));

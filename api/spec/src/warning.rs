@@ -1,0 +1,501 @@
+//! The catalog of warnings and notes. `docs/reference/warnings.md` is generated from it.
+//!
+//! Workflow files refer to the names, so a released row is never renamed or removed, even if nothing
+//! reports it any more. A new remark about files that were valid before is a note, because a
+//! warning would fail `validate --strict`.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::diagnostic::{Code, Severity};
+
+struct Row {
+    name: &'static str,
+    severity: Severity,
+    code: Option<Code>,
+    topic: &'static str,
+    summary: &'static str,
+}
+
+/// Declares the rows by topic. Only a remark about a file has a code.
+macro_rules! catalog {
+    (@level Warning) => { Severity::Warning };
+    (@level Note) => { Severity::Note };
+    (@code) => { None };
+    (@code $code:ident) => { Some(Code::$code) };
+    ($($topic:literal {
+        $($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $level:ident $(, $code:ident)?;)+
+    })+) => {
+        /// The name of a warning or a note.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub enum Warning {
+            $($($(#[doc = $doc])+ #[serde(rename = $name)] $variant,)+)+
+        }
+
+        impl Warning {
+            /// Every warning and note, grouped by topic.
+            pub const ALL: &[Self] = &[$($(Self::$variant,)+)+];
+        }
+
+        static ROWS: &[Row] = &[$($(Row {
+            name: $name,
+            severity: catalog!(@level $level),
+            code: catalog!(@code $($code)?),
+            topic: $topic,
+            summary: concat!($($doc),+),
+        },)+)+];
+    };
+}
+
+impl Warning {
+    /// Finds a warning by its name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|warning| warning.name() == name)
+    }
+
+    /// The name in messages, in JSON and in `accept_warnings`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.row().name
+    }
+
+    /// Whether this is a warning or a note.
+    #[must_use]
+    pub fn severity(self) -> Severity {
+        self.row().severity
+    }
+
+    /// The `code` in JSON, if the warning is about a file. Several warnings share one code.
+    #[must_use]
+    pub fn code(self) -> Option<Code> {
+        self.row().code
+    }
+
+    /// The heading under which the reference lists the warning.
+    #[must_use]
+    pub fn topic(self) -> &'static str {
+        self.row().topic
+    }
+
+    /// A description of the cause, in Markdown.
+    #[must_use]
+    pub fn summary(self) -> &'static str {
+        self.row().summary.trim_start()
+    }
+
+    fn row(self) -> &'static Row {
+        &ROWS[self as usize]
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+catalog! {
+    "Workflow and project files" {
+        /// A key has another tool's spelling. `quorate fmt` rewrites it.
+        OtherKeySpelling = "other-key-spelling", Note, OtherSpelling;
+        /// A value has another tool's spelling.
+        OtherValueSpelling = "other-value-spelling", Note, OtherSpelling;
+        /// A list of pairs is read as one mapping.
+        ListAsMapping = "list-as-mapping", Note, OtherSpelling;
+        /// A mapping of tasks is read as a list.
+        TasksAsMapping = "tasks-as-mapping", Note, OtherSpelling;
+        /// A task has no `id`, so its `name` is the id.
+        NameAsId = "name-as-id", Note, OtherSpelling;
+        /// A task has no `id`, so one is derived from its `name`.
+        DerivedId = "derived-id", Note, OtherSpelling;
+        /// `needs` refers to a task by its name, not by its id.
+        NeedByName = "need-by-name", Note, OtherSpelling;
+        /// `needs` lists a task twice.
+        DuplicateNeed = "duplicate-need", Warning, Conflict;
+        /// All `steps` start together, because none has `needs`.
+        UnorderedSteps = "unordered-steps", Warning, OtherSpelling;
+        /// A task can never start.
+        UnreachableTask = "unreachable-task", Warning, Unreachable;
+        /// The file has no `edition`, and a newer edition gives it another meaning.
+        MissingEdition = "missing-edition", Note, Edition;
+        /// An expression has another value than in release 0.3.0.
+        ChangedExpression = "changed-expression", Note, BadValue;
+        /// Another tool's template syntax is not evaluated.
+        ForeignSyntax = "foreign-syntax", Warning, TemplateSyntax;
+        /// A comment in JSON is read as part of a key or a value.
+        JsonComment = "json-comment", Warning, Syntax;
+        /// A value has an invisible character, or one that looks like punctuation.
+        LookalikeCharacter = "lookalike-character", Warning, Syntax;
+        /// A number such as `1.10` loses its spelling.
+        RespelledNumber = "respelled-number", Note, BadValue;
+        /// A number has more digits than can be kept.
+        RoundedNumber = "rounded-number", Warning, BadValue;
+        /// A date format has a mistake, such as minutes in place of the month.
+        WrongDateFormat = "wrong-date-format", Warning, BadValue;
+        /// A date format may have a mistake.
+        UnusualDateFormat = "unusual-date-format", Note, BadValue;
+        /// A date format marks a local time as UTC.
+        LocalTimeAsUtc = "local-time-as-utc", Note, BadValue;
+        /// An expression reads the outputs of a disabled task.
+        DisabledTaskOutput = "disabled-task-output", Warning, UnknownReference;
+        /// A value becomes part of a script and could run as code.
+        ScriptInjection = "script-injection", Warning, ScriptInjection;
+        /// A secret is visible in the arguments of a container.
+        SecretInArgument = "secret-in-argument", Warning, BadValue;
+        /// Operators cannot freely set a parameter that decides an approval or where a secret goes.
+        GuardedInput = "guarded-input", Note, BadValue;
+        /// The URL of a channel is a credential, and is written in the project file.
+        SecretChannelUrl = "secret-channel-url", Warning, BadValue;
+        /// A script runs in a shell, although its first line names another program.
+        IgnoredShebang = "ignored-shebang", Warning, MissingKey;
+        /// `$NAME` in an `env` value is not expanded.
+        LiteralEnvVariable = "literal-env-variable", Warning, BadValue;
+        /// `$(NAME)` in the arguments of a Kubernetes task is not expanded.
+        LiteralPodVariable = "literal-pod-variable", Warning, BadValue;
+        /// A container command with spaces is one argument.
+        UnsplitCommand = "unsplit-command", Warning, BadValue;
+        /// An HTTP task has a body but no `method`.
+        GetWithBody = "get-with-body", Note, MissingKey;
+        /// `once` cannot protect SQL that has `transaction: false`.
+        OnceWithoutTransaction = "once-without-transaction", Note, Conflict;
+        /// No SQL statement uses a bind parameter.
+        UnusedBind = "unused-bind", Warning, UnknownReference;
+        /// An input's path matches no artifact of its task.
+        UnmatchedInput = "unmatched-input", Warning, UnknownReference;
+        /// An input's glob leaves out the hidden files of a folder.
+        InputSkipsHiddenFiles = "input-skips-hidden-files", Note, BadValue;
+        /// `depends_on_past` has no effect on runs without a data interval.
+        PastWithoutSchedule = "past-without-schedule", Note, Conflict;
+        /// Every scheduled run starts after the time that a task waits for.
+        IdleWait = "idle-wait", Note, Conflict;
+        /// `poll` is set on a wait that needs no polling.
+        UnusedPoll = "unused-poll", Note, Conflict;
+        /// A cron step exceeds the range of its field.
+        OversizedCronStep = "oversized-cron-step", Warning, BadValue;
+        /// A cron pattern without `dialect` means something else in Quartz or Vixie cron.
+        AmbiguousCron = "ambiguous-cron", Note, BadValue;
+        /// Quartz gives a cron pattern an unexpected meaning.
+        QuartzCronQuirk = "quartz-cron-quirk", Warning, BadValue;
+        /// The time of day of an interval moves when the clocks change.
+        DriftingInterval = "drifting-interval", Note, BadValue;
+        /// A schedule has no future times.
+        ExpiredSchedule = "expired-schedule", Warning, BadValue;
+        /// `log_age` or `artifact_age` is longer than `age`.
+        FilesOutliveRun = "files-outlive-run", Warning, Conflict;
+        /// The default number of kept runs is reached before the retention age.
+        RetentionCutShort = "retention-cut-short", Warning, Conflict;
+        /// Two files define the same workflow.
+        DuplicateWorkflow = "duplicate-workflow", Warning, Conflict;
+        /// There are more warnings than can be shown.
+        MoreWarnings = "more-warnings", Note, Limit;
+    }
+    "Shipped files" {
+        /// A script names a file that is not in `files`, and may read it.
+        UnshippedArgument = "unshipped-argument", Note, UnknownReference;
+        /// A script runs a file that is not in `files`.
+        UnshippedFile = "unshipped-file", Warning, UnknownReference;
+        /// `files` ships a file that may hold credentials.
+        ShippedCredentials = "shipped-credentials", Warning, BadValue;
+        /// `files` leaves out a committed file that git ignores.
+        IgnoredCommittedFile = "ignored-committed-file", Note, BadValue;
+        /// `files` leaves out a socket, a pipe or a link that leaves the project.
+        UnshippableFile = "unshippable-file", Note, BadValue;
+        /// The versions in a Python lock file are not used.
+        UnusedLockFile = "unused-lock-file", Warning, BadValue;
+        /// The project files exceed the default size limit.
+        OversizedFiles = "oversized-files", Warning, BadValue;
+        /// An entry of `files` is not among the uploaded files.
+        FileNotUploaded = "file-not-uploaded", Warning, BadValue;
+    }
+    "Python workflows" {
+        /// A `with` block ends before the tasks in it run.
+        WithBlockAtDefinition = "with-block-at-definition", Note, Conflict;
+        /// A `try` block ends before the tasks in it run.
+        TryBlockAtDefinition = "try-block-at-definition", Note, Conflict;
+        /// Tasks that are called one after another may run together.
+        UnorderedTasks = "unordered-tasks", Note, Conflict;
+        /// A broad `except` around the call of a task cannot catch that task's error.
+        UncaughtTaskError = "uncaught-task-error", Note, Conflict;
+        /// A task that closes a `with` or `try` block may start early, or not run after a failure.
+        IncompleteCleanup = "incomplete-cleanup", Note, Conflict;
+        /// `is` or a type test is applied to a task's result that has no annotation.
+        TestedPlaceholder = "tested-placeholder", Note, Conflict;
+        /// A Python task subtracts two times of the run, which ignores a clock change between them.
+        WallTimeDifference = "wall-time-difference", Note, Conflict;
+        /// A key, a `.env` file or ignored data of an imported package stays on the client.
+        WithheldFile = "withheld-file", Note, Conflict;
+        /// The top level reads a file that workers will not have.
+        UnshippedTopLevelFile = "unshipped-top-level-file", Warning, Conflict;
+        /// Tasks get the default of a parameter with other types.
+        LossyDefault = "lossy-default", Warning, Conflict;
+        /// The compiler cannot tell whether the workflow depends on the clock.
+        UncheckedClock = "unchecked-clock", Note, Conflict;
+        /// The stored workflow depends on an environment variable of this machine.
+        MachineVariable = "machine-variable", Note, Conflict;
+        /// A task reads a global variable that has another value on a worker.
+        ChangedGlobal = "changed-global", Note, Conflict;
+        /// An object was changed after a workflow that uses it was defined.
+        SharedObject = "shared-object", Warning, Conflict;
+    }
+    "Finding and applying workflows" {
+        /// A folder has YAML or JSON files, but no workflow.
+        SkippedFile = "skipped-file", Note;
+        /// The command does not handle Python workflows.
+        SkippedPythonFile = "skipped-python-file", Note;
+        /// A file is in another scheduler's format.
+        ImportableFile = "importable-file", Note;
+        /// A path could not be searched for workflows.
+        UnreadablePath = "unreadable-path", Warning;
+        /// A subdirectory has workflows, and `-R` is not given.
+        SkippedSubdirectory = "skipped-subdirectory", Warning;
+        /// The git commit could not be read.
+        UnrecordedCommit = "unrecorded-commit", Warning;
+        /// A workflow uses a secret, a pool or another setting that does not exist.
+        MissingSetting = "missing-setting", Warning;
+        /// A schedule uses a calendar that does not exist.
+        MissingCalendar = "missing-calendar", Warning;
+        /// A webhook rejects all requests, because its secret does not exist.
+        MissingWebhookSecret = "missing-webhook-secret", Warning;
+        /// A task waits for a task that the other workflow does not have.
+        MissingAwaitedTask = "missing-awaited-task", Warning;
+        /// A grant names something that does not exist yet.
+        MissingGrantSubject = "missing-grant-subject", Warning;
+        /// The window of a wait never holds a scheduled time of the other workflow.
+        EmptyWaitWindow = "empty-wait-window", Note;
+        /// A schedule has a time zone, but the workflow's dates are in UTC.
+        ScheduleZoneDiffers = "schedule-zone-differs", Note;
+        /// A workflow has a time zone, but the dates of its sub-workflow are in UTC.
+        SubWorkflowZoneDiffers = "sub-workflow-zone-differs", Note;
+        /// The file removes a schedule of the stored workflow.
+        RemovedSchedule = "removed-schedule", Warning;
+        /// The file removes a trigger of the stored workflow.
+        RemovedTrigger = "removed-trigger", Warning;
+        /// The file changes the retention, which may delete runs.
+        ChangedRetention = "changed-retention", Warning;
+        /// An imported workflow or a DAG replaces a workflow of another origin.
+        ReplacedWorkflow = "replaced-workflow", Warning;
+        /// A target also turns the schedules of other workflows on or off.
+        TargetSwitchesSchedules = "target-switches-schedules", Warning;
+        /// Another workflow uses one that is being deleted.
+        WorkflowInUse = "workflow-in-use", Warning;
+        /// Only some of the workflows were applied.
+        PartialApply = "partial-apply", Note;
+    }
+    "Starting runs" {
+        /// A concurrency limit would refuse the run now.
+        WouldNotStart = "would-not-start", Warning;
+        /// The run starts as requested, although an upstream date is incomplete.
+        IgnoredUpstream = "ignored-upstream", Warning;
+        /// The run waits for an upstream date.
+        WaitsForUpstream = "waits-for-upstream", Warning;
+        /// A run reads an upstream date that is incomplete.
+        IncompleteUpstream = "incomplete-upstream", Warning;
+        /// A parameter has its default, not the value that the trigger passes.
+        DefaultInsteadOfEvent = "default-instead-of-event", Warning;
+        /// The run's success would hide a failure of that date with other parameters.
+        HiddenFailure = "hidden-failure", Warning;
+        /// The logical date is not a scheduled time, so it becomes a separate date.
+        UnscheduledDate = "unscheduled-date", Warning;
+        /// The run waits for another run with the same date and values.
+        WaitsForSameDate = "waits-for-same-date", Warning;
+        /// Another run works on the same date with other values.
+        OverlappingRun = "overlapping-run", Warning;
+        /// An unsaved run, or one for another namespace, works on the same date.
+        OverlappingGuestRun = "overlapping-guest-run", Warning;
+        /// A run is working on a date of the backfill.
+        BackfillOverlapsRun = "backfill-overlaps-run", Warning;
+        /// A backfill does not follow the waits for triggered runs.
+        UnfollowedWait = "unfollowed-wait", Warning;
+        /// A parameter file is empty.
+        EmptyParamsFile = "empty-params-file", Warning;
+        /// The workflow does not use a variable of `--env-file`.
+        UnusedEnvFileVariable = "unused-env-file-variable", Warning;
+        /// `$NAME` in an environment file is not expanded.
+        LiteralEnvFileVariable = "literal-env-file-variable", Warning;
+    }
+    "Retries and repairs" {
+        /// A rerun uses an older version than the latest.
+        NewerVersion = "newer-version", Warning;
+        /// A rerun reuses results that a later run has replaced.
+        SupersededResults = "superseded-results", Warning;
+        /// A rerun repeats a task that a later run has completed.
+        CompletedSince = "completed-since", Warning;
+        /// A sub-workflow is retried without its caller, so its work may be done twice.
+        RetryWithoutCaller = "retry-without-caller", Warning;
+        /// A task keeps a result whose inputs have changed.
+        OutdatedResult = "outdated-result", Warning;
+        /// A task keeps its result, because its environment has only gained variables.
+        AddedVariable = "added-variable", Note;
+        /// A task that succeeded runs again, although it was not selected.
+        RepeatedSuccess = "repeated-success", Warning;
+        /// The latest version changes the time zone or the items of work that is partly done.
+        ChangedPartialWork = "changed-partial-work", Warning;
+        /// A rerun repeats work whose result was lost, and which may be complete.
+        RepeatedLostWork = "repeated-lost-work", Warning;
+        /// A rerun takes a parameter from a later event of its trigger.
+        NewerEvent = "newer-event", Warning;
+        /// A task has no result that fits the chosen version, so it runs.
+        NoResultForVersion = "no-result-for-version", Warning;
+        /// A repair leaves out a failed run that had other parameters or variables.
+        FailureLeftOut = "failure-left-out", Warning;
+        /// A repair leaves out a date that is running.
+        RunningDateLeftOut = "running-date-left-out", Warning;
+        /// A repair ignores the runs that override variables.
+        OverridesLeftOut = "overrides-left-out", Warning;
+        /// Other dates or workflows read the repaired dates, and `--downstream` is not given.
+        ReadersLeftOut = "readers-left-out", Warning;
+        /// The repaired dates start runs of another workflow.
+        RepairStartsRuns = "repair-starts-runs", Warning;
+        /// A repair cannot tell which dates a task waits for.
+        UnfollowedLink = "unfollowed-link", Warning;
+        /// A repair may repeat dates that read nothing new.
+        UnevenLink = "uneven-link", Warning;
+        /// A repair keeps the result of a task that has changed.
+        ChangedTaskKept = "changed-task-kept", Warning;
+        /// A remote job was given up, and may still be running.
+        AbandonedJob = "abandoned-job", Warning;
+    }
+    "Local runs" {
+        /// The results cannot be kept for later local runs.
+        UnsavedResults = "unsaved-results", Warning;
+        /// A call of a numbered version runs the local file.
+        IgnoredVersion = "ignored-version", Warning;
+        /// Hooks do not run with `--only`, `--from` or `--until`.
+        SkippedHooks = "skipped-hooks", Note;
+        /// A task waits for runs on a cluster.
+        WaitNeedsCluster = "wait-needs-cluster", Note;
+        /// No local file defines a workflow that a task calls.
+        MissingSubWorkflow = "missing-sub-workflow", Warning;
+        /// `--skip-waits` keeps a sensor, because its result is used.
+        KeptSensor = "kept-sensor", Note;
+        /// The version of a reused run could not be read.
+        UnreadableVersion = "unreadable-version", Warning;
+        /// The saved result of an upstream task is missing or may not fit.
+        DoubtfulUpstreamResult = "doubtful-upstream-result", Warning;
+        /// Tasks do not get variables named `LD_*` or `QUORATE_*`.
+        ReservedVariable = "reserved-variable", Warning;
+        /// The run has no artifacts to save.
+        NoArtifacts = "no-artifacts", Warning;
+    }
+    "Airflow" {
+        /// A DAG with errors is left out.
+        AirflowSkippedDag = "airflow-skipped-dag", Warning;
+        /// The tasks lose the environment of an earlier apply.
+        AirflowLostEnvironment = "airflow-lost-environment", Warning;
+        /// An export replaces a setting of the project file.
+        AirflowOverriddenSetting = "airflow-overridden-setting", Warning;
+        /// An exported setting is changed or left out.
+        AirflowImportedSetting = "airflow-imported-setting", Note;
+        /// A manual run counts for the data interval that ends at its date.
+        AirflowIntervalDate = "airflow-interval-date", Warning;
+        /// A DAG has Airflow 3's defaults for dates and catch-up.
+        AirflowDateDefaults = "airflow-date-defaults", Note;
+        /// A plugin's `task_instance_mutation_hook` is not called.
+        AirflowMutationHook = "airflow-mutation-hook", Warning;
+        /// A file seems to call Airflow's REST API.
+        AirflowRestApi = "airflow-rest-api", Warning;
+        /// A file imports a module that workers do not get.
+        AirflowOutsideImport = "airflow-outside-import", Warning;
+        /// DAG files and tasks do not get an option of Airflow.
+        AirflowLostOption = "airflow-lost-option", Warning;
+        /// Airflow has DAG bundles that are not parsed.
+        AirflowOtherBundle = "airflow-other-bundle", Warning;
+        /// DAG files and tasks do not get a setting of the deployment files.
+        AirflowLostDeploymentSetting = "airflow-lost-deployment-setting", Warning;
+        /// Repairs cannot follow a triggered DAG that has data intervals.
+        AirflowTriggeredInterval = "airflow-triggered-interval", Warning;
+        /// A sensor waits for a task that does not exist.
+        AirflowMissingTask = "airflow-missing-task", Warning;
+        /// A schedule waits for asset events, which are not sent.
+        AirflowAssetEvent = "airflow-asset-event", Warning;
+        /// A sensor waits for a DAG that the namespace lacks.
+        AirflowMissingDag = "airflow-missing-dag", Warning;
+        /// A file reads a variable of your shell, which tasks do not inherit.
+        AirflowShellVariable = "airflow-shell-variable", Warning;
+        /// A file reads an environment variable that is not set.
+        AirflowUnsetVariable = "airflow-unset-variable", Warning;
+        /// An Airflow variable or connection is set only in your shell.
+        AirflowShellSetting = "airflow-shell-setting", Warning;
+        /// A secret hides a variable of the project.
+        AirflowHiddenVariable = "airflow-hidden-variable", Warning;
+        /// A file reads an Airflow variable or connection that is not set.
+        AirflowMissingSetting = "airflow-missing-setting", Warning;
+        /// A DAG file is outside the DAG folder.
+        AirflowStrayDag = "airflow-stray-dag", Warning;
+        /// Plugins or settings are outside the folder that you named.
+        AirflowOutsideFolder = "airflow-outside-folder", Warning;
+        /// A param can be set only through `conf`.
+        AirflowConfOnlyParam = "airflow-conf-only-param", Warning;
+        /// A tag gets no label.
+        AirflowDroppedTag = "airflow-dropped-tag", Warning;
+        /// A task sets `pool_slots` in a default pool that does not exist.
+        AirflowMissingPool = "airflow-missing-pool", Warning;
+        /// An argument of a DAG has no effect.
+        AirflowIgnoredArgument = "airflow-ignored-argument", Warning;
+        /// Airflow always skips a task in a mapped group.
+        AirflowNeverRuns = "airflow-never-runs", Warning;
+        /// Airflow never skips a task, because of its mapping.
+        AirflowNeverSkipped = "airflow-never-skipped", Warning;
+        /// A task can start before the task that would skip it ends.
+        AirflowSkipRace = "airflow-skip-race", Warning;
+        /// A timetable has other times than in Airflow, or none.
+        AirflowChangedTimetable = "airflow-changed-timetable", Warning;
+    }
+    "Other commands" {
+        /// A word is both a workflow's name and a part of a run ID.
+        AmbiguousRunId = "ambiguous-run-id", Warning;
+        /// The listed times belong to a paused schedule.
+        PausedSchedule = "paused-schedule", Warning;
+        /// There are too many upstream dates to find all stale ones.
+        UncheckedDates = "unchecked-dates", Warning;
+        /// The project files could not be listed.
+        UnlistedFiles = "unlisted-files", Warning;
+        /// Sub-workflows keep their artifacts in child runs.
+        ArtifactsInChildRuns = "artifacts-in-child-runs", Note;
+        /// Some artifacts could not be listed.
+        UnlistedArtifacts = "unlisted-artifacts", Warning;
+        /// Some artifacts have expired, or their worker is unreachable.
+        UnavailableArtifacts = "unavailable-artifacts", Note;
+        /// Some artifacts were deleted with an earlier run.
+        DeletedArtifacts = "deleted-artifacts", Warning;
+        /// The logs of a run were not searched completely.
+        IncompleteSearch = "incomplete-search", Warning;
+        /// A child run was deleted, or you may not read it.
+        UnreadableChildRun = "unreadable-child-run", Note;
+        /// The file with a value is empty.
+        EmptyValueFile = "empty-value-file", Warning;
+        /// A value from a file ends with whitespace.
+        TrailingWhitespace = "trailing-whitespace", Warning;
+        /// No task kind takes the URL of a connection.
+        ScriptOnlyConnection = "script-only-connection", Warning;
+        /// Another setting overrides the namespace of the context.
+        OverriddenContext = "overridden-context", Warning;
+        /// A namespace needs a reserved worker, and none is live.
+        NoReservedWorker = "no-reserved-worker", Warning;
+        /// A worker still cannot take tasks.
+        IneligibleWorker = "ineligible-worker", Warning;
+        /// A worker has not reported the result of a cleanup.
+        UnreportedCleanup = "unreported-cleanup", Warning;
+        /// The health of the workers could not be read.
+        UncheckedWorkers = "unchecked-workers", Warning;
+        /// A worker has little memory available.
+        LowMemory = "low-memory", Warning;
+        /// The disk or network of a server is slow enough that a failover may restart tasks.
+        SlowNode = "slow-node", Warning;
+        /// Offboarding keeps a token for which no person is recorded.
+        UnownedToken = "unowned-token", Warning;
+        /// Offboarding keeps something that the person created.
+        RemainingAccess = "remaining-access", Warning;
+        /// This release cannot check the contents of a backup.
+        UncheckedBackup = "unchecked-backup", Warning;
+        /// A backup lacks some of the run history.
+        BackupLacksHistory = "backup-lacks-history", Warning;
+        /// A backup lacks some project files.
+        BackupLacksFiles = "backup-lacks-files", Warning;
+        /// A restore makes revoked credentials valid again.
+        RestoredCredentials = "restored-credentials", Warning;
+    }
+}

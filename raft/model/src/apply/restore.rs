@@ -1,0 +1,42 @@
+//! Prepares a state for the new cluster that a restore or a recovery makes from it.
+
+use crate::format::Feature;
+use crate::state::State;
+use crate::types::checkpoint::{Checkpoint, RESTORED_CHECKPOINT};
+use crate::types::id::TaskId;
+use crate::types::job::{Job, JobPhase};
+use crate::types::task::TaskStatus;
+use crate::types::workflow::KindFacts;
+
+impl State {
+    /// Drops what is true only if no later entry exists. In particular, a database session that had
+    /// no permission to commit may have got it since.
+    pub fn mark_restored(&mut self) {
+        self.rollback.0 = None;
+        let tasks = self.runs.iter().flat_map(|(&run, found)| {
+            (0..found.tasks.len()).map(move |position| TaskId::new(run, position))
+        });
+        let sessions: Vec<TaskId> = tasks.filter(|&task| self.may_have_session(task)).collect();
+        for task in sessions {
+            let TaskStatus::Running(running) = &mut self.task_mut(task).status else { continue };
+            let reserved = Job::reserved(task, running.attempt, running.assigned_at);
+            let job = running.job.0.get_or_insert_with(|| Box::new(reserved));
+            // An attempt that still runs replaces this with its next checkpoint.
+            let sequence = job.checkpoint.as_ref().map_or(0, |last| last.sequence);
+            let id = job.id.get_or_insert_with(|| job.name.clone()).clone();
+            job.phase = JobPhase::Submitted;
+            job.checkpoint.0 =
+                Some(Checkpoint { sequence, id, state: RESTORED_CHECKPOINT.to_owned() });
+        }
+    }
+
+    /// Whether a task is running, and commits checkpoints. A sensor's check changes nothing.
+    fn may_have_session(&self, task: TaskId) -> bool {
+        self.has(Feature::SqlCheckpoints)
+            && self.task_in_run(task).is_ok_and(|(_, found, spec)| {
+                found.running_attempt().is_some()
+                    && spec.poll.is_none()
+                    && KindFacts::of(spec.action.kind()).has_session
+            })
+    }
+}

@@ -1,0 +1,104 @@
+//! Decides which warnings and notes the user's files accept.
+//!
+//! A warning about one workflow is accepted by that workflow or by its project. Any other warning
+//! must be accepted for every workflow that the command has loaded. Without a workflow, the projects
+//! of the command's paths decide, or else the project of the current directory.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_model::Name;
+use quorate_spec::project::{PROJECT_FILE, read_project};
+use quorate_spec::{AcceptedWarnings, Warning};
+use quorate_wire::error::ValidationIssue;
+
+use super::document::{self, Document, ENDINGS};
+use super::layout::project_root;
+use crate::render::stdio::{IS_ACCEPTED, eprint_unfiltered};
+
+/// The files of this invocation. It is global because any code may print a warning.
+static SCOPE: Mutex<Scope> =
+    Mutex::new(Scope { workflows: Vec::new(), dirs: Vec::new(), projects: BTreeMap::new() });
+
+struct Scope {
+    workflows: Vec<(Name, AcceptedWarnings)>,
+    dirs: Vec<PathBuf>,
+    /// Caches the project's list for each directory.
+    projects: BTreeMap<PathBuf, AcceptedWarnings>,
+}
+
+fn scope() -> MutexGuard<'static, Scope> {
+    SCOPE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Stops accepted warnings from being printed.
+pub fn install() {
+    IS_ACCEPTED.get_or_init(|| is_accepted);
+}
+
+/// Records a directory that the command reads.
+pub(crate) fn add_dir(dir: &Path) {
+    scope().dirs.push(dir.to_owned());
+}
+
+/// Records a workflow that the command works on.
+pub(crate) fn add_workflow(name: &Name, accepted: AcceptedWarnings) {
+    scope().workflows.push((name.local(), accepted));
+}
+
+/// Reads the nearest project file at or above a directory.
+pub(crate) fn project_file(dir: &Path) -> Option<Document> {
+    let path = project_root(dir)?.join(PROJECT_FILE);
+    let path = ENDINGS.iter().map(|end| path.with_extension(end)).find(|it| it.is_file())?;
+    let here = std::env::current_dir().unwrap_or_default();
+    let shown = path.strip_prefix(here).unwrap_or(&path).to_string_lossy();
+    Document::read(&shown, document::open(&path).ok()?).ok()
+}
+
+/// Whether the list of a project file has an error.
+pub(crate) fn has_invalid_list(project: &Document) -> bool {
+    read_project(&project.source)
+        .is_err_and(|all| all.iter().any(|it| it.pointer.starts_with("/accept_warnings")))
+}
+
+/// Returns the warnings that the project of a directory accepts.
+pub(crate) fn by_project(dir: &Path) -> AcceptedWarnings {
+    let read = || project_file(dir).map(|it| AcceptedWarnings::of(&it.source)).unwrap_or_default();
+    scope().projects.entry(dir.to_owned()).or_insert_with(read).clone()
+}
+
+/// Returns the warnings that a workflow file or its project accepts.
+pub(crate) fn by_file(document: &Document) -> AcceptedWarnings {
+    by_project(document.dir()).union(&document.inspection().accepted)
+}
+
+/// Whether a warning about the whole command is accepted.
+pub(crate) fn is_accepted(warning: Warning) -> bool {
+    by_workflows(warning, |_| true).unwrap_or_else(|| {
+        let dirs = scope().dirs.clone();
+        let dirs = if dirs.is_empty() { vec![PathBuf::from(".")] } else { dirs };
+        dirs.iter().all(|dir| by_project(dir).contains(warning))
+    })
+}
+
+/// Whether a warning about one workflow is accepted.
+pub(crate) fn is_accepted_for(workflow: &Name, warning: Warning) -> bool {
+    by_workflows(warning, |name| name.as_str() == workflow.local_str())
+        .unwrap_or_else(|| is_accepted(warning))
+}
+
+/// Whether all chosen workflows accept a warning, or `None` if there is no such workflow.
+fn by_workflows(warning: Warning, is_chosen: impl Fn(&Name) -> bool) -> Option<bool> {
+    let scope = scope();
+    let chosen = scope.workflows.iter().filter(|(name, _)| is_chosen(name));
+    chosen.map(|(_, accepted)| accepted.contains(warning)).reduce(|all, one| all && one)
+}
+
+/// Prints a warning or a note about one workflow, unless it is accepted.
+pub(crate) fn warn_about(workflow: &Name, warning: Warning, line: impl fmt::Display) {
+    if !is_accepted_for(workflow, warning) {
+        eprint_unfiltered(&ValidationIssue::remark(warning, line.to_string()));
+    }
+}

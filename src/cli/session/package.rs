@@ -1,0 +1,100 @@
+//! Chooses the files of a package that a Python workflow imports.
+//!
+//! These files are unlisted, and every viewer of the workflow can read them. So keys, and the
+//! files that git ignores on this machine, stay on the client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use super::ignore_rules::{GIT, IgnoreRules};
+use super::{credential_files, git};
+
+/// The project's code that a workflow imports.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(crate) struct Imports {
+    /// The entries of `files` that the author has not written.
+    unlisted: BTreeSet<String>,
+    /// The files of the imported modules, with links resolved.
+    modules: BTreeSet<PathBuf>,
+}
+
+impl Imports {
+    /// Returns the imported modules of an unlisted package. `entry` is relative to `dir`.
+    pub(super) fn of_package(&self, dir: &Path, entry: &str) -> Option<BTreeSet<PathBuf>> {
+        let path = dir.join(self.unlisted.get(entry)?);
+        let folder = path.canonicalize().ok().filter(|it| it.is_dir())?;
+        Some(self.modules.iter().filter(|it| it.starts_with(&folder)).cloned().collect())
+    }
+}
+
+/// The filter for one package. All paths are absolute.
+#[derive(Debug)]
+pub(crate) struct Package {
+    root: PathBuf,
+    folder: PathBuf,
+    modules: BTreeSet<PathBuf>,
+    /// The paths that git does not ignore, for the root and for each repository below it.
+    listings: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
+    /// The omitted files that the author may expect on the workers, relative to the root.
+    pub(super) withheld: BTreeSet<PathBuf>,
+}
+
+impl Package {
+    pub(super) fn new(root: PathBuf, entry: &str, modules: BTreeSet<PathBuf>) -> Self {
+        let (listings, withheld) = Default::default();
+        Self { folder: root.join(entry), root, modules, listings, withheld }
+    }
+
+    /// Returns whether to ship a file that `rules` do not ignore. `real` has its links resolved.
+    pub(super) fn admits(&mut self, file: &Path, real: &Path, rules: &IgnoreRules) -> bool {
+        if self.modules.contains(real) || rules.is_kept_on_purpose(file, false) {
+            return true;
+        }
+        let mut kept = file.ancestors().skip(1).filter(|it| rules.is_kept_on_purpose(it, true));
+        let is_ignored = (self.git_ignores(file) || self.git_ignores(real))
+            && !kept.any(|folder| self.git_ignores(folder));
+        // A package that is ignored as a whole is generated or vendored, and needs all its code.
+        let is_local = is_ignored && !self.git_ignores(&self.folder.clone());
+        let is_key = |name: &Path| {
+            credential_files::is_key(&name.to_string_lossy(), || credential_files::bytes(real))
+        };
+        if is_code(file) && !is_local
+            || !(is_ignored || is_key(file) || file != real && is_key(real))
+        {
+            return true;
+        }
+        self.withheld.extend(file.strip_prefix(&self.root).map(Path::to_owned));
+        false
+    }
+
+    /// Asks each repository around `path`, because an outer one may ignore an inner one.
+    fn git_ignores(&mut self, path: &Path) -> bool {
+        let (root, has_git) = (&self.root, |dir: &Path| dir.join(GIT).exists());
+        let folders = path.ancestors().skip(1).take_while(|dir| dir.starts_with(root));
+        let is_top = |dir: &&Path| has_git(dir) || *dir == root && root.ancestors().any(has_git);
+        folders.filter(is_top).any(|top| {
+            let listed = self.listings.entry(top.to_owned()).or_insert_with(|| not_ignored(top));
+            // A link, a submodule and a nested repository are one entry each.
+            let is_listed = path.ancestors().any(|it| listed.contains(it));
+            let next = listed.range(path.to_owned()..).next();
+            !is_listed && !next.is_some_and(|it| it.starts_with(path))
+        })
+    }
+}
+
+pub(super) fn is_code(file: &Path) -> bool {
+    file.extension().is_some_and(|ending| ending == "py" || ending == "so")
+}
+
+/// If git is missing or refuses the repository, as in many CI containers, reads its rules directly.
+fn not_ignored(dir: &Path) -> BTreeSet<PathBuf> {
+    if let Ok(paths) = git::not_ignored(dir) {
+        return paths.iter().map(|path| dir.join(path)).collect();
+    }
+    let mut walk = ignore::WalkBuilder::new(dir);
+    walk.hidden(false).ignore(false).filter_entry(|entry| entry.file_name() != GIT);
+    let files = walk.build().flatten().filter(|it| it.file_type().is_some_and(|it| !it.is_dir()));
+    files.map(ignore::DirEntry::into_path).collect()
+}

@@ -1,0 +1,93 @@
+//! Gathers the log, the outputs and the artifacts of an attempt that has ended.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_model::Outcome;
+use quorate_raft::platform;
+
+use super::{Attempt, broken, hint};
+use crate::artifacts::{self, Origin};
+use crate::disk_fault::{PATIENCE, patiently};
+use crate::keeper::Status;
+use crate::workspace::{AttemptDir, outputs};
+
+/// How long a result waits for the end of a log that it does not depend on.
+const LOG_PATIENCE: Duration = Duration::from_secs(10);
+
+impl Attempt {
+    /// Waits for the disk to take the lines that are only in memory.
+    pub(super) async fn await_log(&mut self) {
+        let limit = if self.printed.is_some() { PATIENCE } else { LOG_PATIENCE };
+        self.capture.catch_up(limit, &self.interrupt).await;
+    }
+
+    /// Collects the outputs and artifacts of a process that succeeded.
+    pub(super) async fn collect(&mut self) -> Result<Outcome, String> {
+        let mut outputs = std::mem::take(&mut self.capture.outputs);
+        if let Some(printed) = self.printed {
+            if self.capture.has_lost_stdout {
+                return Err(format!(
+                    "cannot capture stdout: the task log exceeded {} or could not be written; \
+                     print less, or write the outputs to $QUORATE_OUTPUT",
+                    self.capture.size_limit()
+                ));
+            }
+            outputs.take_printed(printed, &self.place.log());
+        } else if let Some(warning) = outputs.take_mid_line() {
+            self.capture.note(&warning);
+        }
+        let file = self.workspace.output();
+        let file = patiently(&self.interrupt, || ready(outputs::read(&file))).await?;
+        let outputs = outputs.finish_with(file, &self.masks)?;
+        self.save_artifacts(artifacts::keep).await?;
+        Ok(Outcome::Succeeded { outputs })
+    }
+
+    /// Saves the artifacts of a process that did not succeed, and interprets its status.
+    pub(super) async fn fail(&mut self, status: Status) -> Outcome {
+        if let Some(reason) = self.invalid_poll(status) {
+            return broken(reason);
+        }
+        // The failure of the task is the one to report.
+        let _ = self.save_artifacts(artifacts::save_existing).await;
+        match status {
+            Status::Code(code) if let Some(outcome) = self.declared_exit(code) => outcome,
+            Status::Code(code) => {
+                let work = self.workspace.work();
+                let directory = hint::Directory::of(&work, &work, self.workdir.as_deref());
+                if let Some(hint) = hint::failure(code, &self.place.log(), &directory) {
+                    self.capture.note(&hint);
+                }
+                Outcome::Exited { code }
+            }
+            Status::Signal(signal) => Outcome::Signalled { signal },
+        }
+    }
+
+    /// Runs `save` and logs its warnings. It can take long, so it leaves the agent's thread.
+    pub(super) async fn save_artifacts(
+        &mut self,
+        save: fn(&Origin, &AttemptDir, &[String]) -> artifacts::Saved,
+    ) -> Result<(), String> {
+        let paths = std::mem::take(&mut self.artifacts);
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let Self { workspace, place, workdir, protected, interrupt, .. } = &*self;
+        let step = || {
+            let (workspace, place, paths) = (workspace.clone(), place.clone(), paths.clone());
+            let (workdir, protected) = (workdir.clone(), Arc::clone(protected));
+            let saved = platform::blocking(move || match workdir {
+                Some(workdir) => save(&Origin::at(&workspace, &workdir, protected), &place, &paths),
+                None => save(&Origin::of(&workspace), &place, &paths),
+            });
+            async { saved.await.map_err(|error| format!("cannot save artifacts: {error}"))? }
+        };
+        for warning in patiently(interrupt, step).await? {
+            self.capture.note(&self.masks.text(&warning));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,58 @@
+//! Accepting warnings by name, in a workflow and in its project.
+
+use super::Repo;
+
+const PROJECT: &str = "quorate.project.yaml";
+
+#[test]
+fn project_accepts_a_warning_for_the_workflows_below_it() {
+    let repo = Repo::new(&[("team/w.yaml", "env: {OUT: $HOME}\nrun: 'true'\n")]);
+    let strict = "quorate validate --strict team/w.yaml";
+    repo.run(strict).exits(1).prints("[literal-env-variable]");
+    repo.write(PROJECT, "accept_warnings: [literal-env-varaible]\n");
+    repo.run(strict).exits(1).prints("did you mean `literal-env-variable`?");
+    repo.run("quorate run team/w.yaml").exits(1).prints_stderr("did you mean");
+    repo.write(PROJECT, "accept_warnings: [literal-env-variable, skipped-subdirectory]\n");
+    for line in [strict, "quorate validate --strict .", "quorate run team/w.yaml"] {
+        repo.run(line).exits(0).has_no_remark();
+    }
+}
+
+#[test]
+fn workflow_accepts_a_warning_only_for_itself() {
+    let needy = "secrets: [KEY]\nrun: ./job.sh\n";
+    let accepting = format!("{needy}accept_warnings: [missing-setting, unshipped-file]\n");
+    let repo = Repo::with_server(&[("a.yaml", &accepting), ("b.yaml", needy), ("job.sh", "")]);
+    repo.run("quorate apply a.yaml").exits(0).has_no_remark();
+    let both = repo.run("quorate apply .").exits(0).prints_stderr("warning: b uses missing secret");
+    assert_eq!(both.err.matches("[unshipped-file]").count(), 1, "{both:#?}");
+}
+
+#[test]
+fn warning_of_the_server_is_named_and_can_be_accepted() {
+    let daily = "schedule: {cron: 0 2 * * *, paused: true}\nrun: 'true'\n";
+    let list = "accept_warnings: unscheduled-date\n";
+    let repo = Repo::with_server(&[("a.yaml", &format!("{daily}{list}")), ("b.yaml", daily)]);
+    repo.run("quorate apply .").exits(0);
+    let submit = |name: &str, day: u8| {
+        let line = format!("quorate submit {name} --logical-time 2026-01-0{day}T05:00:00Z -o json");
+        repo.run(&line).exits(0)
+    };
+    submit("b", 1).prints("\"name\": \"unscheduled-date\"").prints_stderr("[unscheduled-date]");
+    assert!(!submit("a", 1).has_no_remark().out.contains("unscheduled-date"));
+    repo.write(PROJECT, list);
+    submit("b", 2).has_no_remark();
+}
+
+#[test]
+fn harmless_zone_and_longer_retention_draw_no_remark() {
+    let repo = Repo::with_server(&[]);
+    let apply = |age: &str| {
+        let schedule = "schedule: {cron: 0 9 * * *, timezone: Europe/Paris}";
+        repo.write("w.yaml", &format!("{schedule}\nretention: {age}\nrun: 'true'\n"));
+        repo.run("quorate apply w.yaml").exits(0)
+    };
+    apply("30d").has_no_remark();
+    apply("90d").has_no_remark();
+    apply("60d").prints_stderr("[changed-retention]");
+}
