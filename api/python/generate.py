@@ -101,7 +101,7 @@ def generate() -> str:
     generator = Generator()
     task_keys = set(generator.at("#/oneOf/0/properties"))
     kinds = {option["required"][0] for option in generator.at("#/$defs/task/oneOf")}
-    generator.arguments("WorkflowKeys", "#", task_keys | {"edition", "tasks"})
+    generator.arguments("WorkflowKeys", "#", task_keys | {"tasks"})
     generator.arguments("StepKeys", "#/$defs/task", {"id"})
     not_for_functions = kinds | {"with", "outputs", "capture", "for_each"}
     generator.arguments("FunctionKeys", "#/$defs/task", not_for_functions)

@@ -16,6 +16,7 @@ mod deploy;
 mod documents;
 mod dolphin;
 mod dropped_files;
+mod editions;
 mod encryption;
 mod examples;
 mod exit_codes;

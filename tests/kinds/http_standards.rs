@@ -257,3 +257,28 @@ fn job_polls_wait_for_retry_after() {
     assert!(first - start >= Duration::from_secs(1));
     assert!(second - first >= Duration::from_secs(1));
 }
+
+#[test]
+fn in_edition_3_a_write_is_not_redirected_to_a_read_and_gets_its_tasks_timeout() {
+    let user = User::new();
+    let site = Site::start(|request| match request.path.as_str() {
+        "/moved" => (301, vec![("location", "/end".to_owned())], String::new()),
+        "/slow" => {
+            std::thread::sleep(std::time::Duration::from_secs(33));
+            ok("")
+        }
+        _ => ok(""),
+    });
+    let post = |path: &str, follows: Option<bool>| {
+        let http = json!({"method": "POST", "url": site.url(path), "redirect_to_get": follows});
+        let task = json!({"id": "send", "timeout": "10m", "retry": 1, "http": http});
+        let file = user.file("w.json", &json!({"edition": 3, "tasks": [task]}).to_string());
+        user.run(&format!("quorate run {file}"))
+    };
+    post("/moved", None).exits(3).prints("redirect_to_get: true");
+    assert_eq!((site.count("POST", "/moved"), site.count("GET", "/end")), (1, 0));
+    post("/moved", Some(true)).exits(0);
+    assert_eq!(site.count("GET", "/end"), 1);
+    post("/slow", None).exits(0);
+    assert_eq!(site.count("POST", "/slow"), 1);
+}

@@ -30,7 +30,8 @@ impl Map {
 
     /// Starts a workflow file.
     pub(crate) fn workflow(name: &str) -> Self {
-        let edition = Yaml::Number(quorate_spec::EDITION_LATEST.into());
+        // Other schedulers skip, repeat and redirect as edition 2 does.
+        let edition = Yaml::Number(2.into());
         Self::new().with("edition", edition).with("name", name)
     }
 

@@ -37,7 +37,7 @@ pub fn given_to_run(
     facts: &RunFacts,
     vars: Variables,
 ) -> Result<ResolvedParams, Vec<Diagnostic>> {
-    let mut context = Context::default();
+    let mut context = quorate_model::plan::with_start_types_of(Context::default(), definition);
     context.set_run(facts);
     context.set_lookup("vars", Arc::new(vars));
     // The version is left out: an inline workflow only gets its version from the log.

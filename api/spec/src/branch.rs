@@ -1,5 +1,7 @@
 //! Conditional execution: the `when` and `switch` keys.
 
+use std::collections::BTreeSet;
+
 use quorate_expression::words::{self, Word};
 use quorate_model::workflow::validate::{ARMS_MAX, CONDITION_BYTES_MAX};
 use quorate_model::workflow::{Action, Arm, Switch, TaskDefinition, TriggerRule};
@@ -11,6 +13,9 @@ use crate::section::{Item, Reader};
 use crate::state;
 use crate::table::{Schema, keys, shape};
 use crate::task::{Draft, Need};
+
+/// The most tasks above a target that are searched for another branch.
+const SEARCHED_MAX: usize = 1_000;
 
 pub(crate) static ARM: Schema = Schema {
     what: "a `switch` branch",
@@ -63,20 +68,22 @@ pub(crate) fn trigger_rule(
     when: Option<&str>,
     action: &Action,
     targets: &Targets<'_>,
+    is_typed: bool,
 ) -> TriggerRule {
     let arms = action.switch().into_iter().flat_map(|switch| &switch.arms);
-    let arms = arms.map(|arm| arm.when.as_str());
+    let plain = |text: &str| if is_typed { state::plainly_spelled(text) } else { text.to_owned() };
+    let arms = arms.map(|arm| plain(&arm.when));
     // If an arm checks for success, `else` handles the failure.
     let has_else = targets.last().is_some_and(|otherwise| !otherwise.is_empty());
-    let chooses_by_state = has_else && arms.clone().any(state::reads_task_state);
-    let mut conditions = when.into_iter().chain(arms);
+    let chooses_by_state = has_else && arms.clone().any(|it| state::reads_task_state(&it));
+    let mut conditions = when.into_iter().map(plain).chain(arms);
     let needs_all_done = |condition: &str| {
         let pairs = words::words(condition);
         let calls =
             |pair: &[Word<'_>]| matches!(pair, [Word::Name("failure" | "always"), Word::Sign('(')]);
         pairs.windows(2).any(calls) || state::expects_failure(condition)
     };
-    let needs_all_done = chooses_by_state || conditions.any(needs_all_done);
+    let needs_all_done = chooses_by_state || conditions.any(|it| needs_all_done(&it));
     if needs_all_done { TriggerRule::AllDone } else { TriggerRule::default() }
 }
 
@@ -166,6 +173,48 @@ pub(crate) fn resolve(
             }
         }
     }
+}
+
+/// Lets a target join the other branches of its switch. If it needs a task that runs only in another
+/// branch, the default rule would skip it whatever the switch chose.
+pub(crate) fn join_targets(drafts: &[Draft<'_>], tasks: &mut [TaskDefinition]) {
+    let mut joins = Vec::new();
+    for (switch, at) in tasks.iter().zip(0..).filter_map(|(it, at)| Some((it.action.switch()?, at)))
+    {
+        let arms: Vec<_> = switch.all_targets().collect();
+        for &target in arms.iter().copied().flatten() {
+            let is_with =
+                |other: u32| arms.iter().any(|arm| arm.contains(&other) && arm.contains(&target));
+            let is_rival =
+                |other: u32| !is_with(other) && arms.iter().any(|arm| arm.contains(&other));
+            let is_open = drafts.get(target as usize).is_some_and(|draft| !draft.has_explicit_rule);
+            if is_open && requires_any(tasks, (at, target), &is_rival) {
+                joins.push(target as usize);
+            }
+        }
+    }
+    joins.into_iter().for_each(|at| tasks[at].trigger_rule = TriggerRule::NoneFailedMinOneSuccess);
+}
+
+/// Whether `target` starts only after the success of a wanted task, which comes after `switch`.
+fn requires_any(
+    tasks: &[TaskDefinition],
+    (switch, target): (u32, u32),
+    is_wanted: &dyn Fn(u32) -> bool,
+) -> bool {
+    let (mut open, mut seen) = (vec![target], BTreeSet::from([switch]));
+    while let Some(task) = open.pop().filter(|_| seen.len() <= SEARCHED_MAX) {
+        let task = tasks.get(task as usize).filter(|it| it.trigger_rule == TriggerRule::AllSuccess);
+        for &need in task.into_iter().flat_map(|task| &task.needs) {
+            if seen.insert(need) {
+                if is_wanted(need) {
+                    return true;
+                }
+                open.push(need);
+            }
+        }
+    }
+    false
 }
 
 /// Records the upstream tasks whose state a task's conditions read.

@@ -4,14 +4,19 @@
 //! knows the edition. To add one, add a row to the table and to `docs/reference/editions.md`, and
 //! call [`Reader::has`] only where the file's meaning depends on it. The import order of Python has
 //! no field, so the leader calls [`prefers_shipped_modules`].
+//!
+//! A difference of edition 3 has a key that states either behaviour. Call [`Reader::keep`] with the
+//! older value wherever that key is missing, so that `fmt --edition` can write it.
+
+use serde_json::Value as Json;
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::document::{self, Node, Value};
+use crate::document::{self, Node, Place, Value};
 use crate::section::{Item, Reader};
 use crate::warning::Warning;
 
 /// The edition that new files should declare.
-pub const EDITION_LATEST: u32 = 2;
+pub const EDITION_LATEST: u32 = 3;
 
 /// A behaviour that an edition changes.
 #[derive(Debug, PartialEq, Eq)]
@@ -72,6 +77,28 @@ differences! {
         => "a window requires every scheduled time of the upstream workflow";
     SHIPPED_MODULES_FIRST: 2, "a Python script prefers an installed package to a shipped module"
         => "a Python script prefers a shipped module to an installed package";
+    CHECKED_TYPES: 3, "each value decides at run time whether it is text, a number or a list"
+        => "`validate` checks the types, and names the filter to add";
+    TIMEOUT_IS_FAILURE: 3, "a task that timed out does not have the state `failed`"
+        => "a comparison with `failed` also holds for `timed_out`";
+    SEQUENCE_SKIPS_ONE: 3, "in a sequence, a task that does not run also skips the tasks after it"
+        => "a false `when` skips only its own task";
+    TEARDOWN_AFTER_STOP: 3, "a cancel, a timeout or `on_failure: stop` cancels the teardowns too"
+        => "teardowns still run, for `teardown_timeout`";
+    NOTICE_KEEPS_FAILURE: 3, "a `one_failed` or `all_failed` task lets the run succeed"
+        => "the run fails, unless the task has `handles_failure: true`";
+    SHARED_ZONE: 3, "scripts and SQL sessions do not get the workflow's time zone"
+        => "they get it, and a workflow without one takes that of the run which starts it";
+    OPT_IN_PREEMPTION: 3, "a running task of a backfill is killed and repeated for other work"
+        => "that happens only with `preemptible: true`";
+    REQUEST_TAKES_TIMEOUT: 3, "a request ends after 30 seconds, whatever the task's `timeout`"
+        => "a request may take as long as its task";
+    REDIRECT_KEEPS_METHOD: 3, "a redirect can turn a POST into a GET that succeeds"
+        => "such a redirect fails the task, unless it has `redirect_to_get: true`";
+    STATED_CRON_DAYS: 3, "a cron pattern with a day and a weekday fires if either matches"
+        => "such a pattern must say what it means, as `MON#1`, `+MON` or `dialect` do";
+    NO_SQL_PLACEHOLDERS: 3, "another tool's placeholder reaches the database as it is"
+        => "SQL with such a placeholder is refused, unless it has `verbatim: true`";
 }
 
 /// Whether the Python scripts of a workflow file import its own modules ahead of installed
@@ -88,12 +115,55 @@ pub(crate) struct Edition {
     declared: Option<u32>,
     /// The differences that already have a note.
     noted: Vec<Difference>,
+    /// Whether the file has its note about edition 3, or is to get none.
+    pub(crate) is_told: bool,
+    /// Whether a task leaves `preemptible` to the edition.
+    pub(crate) lacks_preemptible: bool,
+    /// The edits for the newest edition, if the caller wants them.
+    pub(crate) kept: Option<Vec<Keep>>,
+}
+
+/// An edit that keeps a file's meaning in the newest edition.
+#[derive(Debug)]
+pub(crate) enum Keep {
+    /// Adds a key to the mapping at `place`.
+    Key {
+        place: Place,
+        /// If the place holds only a string: the key that it stands for, and the string.
+        shorthand: Option<(&'static str, String)>,
+        key: &'static str,
+        value: Json,
+    },
+    /// Adds a word to the string at `place`, after its start `before`.
+    Word { place: Place, before: String, word: &'static str },
+    /// No edit can.
+    Nothing(Diagnostic),
+}
+
+impl Keep {
+    pub(crate) fn key(place: Place, key: &'static str, value: Json) -> Self {
+        Self::Key { place, shorthand: None, key, value }
+    }
+
+    /// For a value that is a mapping, or a string that stands for its key `short`.
+    pub(crate) fn within(
+        item: Item<'_, '_>,
+        short: &'static str,
+        key: &'static str,
+        value: Json,
+    ) -> Self {
+        let shorthand = match &item.node.value {
+            Value::Scalar(scalar) => Some((short, scalar.text.clone().into_owned())),
+            Value::List(_) | Value::Map(_) => None,
+        };
+        Self::Key { place: item.node.place, shorthand, key, value }
+    }
 }
 
 impl<'n> Reader<'n> {
     /// Reads `edition`, which must come before the keys that depend on it.
-    pub(crate) fn read_edition(&mut self, item: Item<'n, '_>) {
-        let Some(text) = self.fixed(item) else { return };
+    pub(crate) fn read_edition(&mut self, item: Item<'n, '_>) -> Option<u32> {
+        let text = self.fixed(item)?;
         let known = (1..=EDITION_LATEST).find(|edition| edition.to_string() == text);
         self.edition.declared = known.or(Some(EDITION_LATEST));
         if known.is_none() {
@@ -102,12 +172,56 @@ impl<'n> Reader<'n> {
                 format!("use `edition: {EDITION_LATEST}`, the newest that this release knows");
             self.report.error_with_help(Code::BadValue, item.node.place, &item.path, message, help);
         }
+        known
+    }
+
+    /// Whether the file has the new behaviour.
+    pub(crate) fn is_in(&self, difference: &Difference) -> bool {
+        self.edition.declared.is_some_and(|declared| declared >= difference.edition)
+    }
+
+    /// Like [`is_in`](Self::is_in), for a difference of edition 3 that affects this place. An older
+    /// file gets one note in all.
+    pub(crate) fn has_at(&mut self, difference: Difference, place: Place) -> bool {
+        let is_in = self.is_in(&difference);
+        if !is_in && !std::mem::replace(&mut self.edition.is_told, true) {
+            let Difference { edition, before, after } = difference;
+            let note = Diagnostic::remark(
+                Warning::OlderEdition,
+                format!("before edition {edition}, {before}"),
+            );
+            let help = format!(
+                "with `edition: {edition}`, {after}; `quorate fmt --edition 3` moves a YAML file"
+            );
+            self.report.add(note.with_help(help).at(place.span, ""));
+        }
+        is_in
+    }
+
+    /// Whether the types of expressions can lead to an error, a note or an edit.
+    pub(crate) fn needs_type_check(&self) -> bool {
+        self.is_in(&CHECKED_TYPES) || !self.edition.is_told || self.edition.kept.is_some()
+    }
+
+    /// Records an edit, if the caller wants them.
+    pub(crate) fn keep(&mut self, edit: impl FnOnce() -> Keep) {
+        if let Some(kept) = &mut self.edition.kept {
+            kept.push(edit());
+        }
     }
 
     /// Whether the file has the new behaviour. A file that declares no edition gets one note for
     /// each difference, at the first `item` that it affects.
     pub(crate) fn has(&mut self, difference: Difference, item: Item<'_, '_>) -> bool {
         let Difference { edition, before, after } = difference;
+        if !self.is_in(&difference) {
+            self.keep(|| {
+                let message = format!("in edition 1, {before}; from edition {edition} on, {after}");
+                let help = format!("if the new meaning is right, write `edition: {edition}` first");
+                let error = Diagnostic::error(Code::Edition, message).with_help(help);
+                Keep::Nothing(error.at(item.node.place.span, item.path.to_string()))
+            });
+        }
         if self.edition.declared.is_none() && !self.edition.noted.contains(&difference) {
             self.edition.noted.push(difference);
             let note =

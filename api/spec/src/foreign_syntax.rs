@@ -133,6 +133,15 @@ pub(crate) fn placeholder(text: &str) -> Option<&str> {
     braces(text).first().map(|(whole, _)| *whole).or_else(|| others.next())
 }
 
+/// Finds `${name}` or `{{ name }}` with a name that the file declares.
+pub(crate) fn named_placeholder<'t>(
+    text: &'t str,
+    is_declared: &dyn Fn(&str) -> bool,
+) -> Option<&'t str> {
+    let mut all = between(text, "${", "}").chain(between(text, "{{", "}}"));
+    all.find(|(_, _, inner)| is_declared(inner.trim())).map(|(_, whole, _)| whole)
+}
+
 /// Finds single-line spans between two delimiters. Yields the offset and the span with and without
 /// the delimiters. Scans the text once, however many delimiters it has.
 fn between<'t>(

@@ -10,13 +10,16 @@
 //! meaning or the comments differ from the input, the file is left unchanged.
 
 mod respell;
+pub(crate) mod splice;
+mod upgrade;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
+pub use self::upgrade::upgrade;
 use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{self, Key, Marks, Node, Scalar, Style, Value};
-use crate::project::{Project, read_project, settings};
+use crate::project::{Inherited, Project, read_project, settings};
 use crate::section::Reader;
 use crate::table::Schema;
 use crate::uses::{Template, read_template};
@@ -31,6 +34,20 @@ const INDENT: usize = 2;
 ///
 /// Returns diagnostics if the workflow is invalid or its layout cannot be formatted safely.
 pub fn format(text: &str, default_name: Option<&str>) -> Result<String, Vec<Diagnostic>> {
+    format_in(text, default_name, &Inherited::default())
+}
+
+/// Like [`format()`], for a file whose project sets some of its keys.
+///
+/// # Errors
+///
+/// As for [`format()`].
+pub fn format_in(
+    text: &str,
+    default_name: Option<&str>,
+    inherited: &Inherited,
+) -> Result<String, Vec<Diagnostic>> {
+    let parse = |text: &str, name| parse(&inherited.applied_to(text), name);
     let before = parse(text, default_name)?;
     let canonicalize = |text: &str| {
         relayout(&respell::canonical_keys(text, default_name), Grammar::Workflow(default_name))

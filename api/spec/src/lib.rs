@@ -40,6 +40,7 @@ mod condition;
 // For the server, which stores and expands connections. Not a stable interface.
 #[doc(hidden)]
 pub mod connection;
+mod conventions;
 mod cron_hash;
 mod date_formats;
 mod default;
@@ -89,6 +90,7 @@ mod script;
 mod secret;
 mod section;
 mod sensor;
+mod sequence;
 mod state;
 mod stray_syntax;
 mod table;
@@ -98,6 +100,7 @@ mod task_keys;
 mod template;
 pub mod text;
 mod trigger;
+mod type_check;
 mod typed;
 mod usage;
 pub mod uses;
@@ -123,7 +126,7 @@ pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
 pub use duration::{DURATION_MAX, parse_duration};
 pub use edition::{EDITION_LATEST, prefers_shipped_modules};
 pub use event::{Event, run_of_event};
-pub use format::format;
+pub use format::{format, format_in, upgrade};
 pub use kind::{ahead_of_workers, job_kinds, prerequisite};
 pub use preload::is_plain_python;
 #[doc(hidden)]

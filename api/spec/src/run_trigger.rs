@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::command::{FireTrigger, StartRun};
+use quorate_model::command::{FireTrigger, StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::plan::{
     CompletedDate, DateSource, Dates, ResolvedTrigger, claim_date, event_seen_from,
@@ -42,6 +42,11 @@ fn start_run(
     let Some(ended) = released(source, found, ended)? else {
         return Ok(None);
     };
+    let in_zone = found.definition.started_by(&ended.definition).map(Arc::new);
+    let found = &ResolvedTrigger {
+        definition: in_zone.clone().unwrap_or_else(|| Arc::clone(&found.definition)),
+        ..found.clone()
+    };
     let watched = found.definition().map(|spec| &spec.source);
     let (about, logical_time, since) = if matches!(watched, Some(EventSource::AllRuns { .. })) {
         let date = found.completed_date(&Dates::new(source), &ended)?;
@@ -75,6 +80,10 @@ fn start_run(
     let event = Event { id: of.to_string(), about, logical_time, since, depth };
     let mut start = run_of_event(found, run, event, vars).map_err(one_line)?;
     source.with_state(&mut |it| claim_date(&mut start, &found.definition, it.cluster_version()));
+    if let Some(definition) = in_zone.as_deref().cloned() {
+        let (name, version) = (found.workflow.clone(), found.version);
+        start.source = WorkflowSource::Executed { name, version, definition };
+    }
     // A run triggered by a preemptible run is preemptible too.
     let priority = ended.run.is_preemptible().then_some(ended.run.priority);
     Ok(Some(StartRun { priority, ..start }))

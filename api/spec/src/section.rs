@@ -84,6 +84,8 @@ pub(crate) struct Reader<'n> {
     pub(crate) report: Report<'n>,
     pub(crate) edition: Edition,
     pub(crate) typed: Typed,
+    /// The mapping of the SQL task that is being read, unless it is `verbatim`.
+    pub(crate) checked_sql: Option<Place>,
     pub(crate) templates: Vec<Template<'n>>,
     /// Pairs of task indexes: a task, and a task whose state its conditions read.
     pub(crate) state_reads: Vec<(usize, usize)>,
@@ -125,6 +127,7 @@ impl<'n> Reader<'n> {
             report: Report::new(source),
             edition: Edition::default(),
             typed: Typed::default(),
+            checked_sql: None,
             templates: Vec::new(),
             state_reads: Vec::new(),
             shapes: Vec::new(),

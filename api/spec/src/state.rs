@@ -55,6 +55,12 @@ pub(crate) fn expects_failure(expression: &str) -> bool {
     })
 }
 
+/// Spells each read of a state as `.state`, so that equivalent conditions get the same rule.
+pub(crate) fn plainly_spelled(expression: &str) -> String {
+    const OTHERS: [&str; 4] = ["['state']", "[\"state\"]", ".state | string", ".state|string"];
+    OTHERS.iter().fold(expression.to_owned(), |text, other| text.replace(other, ".state"))
+}
+
 /// One use of a task's state in a condition.
 struct StateUse<'t> {
     /// The states it is compared with. Empty if it is used in another way.

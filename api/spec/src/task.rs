@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, KindFacts, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition,
+    Action, Conduct, KindFacts, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition,
     TaskRules, TriggerRule, WorkspaceSpec,
 };
 use quorate_model::{DurationMs, FormatVersion, Json};
@@ -14,15 +14,15 @@ use serde_json::json;
 use crate::branch::{self, Targets};
 use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
-use crate::kind::{KINDS, Kind, copy, sql_options};
+use crate::kind::{KINDS, Kind, copy, http_timing, sql_options};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
 use crate::task_id::{id, id_of_key, placeholder};
 use crate::template::Role;
 use crate::{
-    approval, limits, needs, nested, past, placement, retry, sensor, uses, variable, wait,
-    worker_loss, workspace,
+    approval, conventions, edition, limits, needs, nested, past, placement, retry, sensor, uses,
+    variable, wait, worker_loss, workspace,
 };
 
 pub(crate) use crate::task_keys::TASK;
@@ -51,6 +51,8 @@ pub(crate) struct Defaults {
     pub(crate) past: Option<Place>,
     pub(crate) retry: Retry,
     pub(crate) on_lost: OnLost,
+    /// `None` if unset. The edition then decides.
+    pub(crate) preemptible: Option<bool>,
     pub(crate) on_master_loss: OnMasterLoss,
     pub(crate) disconnect_grace: Option<DurationMs>,
     pub(crate) timeout: Option<DurationMs>,
@@ -70,6 +72,8 @@ pub(crate) struct Draft<'n> {
     pub(crate) id: Cow<'n, str>,
     /// The position of the id.
     pub(crate) place: Place,
+    /// The position of the whole task.
+    pub(crate) mapping: Place,
     pub(crate) needs: Vec<Need<'n>>,
     /// The branch targets, if the task is a switch.
     pub(crate) targets: Targets<'n>,
@@ -77,6 +81,8 @@ pub(crate) struct Draft<'n> {
     pub(crate) has_explicit_needs: bool,
     /// Whether the task or `defaults` sets a trigger rule.
     pub(crate) has_explicit_rule: bool,
+    /// Whether `handles_failure` makes the task the handler of all its `needs`.
+    pub(crate) handles_all: bool,
     pub(crate) rules: TaskRules<Need<'n>>,
     /// The position of the `depends_on_past: true` that applies to the task.
     pub(crate) past: Option<Place>,
@@ -114,13 +120,15 @@ pub(crate) fn read<'n>(
     let of_teardown = (!rules.teardown_of.is_empty()).then_some(TriggerRule::AllDone);
     let declared = declared.or(of_teardown).or(defaults.trigger_rule);
     let has_explicit_rule = declared.is_some();
-    let task = TaskDefinition {
+    let is_typed = reader.is_in(&edition::CHECKED_TYPES);
+    let implied = || branch::trigger_rule(when.as_deref(), &task.action, &targets, is_typed);
+    let trigger_rule = declared.unwrap_or_else(implied);
+    let mut task = TaskDefinition {
         // Older servers cannot read the source of such a workflow.
         has_new_action: Since(*task.has_new_action || id.as_str().contains('.')),
         id,
         title: title.to_owned(),
-        trigger_rule: declared
-            .unwrap_or_else(|| branch::trigger_rule(when.as_deref(), &task.action, &targets)),
+        trigger_rule,
         when,
         delay: fields.get("delay").and_then(|item| reader.duration(item)).unwrap_or_default(),
         disabled: fields.get("disabled").is_some_and(|item| reader.flag(item)),
@@ -141,19 +149,13 @@ pub(crate) fn read<'n>(
     let has_explicit_needs = needs.is_some();
     let needs = needs.unwrap_or_default();
     let past = past::read(reader, &fields, defaults.past);
-    Some((
-        Draft {
-            id: text,
-            place,
-            needs,
-            targets,
-            has_explicit_needs,
-            has_explicit_rule,
-            rules,
-            past,
-        },
-        task,
-    ))
+    let handles_all = conventions::read_handling(reader, &fields, &mut task);
+    #[rustfmt::skip]
+    let draft = Draft {
+        id: text, place, mapping: node.place, needs, targets, has_explicit_needs, has_explicit_rule,
+        handles_all, rules, past,
+    };
+    Some((draft, task))
 }
 
 /// Reads a task's action and its settings. In a single-task workflow these keys are at the top of
@@ -212,7 +214,8 @@ pub(crate) fn body<'n>(
         let demand = placement::demand(reader, fields, &Requirements::default());
         return (TaskDefinition { demand, ..task }, targets);
     }
-    let task = worker_settings(reader, fields, path, (index, task), keys, defaults);
+    let mut task = worker_settings(reader, fields, path, (index, task), keys, defaults);
+    http_timing::resolve(reader, fields.get("http"), &mut task);
     (if task.poll.is_some() { sensor::as_sensor(task) } else { task }, targets)
 }
 
@@ -271,8 +274,16 @@ fn worker_settings<'n>(
         keys,
         (defaults.on_master_loss, defaults.disconnect_grace),
     );
+    let conduct = Since(Conduct {
+        // A check can be repeated.
+        refuses_preemption: task.poll.is_none()
+            && conventions::refuses_preemption(reader, fields, defaults),
+        has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
+        ..Conduct::default()
+    });
     TaskDefinition {
         workspace,
+        conduct,
         api_access: Since(fields.get("api_access").is_some_and(|item| reader.flag(item))),
         connections: Since(crate::connection::keys::of_task(reader, fields, &task.action, index)),
         // At the top of the file, `environment` applies to the workflow.

@@ -38,6 +38,9 @@ pub(crate) static TASK: Schema = Schema {
         "requires": {"type": "array", "maxItems": 16, "items": {"$ref": "#/$defs/prerequisite"}},
         /// Whether the task's rules count each item of an upstream loop as a task.
         "count_items": {"type": "boolean", "default": false},
+        /// Whether the run can succeed although a task in `needs` failed, because this task takes
+        /// its place. By default, only a condition on that task's `state` has this effect.
+        "handles_failure": {"type": "boolean"},
         /// Setup tasks that this task cleans up after. It runs after any upstream result, if one
         /// of them succeeded.
         "teardown_of": {"$ref": "#/$defs/task/properties/needs"},
@@ -144,6 +147,9 @@ pub(crate) static TASK: Schema = Schema {
         /// Turn the script's standard output into outputs: all of it as `stdout`, or the fields of
         /// the JSON object it prints.
         "capture" [Work, Optional, NoWait]: {"enum": ["stdout", "json"]},
+        /// Declares that the script writes its outputs as a JSON object, so that expressions use
+        /// them with their types.
+        "typed_outputs" [Work, NoWait]: {"type": "boolean", "default": false},
         /// Exit codes with which the script skips the task, or asks to be started again later.
         "exit_codes" [Single, Work, Optional, NoWait]: {"$ref": "#/$defs/exit_codes"},
         /// Python virtual environment for the script. Replaces the workflow's.
@@ -214,6 +220,9 @@ pub(crate) static TASK: Schema = Schema {
         "on_lost" [Hook, Single, Defaults, Work, NoWait]: {
             "enum": ["retry", "fail", "hold"], "default": "retry",
         },
+        /// Whether an attempt of a backfill may be killed, and started again later, when other work
+        /// needs its place.
+        "preemptible" [Hook, Single, Defaults, Work, NoWait]: {"type": "boolean", "default": false},
         /// What to do when the task's worker cannot reach a leader for longer than its lease.
         /// `stop` kills the task, which may then start elsewhere. `continue` keeps it running, and
         /// it does not start elsewhere until that worker returns without it or is forgotten.

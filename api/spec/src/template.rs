@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 use crate::ancestors::Ancestors;
 use crate::diagnostic::{Code, Diagnostic, Span};
-use crate::document::{Node, Style, Value};
+use crate::document::{Node, Place, Style, Value};
 use crate::kind::Kind;
 use crate::needs::Positions;
 use crate::parts::{ParseError, Parts};
@@ -71,6 +71,21 @@ pub(crate) enum Role {
     Default,
     /// The concurrency key.
     ConcurrencyKey,
+}
+
+impl Role {
+    /// The task whose `for_each` item the template can read, if it has one.
+    pub(crate) fn task_with_item(self) -> Option<usize> {
+        match self {
+            Self::Env(at) | Self::Script(at) | Self::Shell(at) => Some(at),
+            Self::WorkflowEnv
+            | Self::Condition(_)
+            | Self::Items(_)
+            | Self::Output
+            | Self::Default
+            | Self::ConcurrencyKey => None,
+        }
+    }
 }
 
 impl<'n> Reader<'n> {
@@ -247,6 +262,10 @@ impl<'n> Template<'n> {
     fn new(item: &Item<'n, '_>, text: &'n str, role: Role) -> Self {
         let (node, pointer) = (item.node, item.path.to_string());
         Self { text, node, pointer, role, quoting: OnceCell::new() }
+    }
+
+    pub(crate) fn place(&self) -> Place {
+        self.node.place
     }
 
     fn is_condition(&self) -> bool {

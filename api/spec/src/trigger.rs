@@ -184,6 +184,8 @@ fn when<'n>(
     };
     if let Some((code, message, help)) = problem {
         reader.report.error_with_help(code, item.node.place, &item.path, message, help);
+    } else {
+        crate::type_check::check_item(reader, item, text, true);
     }
     Some(text.to_owned())
 }
@@ -385,6 +387,7 @@ fn check_templates(
             return;
         }
     };
+    crate::type_check::check_item(reader, item, text, false);
     let mut blocks = words::blocks(text).into_iter();
     if let Some((message, help)) = blocks.find_map(|(_, inner)| check_headers(inner, scope)) {
         let place = item.node.place;

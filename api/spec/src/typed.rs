@@ -30,6 +30,10 @@ impl Typed {
         Self { params, is_used: false }
     }
 
+    pub(crate) fn has_param(&self, name: &str) -> bool {
+        self.params.contains_key(name)
+    }
+
     /// The type of a template's result, if its text shows that. Dates count as strings.
     pub(crate) fn result(&self, text: &str) -> Option<ParamKind> {
         if !is_one_expression(text) {

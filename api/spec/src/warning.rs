@@ -121,6 +121,8 @@ catalog! {
         UnreachableTask = "unreachable-task", Warning, Unreachable;
         /// The file has no `edition`, and a newer edition gives it another meaning.
         MissingEdition = "missing-edition", Note, Edition;
+        /// The file has an older edition, and edition 3 would change or refuse something in it.
+        OlderEdition = "older-edition", Note, Edition;
         /// An expression has another value than in release 0.3.0.
         ChangedExpression = "changed-expression", Note, BadValue;
         /// Another tool's template syntax is not evaluated.

@@ -8,8 +8,8 @@ use quorate_model::Name;
 use quorate_model::format::Since;
 use quorate_model::workflow::validate::{ENV_BYTES_MAX, TASKS_MAX};
 use quorate_model::workflow::{
-    Definition, Limits, OnFailure, Param, Requirements, ScheduleDefinition, TaskDefinition,
-    WorkspaceSpec,
+    Conventions, Definition, Limits, OnFailure, Param, Requirements, ScheduleDefinition,
+    TaskDefinition, WorkspaceSpec,
 };
 
 use crate::diagnostic::{Code, Diagnostic};
@@ -46,7 +46,9 @@ pub(crate) fn read<'n>(
     }
     let fields = reader.fields(root, &Path::Root, &FILE)?;
     crate::accepted::read(reader, &fields);
-    fields.get("edition").inspect(|item| reader.read_edition(*item));
+    fields.get("edition").and_then(|item| reader.read_edition(item));
+    // An imported workflow keeps the rules of its origin on purpose.
+    reader.edition.is_told = fields.has("origin") || is_from_airflow(&fields);
     let name = file_name(reader, &fields, default_name);
     let description = fields.get("description").and_then(|it| reader.text(it)).unwrap_or("").into();
     let env = variable::env(reader, &fields, Role::WorkflowEnv);
@@ -54,7 +56,7 @@ pub(crate) fn read<'n>(
     let environment = fields
         .get("environment")
         .and_then(|item| variable::environment(reader, item, Role::WorkflowEnv));
-    let timezone = fields.get("timezone").and_then(|it| timezone(reader, it)).map(str::to_owned);
+    let (timezone, conventions) = zone_and_conventions(reader, &fields);
     let zone = timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let params = fields.get("params").map(|item| params::read(reader, item, &zone));
     let params = params.unwrap_or_default();
@@ -75,6 +77,7 @@ pub(crate) fn read<'n>(
     let positions = needs::positions(reader, &drafts);
     needs::resolve(reader, &drafts, &mut tasks, &positions);
     branch::resolve(reader, &drafts, &mut tasks, &positions);
+    branch::join_targets(&drafts, &mut tasks);
     needs::check_item_names(reader, &drafts, &tasks, &positions);
     needs::check_cycles(reader, &drafts, &tasks);
     input::resolve(reader, &drafts, &mut tasks, &positions);
@@ -104,8 +107,11 @@ pub(crate) fn read<'n>(
         keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
+        conventions: Since(conventions),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
+    crate::conventions::resolve(reader, &fields, &drafts, &mut definition);
+    crate::type_check::check_all(reader, &definition);
     crate::changed_expression::check(reader, &definition);
     safeguard::check(reader, &fields, &definition);
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
@@ -113,6 +119,31 @@ pub(crate) fn read<'n>(
     schedule::pacing::check(reader, &fields, &definition);
     crate::idle_wait::check_times(reader, &drafts, &definition);
     Some((name?, definition))
+}
+
+/// Whether the file has the label that `quorate airflow` gives to the workflow of a DAG.
+fn is_from_airflow(fields: &Fields<'_, '_>) -> bool {
+    let labels = fields.get("labels").map(|item| &item.node.value);
+    matches!(labels, Some(Value::Map(labels)) if labels.iter().any(|(key, _)| key.text == "airflow"))
+}
+
+/// Reads `timezone` and `share_timezone`.
+fn zone_and_conventions<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+) -> (Option<String>, Conventions) {
+    let conventions = Conventions {
+        checks_types: reader.is_in(&crate::edition::CHECKED_TYPES),
+        shares_timezone: crate::conventions::shares_timezone(reader, fields),
+        teardown_timeout: None,
+    };
+    let schedule = fields.get("schedule").filter(|_| conventions.shares_timezone);
+    let of_schedules = schedule.and_then(|item| crate::conventions::zone_of_schedules(item.node));
+    let own = fields.get("timezone").and_then(|item| timezone(reader, item));
+    (
+        own.or_else(|| of_schedules.filter(|it| Zone::named(it).is_some())).map(str::to_owned),
+        conventions,
+    )
 }
 
 /// Reads `order`, and adds the dependencies that it implies.
@@ -123,7 +154,10 @@ fn apply_order<'n>(
     tasks: &mut [TaskDefinition],
 ) {
     match fields.get("order").map(|item| order(reader, item)) {
-        Some(Order::Sequential) => needs::in_sequence(drafts, tasks),
+        Some(Order::Sequential) => {
+            needs::in_sequence(drafts, tasks);
+            crate::sequence::pass_over_optional(reader, drafts, tasks);
+        }
         Some(Order::Dag) => {}
         None => check_order(reader, fields, drafts),
     }
@@ -234,6 +268,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .get("on_lost")
             .map(|item| worker_loss::on_lost(reader, item))
             .unwrap_or_default(),
+        preemptible: fields.get("preemptible").map(|item| reader.flag(item)),
         on_master_loss,
         disconnect_grace,
         timeout: fields.get("timeout").and_then(|item| reader.timeout(item)),
@@ -270,6 +305,8 @@ fn tasks<'n>(
             let draft = Draft {
                 id: ONLY_TASK.into(),
                 place: run.node.place,
+                mapping: fields.place,
+                handles_all: false,
                 needs: Vec::new(),
                 targets: Vec::new(),
                 has_explicit_needs: false,

@@ -20,7 +20,7 @@ pub(crate) static FILE: Schema = Schema {
     },
     keys: keys! {
         /// Selects the defaults that the file is written for. Use the newest edition in new files.
-        "edition": {"type": "integer", "minimum": 1, "maximum": 2, "default": 1, "examples": [2]},
+        "edition": {"type": "integer", "minimum": 1, "maximum": 3, "default": 1, "examples": [3]},
         /// Name of the workflow. Defaults to the file name.
         "name" | "dag_id": {"$ref": "#/$defs/workflow_name", "not": {"pattern": "::"}},
         /// Human-readable description.
@@ -115,6 +115,9 @@ pub(crate) static FILE: Schema = Schema {
         "timezone" | "time_zone" | "tz": {
             "type": "string", "default": "UTC", "examples": ["Europe/Paris"],
         },
+        /// Whether scripts get the time zone as `TZ`, and SQL sessions use it. A workflow without a
+        /// `timezone` then takes that of its schedules, or of the run that starts it.
+        "share_timezone": {"type": "boolean", "default": true},
         /// Maximum duration of a run. The run is stopped when it is exceeded.
         "timeout" | "activeDeadlineSeconds" | "dagrun_timeout": {"$ref": "#/$defs/timeout"},
         /// Duration after which a run is reported as late. The run continues.
@@ -122,6 +125,9 @@ pub(crate) static FILE: Schema = Schema {
         /// Whether the other tasks continue or are stopped when a task fails and nothing handles
         /// the failure.
         "on_failure": {"enum": ["continue", "stop"], "default": "continue"},
+        /// How long teardowns may take after a cancel, a timeout or `on_failure: stop`. With `0s`,
+        /// they are cancelled too.
+        "teardown_timeout": {"$ref": "#/$defs/duration", "default": "30m"},
         /// Tasks that decide the result of a run. By default, any unhandled failure fails the run.
         "result_from": {
             "anyOf": [

@@ -370,7 +370,8 @@ impl Plan<'_> {
     }
 
     fn context(&self, params: &Value, is_overridden: bool) -> Context {
-        let mut context = Context::default();
+        let mut context =
+            quorate_model::plan::with_start_types_of(Context::default(), self.overrides.definition);
         context.set("params", params);
         context.set_lookup("vars", Arc::new(self.overrides.variables(is_overridden)));
         context

@@ -129,7 +129,7 @@ impl Repeats<'_> {
 
 fn values_at_start(app: &AppState, definition: &Definition, start: &StartRun) -> Context {
     let stored = app.with_state(|state| state.settings(SettingKind::Variable));
-    let mut context = Context::default();
+    let mut context = plan::with_start_types_of(Context::default(), definition);
     context.set("params", &start.params.value());
     context.set_lookup("vars", Arc::new(plan::Variables::new(stored, definition, &start.vars)));
     context

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use minijinja::value::{Enumerator, Object, Serde, Value as Item};
 use serde_json::{Value, json};
 
+use crate::Types;
 use crate::time::Zone;
 use crate::typing::reading::stated;
 
@@ -25,6 +26,8 @@ const MISSING_KEY_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub struct Context {
     names: Arc<Names>,
+    /// With these, expressions follow the rule of edition 3.
+    types: Option<Arc<dyn Types>>,
 }
 
 /// A map whose values are computed on demand, for data too large to build up front, such as the ten
@@ -156,6 +159,23 @@ impl Context {
     #[doc(hidden)]
     pub fn set_declarations(&mut self, declared: Arc<dyn Lookup>) {
         self.set_lookup(DECLARATIONS, declared);
+    }
+
+    /// Makes expressions follow the rule of edition 3 with these types, or else the older rule.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_types(self, types: Option<Arc<dyn Types>>) -> Self {
+        Self { types, ..self }
+    }
+
+    pub(crate) fn types(&self) -> Option<&dyn Types> {
+        self.types.as_deref()
+    }
+
+    /// The name of the `for_each` item, and the id of its task.
+    pub(crate) fn loop_item(&self) -> Option<(String, String)> {
+        let part = |at| Some(self.names.0.get(LOOP)?.get_item_by_index(at).ok()?.to_string());
+        part(0).zip(part(1))
     }
 
     /// Whether a name is a declared loop item, or is `env` with a declared variable as its `field`.

@@ -9,6 +9,7 @@ use minijinja::value::{Value as Item, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior};
 use serde_json::Value;
 
+use crate::checked::{self, Usage};
 use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
 use crate::sandbox::source::{self, Form, Refusal};
 use crate::typing::instructions::quote_literals;
@@ -78,13 +79,17 @@ fn has_statement(text: &str) -> bool {
 ///
 /// If the template is malformed, refers to an undefined name, or exceeds a limit.
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
-    let rendered = if is_template(text) {
+    let rendered = if !is_template(text) {
+        text.to_owned()
+    } else if let Some(types) = context.types() {
+        let mut output = String::new();
+        let ran = checked::evaluate((text, Usage::Template), (context, types), &mut output);
+        ran.map(|_| output).map_err(|error| failed(&error, context, || names(text)))?
+    } else {
         let source = rewritten(text, Form::Template(&ENGINE), quote_literals)?;
         let rendered =
             typing::run(context, |pass| sandbox::render(&ENGINE, &source, pass, context.item()));
         rendered.map_err(|error| failed(&error, context, || names(text)))?
-    } else {
-        text.to_owned()
     };
     // Limit only the growth. The template is already stored, and a script may be long.
     bounded(rendered.len().saturating_sub(text.len()))?;
@@ -101,7 +106,7 @@ pub fn evaluate(text: &str, context: &Context) -> Result<Value, ExpressionError>
     let Some(expression) = only_expression(text) else {
         return render(text, context).map(Value::String);
     };
-    let value = value_of(expression, context)?;
+    let value = value_of(expression, Usage::Value, context)?;
     let text = filter::json(&value).map_err(|error| failed(&error, context, BTreeSet::new))?;
     if value.is_number() && text == "null" {
         return Err(failed_at(format!("the result is {value}, which is not a finite number"), 1));
@@ -120,7 +125,7 @@ pub fn evaluate(text: &str, context: &Context) -> Result<Value, ExpressionError>
 ///
 /// As for [`render`], and if the result is not a boolean.
 pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, ExpressionError> {
-    let value = value_of(only_expression(text).unwrap_or(text), context)?;
+    let value = value_of(only_expression(text).unwrap_or(text), Usage::Condition, context)?;
     if value.kind() == ValueKind::Bool {
         return Ok(value.is_true());
     }
@@ -212,22 +217,25 @@ fn undeclared(text: &str, form: Form<'_>) -> Result<BTreeSet<String>, SyntaxErro
 }
 
 /// The expression inside `${{ }}`, if that is the whole string.
-fn only_expression(text: &str) -> Option<&str> {
+pub(crate) fn only_expression(text: &str) -> Option<&str> {
     let inner = text.trim().strip_prefix(OPEN)?.strip_suffix(CLOSE)?;
     // Another `${{` starts a second expression. One inside quotes is treated the same way, so the
     // string is rendered instead.
     (!inner.contains(OPEN) && !inner.starts_with('#')).then_some(inner)
 }
 
-fn value_of(expression: &str, context: &Context) -> Result<Item, ExpressionError> {
+fn value_of(expression: &str, usage: Usage, context: &Context) -> Result<Item, ExpressionError> {
     if expression.len() > EXPRESSION_BYTES_MAX {
         return Err(ExpressionError::Failed { reason: too_long(expression) });
     }
     let names = || references_of_condition(expression).unwrap_or_default();
-    let source = rewritten(expression, Form::Expression, quote_literals)?;
     let failed = |error: &Error| failed(error, context, names);
-    let value =
-        typing::run(context, |pass| sandbox::evaluate(&ENGINE, &source, pass, context.item()));
+    let value = if let Some(types) = context.types() {
+        checked::evaluate((expression, usage), (context, types), &mut String::new())
+    } else {
+        let source = rewritten(expression, Form::Expression, quote_literals)?;
+        typing::run(context, |pass| sandbox::evaluate(&ENGINE, &source, pass, context.item()))
+    };
     let value = value.map_err(|error| failed(&error))?;
     if value.is_undefined() {
         return Err(failed(&Error::from(ErrorKind::UndefinedError)));
@@ -335,6 +343,7 @@ fn engine() -> Environment<'static> {
     engine.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
     filter::add(&mut engine);
     typing::add(&mut engine);
+    checked::add(&mut engine);
     engine
 }
 

@@ -23,6 +23,7 @@
 //! or the time zone database. Evaluate before proposing, and store the result in the command.
 
 mod change;
+mod checked;
 mod context;
 mod cron;
 mod cron_words;
@@ -50,6 +51,8 @@ pub mod words;
 
 #[doc(hidden)]
 pub use change::Change;
+#[doc(hidden)]
+pub use checked::{CHECKED_DEPTH_MAX, Checked, Type, TypeError, Types, check_types};
 pub use context::{Context, Lookup, Outcome, RunFacts, SharedValue};
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use days::{DaySet, DaysError, WorkingDays};

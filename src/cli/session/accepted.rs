@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_model::Name;
-use quorate_spec::project::{PROJECT_FILE, read_project};
-use quorate_spec::{AcceptedWarnings, Warning};
+use quorate_spec::project::{Inherited, PROJECT_FILE, read_project};
+use quorate_spec::{AcceptedWarnings, Code, Diagnostic, Warning};
 use quorate_wire::error::ValidationIssue;
 
 use super::document::{self, Document, ENDINGS};
@@ -55,6 +55,28 @@ pub(crate) fn project_file(dir: &Path) -> Option<Document> {
     let here = std::env::current_dir().unwrap_or_default();
     let shown = path.strip_prefix(here).unwrap_or(&path).to_string_lossy();
     Document::read(&shown, document::open(&path).ok()?).ok()
+}
+
+/// Returns the keys that the project of a directory sets for its workflows.
+///
+/// # Errors
+///
+/// Fails if one of those keys is invalid.
+pub(crate) fn inherited(dir: &Path) -> Result<Inherited, Box<Diagnostic>> {
+    static CACHE: Mutex<BTreeMap<PathBuf, Inherited>> = Mutex::new(BTreeMap::new());
+    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(known) = cache().get(dir) {
+        return Ok(known.clone());
+    }
+    let read = |file: Document| {
+        Inherited::of(&file.source).map_err(|found| {
+            let message = format!("{}: {}", file.file, quorate_spec::one_line(found));
+            Box::new(Diagnostic::error(Code::BadValue, message))
+        })
+    };
+    let found = project_file(dir).map(read).transpose()?.unwrap_or_default();
+    cache().insert(dir.to_owned(), found.clone());
+    Ok(found)
 }
 
 /// Whether the list of a project file has an error.

@@ -7,9 +7,10 @@ use std::sync::OnceLock;
 
 use anyhow::Context as _;
 use quorate_import::Format;
-use quorate_spec::project::{self, Inspection};
+use quorate_spec::project::{self, FileKind, Inherited, Inspection};
 use quorate_spec::{self as spec, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, text};
 
+use super::accepted;
 use super::exit::{Exit, Failure};
 use super::python_file::{self, Generated, PythonFile};
 use crate::render::stdio::eprint_text;
@@ -31,6 +32,8 @@ pub struct Document {
     /// The file's contents. They are only fit for display unless [`Self::check_text`] passes.
     /// For a Python file, this is the generated YAML.
     pub source: String,
+    /// The text of a YAML file, if its project has added keys to `source`.
+    own_text: Option<String>,
     /// The Python file that generated `source`.
     python: Option<PythonFile>,
     /// The name of the workflow among those of that file.
@@ -134,22 +137,40 @@ impl Document {
         let source = decoded.map_or_else(|_| lossy(), String::from);
         let (file, inspection) = (file.to_owned(), OnceLock::new());
         let (python, name, findings) = (None, None, Vec::new());
-        Ok(Self { file, source, python, name, findings, is_stdin: false, defect, inspection })
+        let (own_text, is_stdin) = (None, false);
+        Ok(Self { file, source, own_text, python, name, findings, is_stdin, defect, inspection })
     }
 
-    /// Executes a Python file, and returns the workflows that it generates. Other files are unchanged.
+    /// Executes a Python file, and returns the workflows that it generates. Each workflow gets the
+    /// keys that its project sets.
     pub(super) fn executed(mut self) -> Vec<Self> {
         let path = Path::new(&self.file);
-        if !python_file::is_workflow(path) || self.defect.is_some() {
+        let (is_python, inherited) =
+            (python_file::is_workflow(path), accepted::inherited(self.dir()));
+        let is_project = path.file_stem() == Path::new(project::PROJECT_FILE).file_stem();
+        let is_workflow = || is_python || project::classify(&self.source) == FileKind::Workflow;
+        if self.defect.is_some()
+            || is_project
+            || !is_python && inherited == Ok(Inherited::default())
+            || !is_workflow()
+        {
             return vec![self];
+        }
+        let inherited = match inherited {
+            Ok(inherited) => inherited,
+            Err(error) => return vec![Self { defect: Some(*error), ..self }],
+        };
+        if !is_python {
+            let source = inherited.applied_to(&self.source);
+            return vec![Self { own_text: Some(self.source), source, ..self }];
         }
         let python = PythonFile::of(std::mem::take(&mut self.source));
         let document = |Generated { name, yaml, python, findings }| Self {
             name: Some(name),
             findings,
-            ..Self::generated(self.file.clone(), yaml, python)
+            ..Self::generated(self.file.clone(), inherited.applied_to(&yaml), python)
         };
-        match python.compile(path) {
+        match python.compile(path, inherited.edition) {
             Ok(all) => all.into_iter().map(document).collect(),
             Err(error) => vec![Self { python: Some(python), defect: Some(*error), ..self }],
         }
@@ -159,7 +180,8 @@ impl Document {
     pub(crate) fn generated(file: String, source: String, python: PythonFile) -> Self {
         let (python, inspection) = (Some(python), OnceLock::new());
         let (name, findings) = (None, Vec::new());
-        Self { file, source, python, name, findings, is_stdin: false, defect: None, inspection }
+        let (own_text, is_stdin, defect) = (None, false, None);
+        Self { file, source, own_text, python, name, findings, is_stdin, defect, inspection }
     }
 
     /// Returns the runtime of Python tasks, if the bundle must include it.
@@ -183,7 +205,8 @@ impl Document {
 
     /// Returns the text that the user wrote.
     pub(crate) fn written(&self) -> &str {
-        self.python.as_ref().map_or(&self.source, |python| &python.text)
+        let own = self.own_text.as_ref().unwrap_or(&self.source);
+        self.python.as_ref().map_or(own, |python| &python.text)
     }
 
     /// Converts positions in `source` to positions in [`Self::written`].
@@ -257,7 +280,7 @@ impl Document {
     pub(crate) fn print_diagnostics(&self, found: &[Diagnostic]) {
         let mut found = found.to_vec();
         if !found.is_empty() {
-            super::accepted::by_project(self.dir()).remove_from(&mut found);
+            accepted::by_project(self.dir()).remove_from(&mut found);
         }
         self.relocate(&mut found);
         let text = spec::render_ansi(&found, &self.file, self.written());

@@ -105,30 +105,40 @@ pub(crate) fn interpreter(dir: &Path) -> PathBuf {
         .map_or_else(|| "python3".into(), |it| it.join("bin/python"))
 }
 
+/// Compiles a workflow file. `edition` is that of its project.
+pub(super) fn compile<T: DeserializeOwned>(file: &Path, edition: Option<u32>) -> anyhow::Result<T> {
+    let mut command = Command::new(interpreter(file.parent().unwrap_or(file)));
+    command.env("QUORATE_PROJECT_EDITION", edition.map(|it| it.to_string()).unwrap_or_default());
+    launch(command, "quorate._compiler", file, Stdio::null())
+}
+
 /// Runs a module of the package with two arguments: `input`, and a file for its JSON result.
 /// Everything that Python prints goes to stderr.
 ///
 /// # Errors
 ///
 /// Fails if Python cannot start, or ends without a result.
-pub(crate) fn run<T: DeserializeOwned>(module: &str, input: &Path) -> anyhow::Result<T> {
-    run_with(&interpreter(input.parent().unwrap_or(input)), module, input, Stdio::null())
-}
-
-/// Like [`run`], with a given interpreter and standard input.
 pub(crate) fn run_with<T: DeserializeOwned>(
     python: &Path,
     module: &str,
     input: &Path,
     stdin: Stdio,
 ) -> anyhow::Result<T> {
+    launch(Command::new(python), module, input, stdin)
+}
+
+fn launch<T: DeserializeOwned>(
+    mut command: Command,
+    module: &str,
+    input: &Path,
+    stdin: Stdio,
+) -> anyhow::Result<T> {
     let scratch = unpack().context("could not unpack the Python package")?;
     let result = scratch.path().join("result.json");
-    let mut command = Command::new(python);
     command.arg("-Bu").arg(scratch.path().join("launch")).arg(module).arg(input).arg(&result);
     // A loop over a set must give the same workflow each time.
     command.env("PYTHONHASHSEED", "0").stdin(stdin).stdout(io::stderr());
-    let python = python.display();
+    let python = command.get_program().to_string_lossy().into_owned();
     let status =
         command.status().map_err(|error| anyhow!("could not start {python}: {error}; {ADVICE}"))?;
     ensure!(

@@ -92,7 +92,20 @@ impl RequestOptions<'_> {
         proxies: &Proxies,
         outgoing: HttpRequest,
     ) -> Result<Response, Failure> {
-        self.ask_up_to(proxies, outgoing, RESPONSE_BYTES_MAX).await
+        self.ask_up_to(proxies, outgoing, (RESPONSE_BYTES_MAX, false)).await
+    }
+
+    /// Like [`Self::ask_through`], but a redirect that would change the method is the response.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::ask`].
+    pub async fn ask_with_one_method(
+        &self,
+        proxies: &Proxies,
+        outgoing: HttpRequest,
+    ) -> Result<Response, Failure> {
+        self.ask_up_to(proxies, outgoing, (RESPONSE_BYTES_MAX, true)).await
     }
 
     /// Like [`Self::ask`], for a body of up to `bytes_max` bytes that is not compressed.
@@ -105,17 +118,17 @@ impl RequestOptions<'_> {
         outgoing: HttpRequest,
         bytes_max: usize,
     ) -> Result<Response, Failure> {
-        self.ask_up_to(&Proxies::of_node(), outgoing, bytes_max).await
+        self.ask_up_to(&Proxies::of_node(), outgoing, (bytes_max, false)).await
     }
 
     async fn ask_up_to(
         &self,
         proxies: &Proxies,
         outgoing: HttpRequest,
-        bytes_max: usize,
+        (bytes_max, keeps_method): (usize, bool),
     ) -> Result<Response, Failure> {
         let (server, timeout) = (origin(&outgoing.url), self.timeout);
-        let following = Box::pin(self.follow(proxies, outgoing, bytes_max));
+        let following = Box::pin(self.follow(proxies, outgoing, (bytes_max, keeps_method)));
         let result = tokio::time::timeout(timeout, following).await;
         result.unwrap_or_else(|_| {
             Err(Failure::transient(format!("{server} did not respond within {timeout:?}")))
@@ -126,13 +139,14 @@ impl RequestOptions<'_> {
         &self,
         proxies: &Proxies,
         mut outgoing: HttpRequest,
-        bytes_max: usize,
+        (bytes_max, keeps_method): (usize, bool),
     ) -> Result<Response, Failure> {
         let method = outgoing.method.clone();
         for _ in 0..=self.redirects_max {
             let mut response = self.exchange(proxies, &outgoing, bytes_max).await?;
-            let is_followed =
-                REDIRECTS.contains(&response.status.as_u16()) && self.redirects_max > 0;
+            let is_followed = REDIRECTS.contains(&response.status.as_u16())
+                && self.redirects_max > 0
+                && !(keeps_method && becomes_get(&method, response.status));
             let Some(to) = response.header("location").filter(|_| is_followed) else {
                 response.is_redirected_to_get = outgoing.method != method;
                 return response.decompress();
@@ -237,12 +251,7 @@ fn redirect(outgoing: &mut HttpRequest, status: StatusCode, mut to: Url) -> Resu
         let message = format!("refused a redirect from HTTPS to unencrypted {}", origin(&to));
         return Err(Failure::permanent(message));
     }
-    let becomes_get = match status {
-        StatusCode::SEE_OTHER => !matches!(outgoing.method, Method::GET | Method::HEAD),
-        StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => outgoing.method == Method::POST,
-        _ => false,
-    };
-    if becomes_get {
+    if becomes_get(&outgoing.method, status) {
         outgoing.change_to_get();
     }
     // Like the headers, the body may hold a secret.
@@ -300,4 +309,13 @@ pub(super) async fn read(
         }
     }
     Ok(bytes)
+}
+
+/// Whether a redirect with this status turns the request into a GET without a body.
+pub fn becomes_get(method: &Method, status: StatusCode) -> bool {
+    match status {
+        StatusCode::SEE_OTHER => !matches!(*method, Method::GET | Method::HEAD),
+        StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => *method == Method::POST,
+        _ => false,
+    }
 }

@@ -16,7 +16,7 @@ mod tls;
 pub use certificate::certificate_validity;
 pub use connection::resolve_host;
 pub use egress_policy::{EVERYWHERE, LOOPBACK, Network};
-pub use exchange::{HttpRequest, RequestOptions, address};
+pub use exchange::{HttpRequest, RequestOptions, address, becomes_get};
 pub(crate) use pool::Pool;
 pub use pool::Route;
 pub use proxy::Proxies;

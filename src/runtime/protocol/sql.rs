@@ -8,6 +8,12 @@ pub const FACTS: &str = "facts";
 /// The variable that tells a task the zone of the expressions that it evaluates on its response.
 pub const ZONE_VARIABLE: &str = "RUN_TIMEZONE";
 
+/// The variable that is set if those expressions follow the rule of edition 3.
+pub const TYPES_VARIABLE: &str = "RUN_CHECKS_TYPES";
+
+/// The variable with the zone of the SQL sessions that name none.
+pub const SESSION_ZONE_VARIABLE: &str = "RUN_SESSION_TIMEZONE";
+
 /// The facts about a task's workflow and run that its own parameters lack.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -98,12 +98,16 @@ fn resolve_params(
     let parent = state.runs().get(&start.task.run)?;
     let is_foreign = !parent.workflow.is_in(&definition.namespace);
     let trigger = Trigger::Task { since: parent.data_since() };
+    let inherited = definition.zone_taken_from(state.definition(parent.definition));
     let facts = RunFacts {
         id: start.run.to_string(),
         trigger: trigger.to_string(),
         logical_time_ms: parent.logical_time.0,
         data_since_ms: parent.data_since().0,
-        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+        zone: inherited
+            .or(definition.timezone.as_deref())
+            .and_then(Zone::named)
+            .unwrap_or_default(),
     };
     let global_vars = state.settings(SettingKind::Variable);
     // Use the variables that the child's tasks will see.

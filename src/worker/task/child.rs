@@ -31,9 +31,11 @@ pub(crate) const SPEC: &str = "QUORATE_SPEC";
 /// The outputs of a task.
 pub(super) type Outputs = Map<String, Value>;
 
-/// Gives the expressions on a response the workflow's time zone.
+/// Gives the expressions on a response the workflow's time zone, and its rule for types.
 pub(super) fn in_run_zone(known: quorate_expression::Context) -> quorate_expression::Context {
-    known.in_zone(std::env::var(quorate_runtime::protocol::sql::ZONE_VARIABLE).ok().as_deref())
+    use quorate_runtime::protocol::sql::{TYPES_VARIABLE, ZONE_VARIABLE};
+    let types = std::env::var_os(TYPES_VARIABLE).map(|_| std::sync::Arc::new(()) as _);
+    known.in_zone(std::env::var(ZONE_VARIABLE).ok().as_deref()).with_types(types)
 }
 
 /// Evaluates output templates against a response.

@@ -44,6 +44,16 @@ def refuse_keys(node: Node, names: tuple[str, ...], owner: str, advice: str) -> 
             raise Mistake(f"{owner} cannot have `{key}`", advice, node.lines[key])
 
 
+def edition_of(workflow: Node) -> int:
+    """The workflow's own edition, or else that of its project. Python has no edition 1."""
+    of_project = max(int(os.environ.get("QUORATE_PROJECT_EDITION") or 2), 2)
+    edition = workflow.keys.get("edition", of_project)
+    if type(edition) is not int or edition < 2:
+        message = f"a Python workflow cannot have the edition {edition!r}"
+        raise Mistake(message, "use edition=3", workflow.lines.get("edition"))
+    return edition
+
+
 def secret_variables(keys: Keys) -> list[str]:
     named = keys.get("connections")
     connections = list(named) if isinstance(named, dict) else as_list(named)
@@ -60,16 +70,21 @@ class Document:
         self.hooks: dict[str, Any] = {}
         self.scripts: list[tuple[Keys, Script]] = []
         self.collectors: dict[str, Node] = {}
+        # The tasks that a sequence passes over if they are skipped.
+        self.optional: set[str] = set()
 
     def build(self) -> Keys:
         graph, workflow = self.graph, self.graph.workflow
         given = {key: value for key, value in workflow.settings.items() if value is not None}
         lines = {key: graph.source.line_of(key, line) for key, line in workflow.lines.items()}
         node = Node("", graph.first_line, given, lines)
-        refuse_keys(node, ("edition", "tasks", "run"), "a Python workflow", "remove the key")
+        refuse_keys(node, ("tasks", "run"), "a Python workflow", "remove the key")
         templates = self.templates(node)
         top = self.top = Keys(node.line, lines)
-        top.update(edition=2, name=workflow.__name__)
+        self.edition = edition_of(node)
+        top.update(edition=self.edition, name=workflow.__name__)
+        if self.edition >= 3:
+            top["order"] = "sequential"
         if workflow.__doc__:
             top["description"] = inspect.cleandoc(workflow.__doc__).split("\n\n")[0]
         top.update(self.convert(templates))
@@ -146,7 +161,20 @@ class Document:
         # In a sequence, `needs` would replace the dependency on the previous task.
         if node.needs and ("needs" in keys or self.top.get("order") != "sequential"):
             keys["needs"] = list(dict.fromkeys([*keys.get("needs", []), *node.needs]))
+        if self.edition >= 3:
+            keys.update({"typed_outputs": True} if node.function else {})
+            self.require_values(node, keys)
         self.tasks.append(keys)
+
+    def require_values(self, node: Node, keys: Keys) -> None:
+        """Skip a task whose argument comes from a skipped task, as a DAG does."""
+        missable = [it for it in node.needs if it in self.optional]
+        # Such a task decides for itself what to do without the value.
+        has_rule = "trigger_rule" in keys or isinstance(node.keys.get("when"), str)
+        if missable and "needs" not in keys and not has_rule:
+            keys["requires"] = [*as_list(keys.get("requires")), {"tasks": missable}]
+        if missable or "when" in keys:
+            self.optional.add(node.id)
 
     def add_script(self, keys: Keys, templates: Templates) -> None:
         node = templates.node

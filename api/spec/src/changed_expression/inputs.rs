@@ -24,7 +24,7 @@ const COUNT_MAX: usize = 16;
 const PATH_MAX: usize = 4;
 
 /// A line in the script of each task that the Python package writes. Their results have types.
-const PYTHON_RUNTIME: &str = "from quorate import _runtime";
+pub(super) const PYTHON_RUNTIME: &str = "from quorate import _runtime";
 
 /// A name that an expression reads.
 pub(super) struct Input {

@@ -6,14 +6,17 @@
 mod inputs;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_expression::words::{self, Word};
-use quorate_expression::{Change, with_task_fuel};
+use quorate_expression::{Change, render, with_task_fuel};
+use quorate_model::plan::with_types_of;
 use quorate_model::workflow::Definition;
 use serde_json::Value;
 
 use self::inputs::{Input, Inputs};
-use crate::diagnostic::{Diagnostic, Severity};
+use crate::diagnostic::{Code, Diagnostic, Severity};
+use crate::edition::Keep;
 use crate::section::Reader;
 use crate::template::{Role, Template};
 use crate::warning::Warning;
@@ -42,6 +45,9 @@ pub fn changed_expressions(source: &str, variables: &BTreeMap<String, Value>) ->
     let Some((_, definition)) = workflow::read(&mut reader, &root, source, Some("stored")) else {
         return Vec::new();
     };
+    if definition.conventions.checks_types {
+        return Vec::new();
+    }
     let found =
         with_task_fuel(|| review(&reader.templates, &definition, Some(variables))).into_iter();
     found
@@ -51,7 +57,7 @@ pub fn changed_expressions(source: &str, variables: &BTreeMap<String, Value>) ->
 
 /// Adds a note for each changed expression of a valid file.
 pub(crate) fn check(reader: &mut Reader<'_>, definition: &Definition) {
-    if reader.report.has_errors() {
+    if reader.report.has_errors() || definition.conventions.checks_types {
         return;
     }
     let templates = std::mem::take(&mut reader.templates);
@@ -59,6 +65,39 @@ pub(crate) fn check(reader: &mut Reader<'_>, definition: &Definition) {
         template.report(reader, note, expression.lines().next().unwrap_or_default());
     }
     reader.templates = templates;
+}
+
+/// Whether the Python package has written the file.
+pub(crate) fn is_from_python(source: &str) -> bool {
+    source.contains(inputs::PYTHON_RUNTIME)
+}
+
+/// Records the expressions that edition 3 accepts, but for which it gives another value.
+pub(crate) fn check_upgrade(reader: &mut Reader<'_>, definition: &Definition) {
+    let (inputs, mut upgraded) = (Inputs::new(definition, None), definition.clone());
+    upgraded.conventions.0.checks_types = true;
+    let upgraded = Arc::new(upgraded);
+    for template in std::mem::take(&mut reader.templates) {
+        let spec = template.role.task_with_item().and_then(|at| definition.tasks.get(at));
+        for (expression, source) in parts(&template) {
+            let blocks = words::blocks(&source).into_iter();
+            let all: Vec<_> = blocks.flat_map(|(_, inner)| words::words(inner)).collect();
+            let read = inputs.read_by(&all, spec.and_then(|spec| spec.for_each.as_ref()));
+            let changed = trials(&read).find_map(|choice| {
+                let context = inputs.context(&read, &choice, spec);
+                let before = render(&source, &context).ok()?;
+                let after = render(&source, &with_types_of(context, &upgraded)).ok()?;
+                (before != after).then(|| (given(&read, &choice), shown(&before), shown(&after)))
+            });
+            let Some((given, before, after)) = changed else { continue };
+            let expression = shown(expression);
+            let message =
+                format!("`{expression}` gives {before:?}{given}; in edition 3, it gives {after:?}");
+            let error = Diagnostic::error(Code::Edition, message).with_help(HELP);
+            reader
+                .keep(|| Keep::Nothing(error.at(template.place().span, template.pointer.clone())));
+        }
+    }
 }
 
 fn review<'t, 'n>(
@@ -70,15 +109,7 @@ fn review<'t, 'n>(
     let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
     let mut budget = 0..if stored.is_some() { usize::MAX } else { FILE_TRIALS_MAX };
     for template in templates {
-        let task = match template.role {
-            Role::Env(at) | Role::Script(at) | Role::Shell(at) => Some(at),
-            Role::WorkflowEnv
-            | Role::Condition(_)
-            | Role::Items(_)
-            | Role::Output
-            | Role::Default
-            | Role::ConcurrencyKey => None,
-        };
+        let task = template.role.task_with_item();
         let spec = task.and_then(|at| definition.tasks.get(at));
         let each = spec.and_then(|spec| spec.for_each.as_ref());
         for (expression, source) in parts(template) {
@@ -143,13 +174,17 @@ fn trials(read: &[Input]) -> impl Iterator<Item = Vec<usize>> + use<> {
     all.into_iter()
 }
 
-fn describe(expression: &str, read: &[Input], choice: &[usize], change: Change) -> Diagnostic {
+/// Names the values of a trial, as the end of a sentence.
+fn given(read: &[Input], choice: &[usize]) -> String {
     let given = |(input, at): (&Input, &usize)| {
         format!("{} is {}", input.path.join("."), shown(&input.values[*at].to_string()))
     };
     let given: Vec<_> = read.iter().zip(choice).map(given).collect();
-    let given =
-        if given.is_empty() { String::new() } else { format!(" if {}", given.join(" and ")) };
+    if given.is_empty() { String::new() } else { format!(" if {}", given.join(" and ")) }
+}
+
+fn describe(expression: &str, read: &[Input], choice: &[usize], change: Change) -> Diagnostic {
+    let given = given(read, choice);
     let (now, help) = match change.now {
         Ok(now) => (format!("gives {:?}", shown(&now)), HELP.to_owned()),
         Err(reason) => ("fails".to_owned(), reason),

@@ -72,6 +72,8 @@ static COPY: Schema = Schema {
         /// Record completion in the target database, in the same transaction, so that a later
         /// attempt does not copy the rows again.
         "once": {"type": "boolean", "default": false},
+        /// Send the statements as they are, although they contain another tool's placeholder.
+        "verbatim": {"type": "boolean", "default": false},
     },
     later: &[],
     hints: &[
@@ -208,6 +210,7 @@ fn read<'n>(
     let counts = json!({"count": "${{ response.count }}", "deleted": "${{ response.deleted }}"});
     response.texts.entry("outputs").or_insert(counts);
     let Some(fields) = reader.fields(item.node, &item.path, &COPY) else { return params };
+    super::sql_placeholder::begin(reader, &fields);
     response.condition(reader, "condition", fields.get("expect"));
     let values = fields.get("params").map(|item| (item, sql::values(reader, item, index)));
     let from = reader.need(&fields, "from", "add `from: {connection: NAME, query: select ...}`");

@@ -94,10 +94,16 @@ static HTTP: Schema = Schema {
         "form" [FreeForm]: {"$ref": "#/$defs/texts"},
         /// Conditions that the response must meet for the task to succeed.
         "expect": {"$ref": "#/$defs/expect"},
-        /// Timeout of the request.
+        /// Timeout of the request. Defaults to the task's `timeout`, or else to an hour. A sensor
+        /// and the polls of a `job` get 30 seconds.
         "timeout": {"$ref": "#/$defs/timeout"},
+        /// Longest total wait that a server can ask for with `Retry-After`. Defaults to `timeout` if
+        /// that is set here, or else to 5 minutes.
+        "max_wait": {"$ref": "#/$defs/duration"},
         /// Maximum number of redirects to follow.
         "redirects": {"type": "integer", "minimum": 0, "maximum": 20},
+        /// Whether to follow a redirect that drops the body and turns the request into a GET.
+        "redirect_to_get": {"type": "boolean", "default": false},
         "tls": {"$ref": "#/$defs/tls"},
         "job": {"$ref": "#/$defs/job"},
     },
@@ -220,7 +226,6 @@ fn read<'n>(
         let place = item.key.map_or(item.node.place, |key| key.place);
         reader.report.add(found.at(place.span, item.path.to_string()));
     }
-    put("timeout_ms", get("timeout").and_then(|item| reader.timeout(item)).map(|ms| json!(ms.0)));
     put(
         "redirects",
         get("redirects").and_then(|item| reader.whole(item, REDIRECTS_MAX)).map(Json::from),
@@ -230,6 +235,7 @@ fn read<'n>(
         expect(reader, item, response);
     }
     put("job", get("job").and_then(|item| job(reader, item, index, response)));
+    super::http_timing::read(reader, &fields, &mut params);
     params
 }
 

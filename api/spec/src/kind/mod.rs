@@ -6,6 +6,7 @@
 pub(super) mod copy;
 mod docker;
 mod http;
+pub(super) mod http_timing;
 mod kubernetes;
 mod spark;
 pub mod spark_rules;
@@ -14,6 +15,7 @@ mod sql_control;
 mod sql_file;
 mod sql_list;
 pub(super) mod sql_options;
+mod sql_placeholder;
 mod sql_readings;
 pub(super) mod sql_sensor;
 mod sql_token;
@@ -191,6 +193,7 @@ impl Response {
         let Some(item) = item else { return };
         let Some(text) = reader.fixed(item) else { return };
         self.check(reader, item, quorate_expression::references_of_condition(text));
+        crate::type_check::check_item(reader, item, text, true);
         self.texts.insert(key.to_owned(), json!(text));
     }
 
@@ -209,6 +212,7 @@ impl Response {
                 names
             });
             self.check(reader, item, names);
+            crate::type_check::check_item(reader, item, text, false);
             if let Some(name) = reader.name(name::any(&key.text), key.place, &path) {
                 outputs.insert(name.to_string(), json!(text));
             }

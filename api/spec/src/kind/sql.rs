@@ -7,10 +7,12 @@ use serde_json::{Map, Value as Json, json};
 
 use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{Dialect, Statement};
-use super::{Kind, Palette, Response, Runs, sql_file, sql_options, template, tree};
+use super::{
+    Kind, Palette, Response, Runs, sql_file, sql_options, sql_placeholder, template, tree,
+};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
-use crate::edition::{SQL_LIST_INEQUALITY, SQL_LITERAL_TYPES};
+use crate::edition::{NO_SQL_PLACEHOLDERS, SQL_LIST_INEQUALITY, SQL_LITERAL_TYPES};
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::name;
 use crate::report::Path;
@@ -96,14 +98,16 @@ static SQL: Schema = Schema {
         /// Record completion in the database, in the same transaction, so that a later attempt does
         /// not repeat the statements.
         "once": {"type": "boolean", "default": false},
-        /// Time zone of the database session. Defaults to the URL's, or else UTC. On MySQL,
-        /// `server` keeps the server's zone.
+        /// Time zone of the database session. Defaults to the URL's, or else the workflow's. On
+        /// MySQL, `server` keeps the server's zone.
         "timezone": {"type": "string", "examples": ["Asia/Shanghai", "server"]},
         /// Number of the statement that gives `response`, counted from 1. By default, rows come
         /// from the last statement, and affected rows from all.
         "result_from": {"type": "integer", "minimum": 1, "maximum": 1000},
         /// Keep only this many rows of a result, and discard the rest.
         "max_rows": {"type": "integer", "minimum": 0, "maximum": 1000000},
+        /// Send the statements as they are, although they contain another tool's placeholder.
+        "verbatim": {"type": "boolean", "default": false},
     },
     later: &[],
     hints: &[("outputs", "put `outputs` on the task, next to `sql`")],
@@ -118,6 +122,7 @@ fn read<'n>(
 ) -> Map<String, Json> {
     let mut params = Map::new();
     let Some(fields) = reader.fields(item.node, &item.path, &SQL) else { return params };
+    sql_placeholder::begin(reader, &fields);
     let help = "set it to the name of a connection, or of a variable that holds the database URL";
     let mut dialect = None;
     if let Some(item) = reader.need(&fields, "connection", help) {
@@ -253,6 +258,8 @@ pub(super) fn query<'n>(
             let place = item.node.place;
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             is_rejected = true;
+        } else if sql_placeholder::check(reader, item, (text, setting), &|_| String::new()) {
+            reader.has_at(NO_SQL_PLACEHOLDERS, item.node.place);
         }
         texts.push(text);
     });

@@ -7,6 +7,7 @@ use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{self, Statement};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::DOCUMENT_BYTES_MAX;
+use crate::edition::NO_SQL_PLACEHOLDERS;
 use crate::project::{Origin, READ_BYTES_MAX};
 use crate::section::{Item, Reader};
 use crate::warning::Warning;
@@ -52,11 +53,13 @@ impl SqlFile {
         item: Item<'_, '_>,
         setting: Setting<'_>,
     ) -> Option<Readings> {
+        super::sql_placeholder::check(reader, item, (&self.text, setting), &|at| self.locate(at));
+        let is_warned = reader.checked_sql.is_some() && !reader.is_in(&NO_SQL_PLACEHOLDERS);
         let mut report = |found: Diagnostic| {
             reader.report.add(found.at(item.node.place.span, item.path.to_string()));
         };
         let statements = self.split(setting).map_err(|found| report(*found)).ok()?;
-        if let Some(placeholder) = foreign_syntax::placeholder(&self.text) {
+        if let Some(placeholder) = foreign_syntax::placeholder(&self.text).filter(|_| is_warned) {
             let at = self.locate(self.text.find(placeholder).unwrap_or(0));
             let message =
                 format!("{at}`{placeholder}` is another tool's syntax and will not be evaluated");

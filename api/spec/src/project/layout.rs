@@ -53,13 +53,13 @@ pub fn beside_python_project(requirements: &str, name: &str) -> Option<String> {
 }
 
 /// The files of a bundle, as seen from the workflow's folder.
-pub(super) struct FromFolder<'a> {
+pub(crate) struct FromFolder<'a> {
     files: &'a dyn ProjectFiles,
     pub(super) folder: String,
 }
 
 impl<'a> FromFolder<'a> {
-    pub(super) fn new(files: &'a dyn ProjectFiles) -> io::Result<Self> {
+    pub(crate) fn new(files: &'a dyn ProjectFiles) -> io::Result<Self> {
         let text = match files.read(FOLDER_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Self { files, folder: String::new() });

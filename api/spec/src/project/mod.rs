@@ -7,6 +7,7 @@
 mod classify;
 pub(crate) mod connection;
 pub(crate) mod grant;
+mod inherited;
 pub mod layout;
 mod mention;
 pub(crate) mod settings;
@@ -20,6 +21,7 @@ use quorate_model::{BundleId, Name};
 
 pub use crate::format::format_project;
 pub use classify::{FileKind, classify};
+pub use inherited::Inherited;
 pub(crate) use mention::Mention;
 pub use mention::{MentionedPath, mentioned_paths};
 pub use settings::{Channel, Environment, PROJECT_FILE, Project, read_project};

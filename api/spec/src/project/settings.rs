@@ -52,6 +52,10 @@ pub(crate) static PROJECT: Schema = Schema {
         }
     },
     keys: keys! {
+        /// The edition of the project's workflows, unless one declares its own.
+        "edition": {"type": "integer", "minimum": 1, "maximum": 3, "examples": [3]},
+        /// The IANA time zone of the project's workflows, unless one names its own.
+        "timezone": {"type": "string", "examples": ["Europe/Paris"]},
         /// The namespace of the project's workflows and settings, if no target is selected.
         "namespace": {"type": "string", "examples": ["sales"]},
         /// Whether `apply` creates the namespace if it is missing. Several projects that own their
@@ -267,6 +271,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Pr
     let path = Path::Root;
     let fields = reader.fields(root, &path, &PROJECT)?;
     crate::accepted::read(reader, &fields);
+    super::Inherited::read(reader, &fields);
     for key in ["owns_namespace", "grants"] {
         if let Some(item) =
             fields.get(key).filter(|_| !fields.has("namespace") && !fields.has("targets"))

@@ -183,6 +183,29 @@ pub(super) fn warnings(pattern: &str, dialect: Option<Syntax>) -> Vec<(Warning, 
     found
 }
 
+/// `0 10 1-7 * MON` reads like the first Monday of a month, but fires ten times.
+pub(super) fn either_day(pattern: &str) -> Option<Advice> {
+    let fields = fields(pattern, Syntax::Posix);
+    let (day, weekday) = (text_of(&fields, "day"), text_of(&fields, "weekday"));
+    if is_any(day) || is_any(weekday) || weekday.starts_with('+') {
+        return None;
+    }
+    let week = ["1-7", "8-14", "15-21", "22-28"].iter().position(|days| *days == day);
+    let both = match week.filter(|_| weekday.chars().all(char::is_alphanumeric)) {
+        Some(week) => format!("`*` as the day and `{weekday}#{}` as the weekday", week + 1),
+        None => format!("`+{weekday}` as the weekday"),
+    };
+    let message = format!(
+        "the pattern does not say whether day {day:?} and weekday {weekday:?} must both match"
+    );
+    Some((
+        message,
+        format!(
+            "for both, write {both}; for either, write `{{cron: {pattern:?}, dialect: posix}}`"
+        ),
+    ))
+}
+
 /// `*/90` in the minutes fires every hour, not every 90 minutes.
 fn oversized_step(field: &Field<'_>) -> Option<Advice> {
     let Field { name, text, first, last, .. } = *field;

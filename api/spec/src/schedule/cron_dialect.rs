@@ -173,7 +173,7 @@ pub(super) fn vixie_needs_both(fields: &[Field<'_>]) -> bool {
 }
 
 /// Splits off a leading `CRON_TZ=ZONE` or `TZ=ZONE`.
-pub(super) fn split_zone(text: &str) -> (Option<&str>, &str) {
+pub(crate) fn split_zone(text: &str) -> (Option<&str>, &str) {
     let text = text.trim();
     let Some(rest) = text.strip_prefix("CRON_TZ=").or_else(|| text.strip_prefix("TZ=")) else {
         return (None, text);

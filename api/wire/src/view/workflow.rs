@@ -109,6 +109,9 @@ pub struct WorkflowView {
     /// Whether expressions keep their type in SQL parameters and template inputs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_types: bool,
+    /// Whether a run takes the time zone of the run that starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherits_timezone: bool,
     /// Tasks that decide the result of a run. Absent if any unhandled failure fails it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub result_from: Vec<Name>,
@@ -209,6 +212,7 @@ impl WorkflowView {
             origin,
             folder,
             namespace: _,
+            conventions,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -242,6 +246,9 @@ impl WorkflowView {
             folder: folder.0.clone(),
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
+            inherits_timezone: conventions.shares_timezone
+                && spec.timezone.is_none()
+                && spec.schedules.is_empty(),
             decide_early: decides_early.0,
             result_from: result_from.iter().filter_map(id).collect(),
             max_active_tasks: tasks.first().and_then(|task| task.active_limits.per_run),
@@ -448,7 +455,7 @@ impl TaskDefinitionView {
             on_master_loss, timeout, deadline, demand: Requirements { labels, resources, pool,
             job: _ }, priority, dispatch_timeout, artifacts, poll, workspace, wait_deadline,
             exit_codes, disconnect_grace, past, has_strict_script: _, has_new_action: _,
-            api_access: _, connections, links: _,
+            api_access: _, connections, links: _, conduct: _,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());

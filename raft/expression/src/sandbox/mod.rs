@@ -34,8 +34,10 @@ pub(crate) const ENGINE_FUEL: u64 = 3 * FUEL;
 const SOURCE_BYTES_PER_STEP: u64 = 16;
 
 /// Filters that can do far more work than the size of their result shows.
-const COSTLY_FILTERS: [&str; 16] = [
+pub(crate) const COSTLY_FILTERS: [&str; 17] = [
     "chain",
+    // A checked tree applies the others under this name.
+    "costly",
     "dictsort",
     "format",
     "groupby",
@@ -107,7 +109,8 @@ pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Resul
     })
 }
 
-fn run(
+/// Runs a compiled template with the checks.
+pub(crate) fn run(
     engine: &Environment<'_>,
     compiled: &Instructions<'_>,
     pass: Pass<'_>,

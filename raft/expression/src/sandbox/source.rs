@@ -39,7 +39,7 @@ impl Refusal {
         )
     }
 
-    pub(super) fn into_error(self) -> Error {
+    pub(crate) fn into_error(self) -> Error {
         Error::new(ErrorKind::SyntaxError, format!("{} (line {})", Self::reason(), self.line))
     }
 }

@@ -19,7 +19,7 @@ const TIME_VISITS: usize = 10;
 
 /// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operator {
+pub(crate) enum Operator {
     Eq,
     Ne,
     Lt,
@@ -31,11 +31,11 @@ pub(super) enum Operator {
 }
 
 impl Operator {
-    pub(super) const ALL: [Self; 8] =
+    pub(crate) const ALL: [Self; 8] =
         [Self::Eq, Self::Ne, Self::Lt, Self::Le, Self::Gt, Self::Ge, Self::In, Self::NotIn];
 
     /// The name of the operator's function and of its test.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         self.names().0
     }
 
@@ -58,7 +58,7 @@ impl Operator {
     }
 
     /// Returns the operator behind a built-in test.
-    pub(super) fn of_test(name: &str) -> Option<Self> {
+    pub(crate) fn of_test(name: &str) -> Option<Self> {
         Some(match name {
             "eq" | "equalto" | "==" => Self::Eq,
             "ne" | "!=" => Self::Ne,

@@ -1,4 +1,5 @@
-//! The rule for text that looks like a number, a boolean, a time or a list.
+//! The rule of editions 1 and 2 for text that looks like a number, a boolean, a time or a list. It is
+//! frozen; [`checked`](crate::checked) has the rule of edition 3.
 //!
 //! Script outputs such as `rows=0` are strings, and the engine would order every string above every
 //! number, and take `false` as true. So an operation first decides what its text stands for:
@@ -11,13 +12,13 @@
 //! The engine has no hook for its operators, so [`instructions`] rewrites the compiled template to
 //! call the functions of this module. Their names start with `@`, so a template cannot shadow them.
 
-mod compare;
+pub(crate) mod compare;
 pub(crate) mod doubt;
 mod filters;
 pub(crate) mod instructions;
 pub(crate) mod older;
 mod operators;
-mod ordering;
+pub(crate) mod ordering;
 mod origin;
 pub(crate) mod reading;
 

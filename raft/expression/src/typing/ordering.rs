@@ -27,7 +27,7 @@ const BEFORE_ALL_TIMES: i128 = 10_i128.pow(21);
 type Keywords = BTreeMap<String, Item>;
 
 /// Separates the positional arguments of a call from its keyword arguments.
-pub(super) fn split(arguments: &[Item]) -> (&[Item], Keywords) {
+pub(crate) fn split(arguments: &[Item]) -> (&[Item], Keywords) {
     match arguments.split_last() {
         Some((last, positional)) if last.is_kwargs() => {
             let pairs = last.as_object().and_then(|it| it.try_iter_pairs()).into_iter().flatten();
@@ -43,7 +43,7 @@ fn joined(positional: &[Item], keywords: Keywords) -> Vec<Item> {
 }
 
 /// Follows a path such as `address.city`, as the engine's `attribute` does.
-pub(super) fn field(item: Item, path: Option<&str>) -> Item {
+pub(crate) fn field(item: Item, path: Option<&str>) -> Item {
     path.into_iter().flat_map(|path| path.split('.')).fold(item, |item, step| {
         let found =
             step.parse().map_or_else(|_| item.get_attr(step), |at| item.get_item_by_index(at));
@@ -96,16 +96,55 @@ pub(super) fn apply(state: &mut State<'_, '_>, name: &str, all: Vec<Item>) -> Re
         doubt.settle(state, error)?;
         groups = as_text;
     }
+    Ok(arranged(name, &items, &groups, |item| key(item, &paths[0])))
+}
+
+/// Converts the keys of one column, given by its position.
+type ReadKeys<'r> = &'r dyn Fn(&mut State<'_, '_>, usize, Vec<Item>) -> Result<Vec<Item>, Error>;
+
+/// Runs the engine's filter on the keys as `read` gives them.
+pub(crate) fn with_keys(
+    state: &mut State<'_, '_>,
+    name: &str,
+    all: &[Item],
+    read: ReadKeys<'_>,
+) -> Result<Item, Error> {
+    let (positional, mut keywords) = split(all);
+    let Some(Keyed { items, paths }) = Keyed::of(name, positional, &mut keywords) else {
+        return state.apply_filter(name, all);
+    };
+    sandbox::visit(state, paths.len().saturating_mul(items.len()))?;
+    let default = keywords.remove("default");
+    let key = |item: &Item, path: &Option<String>| {
+        let key = field(item.clone(), path.as_deref());
+        default.clone().filter(|_| key.is_undefined()).unwrap_or(key)
+    };
+    let mut columns = Vec::new();
+    for (at, path) in paths.iter().enumerate() {
+        columns.push(read(state, at, items.iter().map(|item| key(item, path)).collect())?);
+    }
+    let columns: Vec<&[Item]> = columns.iter().map(Vec::as_slice).collect();
+    let groups = positions(state, name, &columns, keywords)?;
+    Ok(arranged(name, &items, &groups, |item| key(item, &paths[0])))
+}
+
+/// Builds the result of a filter from the positions of its items.
+fn arranged(
+    name: &str,
+    items: &[Item],
+    groups: &[Vec<usize>],
+    key: impl Fn(&Item) -> Item,
+) -> Item {
     let item = |at: &usize| items[*at].clone();
     let group = |members: &Vec<usize>| {
-        let grouper = key(&items[members[0]], &paths[0]);
+        let grouper = key(&items[members[0]]);
         Item::from_object(Group { grouper, list: members.iter().map(item).collect() })
     };
-    Ok(match name {
+    match name {
         "groupby" => groups.iter().map(group).collect(),
         "min" | "max" => groups.iter().flatten().map(item).next().unwrap_or_default(),
         _ => groups.iter().flatten().map(item).collect(),
-    })
+    }
 }
 
 /// The items of a call, and the path of each key. A key without a path is the item itself.

@@ -28,7 +28,7 @@ const SHOWN_CHARS_MAX: usize = 40;
 const JSON_BYTES_PER_VISIT: usize = 8;
 
 /// Returns the number or the boolean that a string spells.
-pub(super) fn scalar(text: &str) -> Option<Item> {
+pub(crate) fn scalar(text: &str) -> Option<Item> {
     let text = Some(text).filter(|text| text.len() <= SCALAR_BYTES_MAX)?.trim();
     let integer = text.parse::<i128>().ok().map(Item::from);
     let float = || text.parse::<f64>().ok().filter(|number| number.is_finite()).map(Item::from);
@@ -41,11 +41,11 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     (is("true") || is("false")).then(|| is("true"))
 }
 
-pub(super) fn is_scalar(value: &Item) -> bool {
+pub(crate) fn is_scalar(value: &Item) -> bool {
     matches!(value.kind(), ValueKind::Number | ValueKind::Bool)
 }
 
-pub(super) fn is_sequence(value: &Item) -> bool {
+pub(crate) fn is_sequence(value: &Item) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
 }
 
@@ -128,7 +128,7 @@ pub(super) fn doubtful_list(value: &Item) -> Error {
 }
 
 /// Whether a string is a date, or a date with a time after it. It may still be invalid.
-pub(super) fn looks_like_time(text: &str) -> bool {
+pub(crate) fn looks_like_time(text: &str) -> bool {
     starts_like(text.trim(), "0000-00-00") && (text.trim().len() == 10 || has_time_of_day(text))
 }
 
@@ -153,13 +153,13 @@ fn starts_like(text: &str, shape: &str) -> bool {
 }
 
 /// The zone of the dates and times that name none. Outside a run, they follow their neighbours.
-pub(super) fn zone<'t>(state: &State<'_, '_>, mut texts: impl Iterator<Item = &'t str>) -> Zone {
+pub(crate) fn zone<'t>(state: &State<'_, '_>, mut texts: impl Iterator<Item = &'t str>) -> Zone {
     let of_run = state.lookup(ZONE).and_then(|zone| zone.downcast_object_ref::<Zone>().cloned());
     of_run.or_else(|| texts.find_map(Zone::of_offset_in)).unwrap_or_default()
 }
 
 /// Reads a date or a time as the time since 1970. A date is the start of its day.
-pub(super) fn instant(text: &str, zone: &Zone) -> Option<SignedDuration> {
+pub(crate) fn instant(text: &str, zone: &Zone) -> Option<SignedDuration> {
     let begin = Moment::read(text, zone).and_then(|moment| moment.begin(zone));
     begin.map(|at| at.timestamp().as_duration()).or_else(|| on_last_days(text, zone))
 }
@@ -185,7 +185,7 @@ pub(super) fn invalid_time(value: &Item) -> Error {
 }
 
 /// Quotes the start of a string for an error.
-pub(super) fn shown(value: &Item) -> String {
+pub(crate) fn shown(value: &Item) -> String {
     let text: String = value.as_str().unwrap_or_default().chars().take(SHOWN_CHARS_MAX).collect();
     format!("{text:?}")
 }

@@ -1,5 +1,6 @@
 //! The integration tests of the expression crate, in one binary to save link time.
 
+mod checked;
 mod cron;
 mod declared;
 mod dolphinscheduler;

@@ -159,9 +159,11 @@ pub(crate) fn task_timed_out(state: &mut State, task: TaskId) {
     }
 }
 
-/// Raises the alert for a failed hook, which cannot change the run's result.
-pub(crate) fn if_hook_failed(state: &mut State, task: TaskId) {
-    let hook = state.task_definition(task).ok().filter(|spec| spec.hook.is_some());
+/// Raises the alert for a failed hook, or a failed teardown of a stopped run. Neither can change the
+/// run's result.
+pub(crate) fn if_cleanup_failed(state: &mut State, task: TaskId) {
+    let is_tearing_down = state.runs.get(&task.run).is_some_and(|run| *run.is_tearing_down);
+    let hook = state.task_definition(task).ok().filter(|it| it.hook.is_some() || is_tearing_down);
     let name = hook.map(|spec| spec.id.clone());
     if let Some(name) = name.filter(|_| state.has(Feature::HookAlerts)) {
         let why = Reason::task_failed(&name);

@@ -314,7 +314,10 @@ pub(crate) fn stop(state: &mut State, output: &mut Output, task: TaskId) {
     {
         child.ruling.get_or_insert(ForcedResult { end: TaskEnd::Cancelled, outputs: None });
     }
-    propagate::cancel_run(state, output, id, &reason);
+    // Its teardowns have a time limit of their own.
+    if !state.runs.get(&id).is_some_and(|run| *run.is_tearing_down) {
+        propagate::cancel_run(state, output, id, &reason);
+    }
 }
 
 /// Pauses the awaited child runs of a run.

@@ -44,6 +44,7 @@ mod reschedule;
 mod restore;
 mod schedule;
 mod schedule_switch;
+mod teardown;
 mod trigger;
 mod version;
 mod wait;

@@ -8,7 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::apply::output::Output;
-use crate::apply::{alert, child, concurrency, gate, import, job, preemption, wait, writers};
+use crate::apply::{
+    alert, child, concurrency, gate, import, job, preemption, teardown, wait, writers,
+};
 use crate::format::Feature;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, StoredDefinition, task_rules};
@@ -255,11 +257,7 @@ fn propagate(
             let TaskStatus::Waiting(counts) = &mut state.task_mut(after).status else { continue };
             counts.count(edge);
             let counts = *counts;
-            let readiness = if task_rules::is_plain(spec) && !*definition.decides_early {
-                trigger_rule::evaluate(spec, counts)
-            } else {
-                evaluate_with_note(state, definition, after, counts)
-            };
+            let readiness = evaluate_with_note(state, definition, after, counts);
             // End the successor now, not when it is popped. Otherwise a second predecessor in the
             // queue would find it still waiting and propagate its result twice.
             let has_ended = match readiness {
@@ -291,8 +289,15 @@ fn evaluate_with_note(
     };
     if reason.is_some() {
         state.set_note(task, reason.as_ref());
+        return readiness;
     }
-    readiness
+    let is_chosen = readiness == Readiness::Never(TaskEnd::Skipped)
+        && state.has(Feature::ChosenTargets)
+        && definition
+            .tasks
+            .get(task.position())
+            .is_some_and(|it| trigger_rule::is_chosen(it, counts));
+    if is_chosen { Readiness::Ready } else { readiness }
 }
 
 /// Skips and returns the waiting tasks that the output `skip` of a finished task lists.
@@ -337,8 +342,8 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     if end == TaskEnd::TimedOut {
         alert::task_timed_out(state, task);
     }
-    if end.is_failure() && end != TaskEnd::Cancelled {
-        alert::if_hook_failed(state, task);
+    if end.is_failure() && !matches!(end, TaskEnd::Cancelled | TaskEnd::UpstreamFailed) {
+        alert::if_cleanup_failed(state, task);
     }
     output.events.push(Event::Task(task));
     wait::mark_task_ended(state, output, task);
@@ -349,19 +354,18 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     let stamp = state.stamp();
     let Some(run) = state.runs.get(&id) else { return };
     let hooks = waiting_hooks(state, id);
-    if run.tasks_open as usize > hooks.len() || run.has_ended() {
+    if run.has_ended() {
         return;
+    }
+    if run.tasks_open as usize > hooks.len() {
+        return teardown::begin_if_due(state, output, id);
     }
     let any_failed = || {
         let all = (0..).take(run.tasks.len());
         unhandled_failures(state.stored(run.definition), run, all).next().is_some()
     };
     let (end, stop) = match &run.status {
-        RunStatus::Stopping(stop @ (RunStop::Cancelled { .. } | RunStop::Replaced { .. })) => {
-            (RunEnd::Cancelled, Some(stop))
-        }
-        RunStatus::Stopping(stop @ RunStop::TimedOut) => (RunEnd::TimedOut, Some(stop)),
-        RunStatus::Stopping(stop @ RunStop::Failed { .. }) => (RunEnd::Failed, Some(stop)),
+        RunStatus::Stopping(stop) => (stop.end(), Some(stop)),
         RunStatus::Ending { end, stop } => (*end, stop.as_ref()),
         RunStatus::Queued | RunStatus::Running | RunStatus::Ended { .. } if any_failed() => {
             (RunEnd::Failed, None)
@@ -375,6 +379,7 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     state.unset_run_deadline(id);
     state.set_gate(id, None);
     alert::run_ended(state, id, end);
+    state.run_mut(id).is_tearing_down.0 = false;
     unpause(state, output, id);
     let run = state.run_mut(id);
     if hooks.iter().any(|(_, hook)| hook.is_for(end)) {
@@ -413,7 +418,7 @@ fn unpause(state: &mut State, output: &mut Output, id: RunId) {
 }
 
 /// Returns the hooks that wait for the run's end; at most one of each kind.
-fn waiting_hooks(state: &State, id: RunId) -> Vec<(TaskId, Hook)> {
+pub(super) fn waiting_hooks(state: &State, id: RunId) -> Vec<(TaskId, Hook)> {
     let Some(run) = state.runs.get(&id) else { return Vec::new() };
     let definition = state.definition(run.definition);
     let tasks = run.tasks.iter().zip(&definition.tasks).enumerate();
@@ -449,13 +454,20 @@ pub(crate) fn unhandled_failures(
 }
 
 /// Stops a run early: unstarted tasks are cancelled and running tasks are stopped. The run ends
-/// when the last of them has exited. If the run is already stopping, the first reason stays.
+/// when the last of them has exited, or after its [`teardown`]. If the run is already stopping, the first reason stays.
 pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: RunStop) {
     match state.runs.get(&run).map(|found| &found.status) {
         Some(RunStatus::Queued | RunStatus::Running | RunStatus::Ending { .. }) => {}
         Some(RunStatus::Stopping(_) | RunStatus::Ended { .. }) | None => return,
     }
+    let is_tearing_down = state.runs.get(&run).is_some_and(|found| *found.is_tearing_down);
+    if is_tearing_down && matches!(why, RunStop::Replaced { .. }) {
+        return;
+    }
     state.unset_run_timeout(run);
+    if is_tearing_down {
+        teardown::abandon(state, run, &why);
+    }
     state.unset_run_deadline(run);
     state.set_gate(run, None);
     unpause(state, output, run);
@@ -470,11 +482,18 @@ pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: 
     let hooks = waiting_hooks(state, run).into_iter().filter(|_| has_begun);
     let hooks: BTreeSet<TaskId> = hooks.map(|(id, _)| id).collect();
     let open = state.open_tasks(run).into_iter().filter(|task| !hooks.contains(task));
+    let (spared, open): (Vec<TaskId>, Vec<TaskId>) =
+        open.partition(|&task| has_begun && teardown::is_spared(state, task));
     let is_nested = |&task: &TaskId| state.task(task).is_ok_and(|found| found.child().is_some());
-    let (nested, others): (Vec<TaskId>, Vec<TaskId>) = open.partition(is_nested);
+    let (nested, mut others): (Vec<TaskId>, Vec<TaskId>) = open.into_iter().partition(is_nested);
+    others.retain(|&task| stop_task(state, output, task));
+    if let Some((definition, graph)) = dag_of(state, run).filter(|_| !spared.is_empty()) {
+        teardown::hold(state, output, run, &spared);
+        propagate(state, output, &definition, &graph, others.into());
+    }
     // Stop nested tasks last. Their child runs may end immediately, and by then no downstream task
     // may be left to start.
-    for task in others.into_iter().chain(nested) {
+    for task in nested {
         stop_task(state, output, task);
     }
     end_run_if_done(state, output, run);
@@ -488,10 +507,13 @@ pub(crate) fn cancel_run(state: &mut State, output: &mut Output, run: RunId, rea
     stop_run(state, output, run, RunStop::Cancelled { reason: reason.stored_text() });
 }
 
-fn stop_task(state: &mut State, output: &mut Output, task: TaskId) {
-    if !withdraw(state, output, task) {
+/// Returns whether the task has ended at once.
+fn stop_task(state: &mut State, output: &mut Output, task: TaskId) -> bool {
+    let has_ended = !withdraw(state, output, task);
+    if has_ended {
         mark_ended(state, output, task, TaskEnd::Cancelled);
     }
+    has_ended
 }
 
 /// Forces a task's result, for an operator or a decided wait condition. A running attempt is killed

@@ -118,5 +118,6 @@ features! {
         Fitness: "Nodes report a stalled disk, and the members that they cannot reach",
         StalledWorkers: "A worker with a stalled disk returns the tasks that it has not begun",
         WorkerLifeCycle: "Ephemeral workers, and new settings for a worker that keeps its tasks",
+        ChosenTargets: "A switch counts as a success for the task that it chose, under every rule",
     }
 }

@@ -123,6 +123,8 @@ impl Rendering {
         if let (Some(params), Some(response)) = (params.as_object_mut(), response) {
             params.insert(RESPONSE.to_owned(), response);
         }
+        // A connection is shared by workflows of all editions.
+        pass.context = pass.context.with_types(None);
         let connections = Since(connection::pin(state, &scope, &mut pass, (kind, &params), &env)?);
         let (params, secrets) = (Json::new(&params), pass.secrets);
         Ok(Some(Rendered { params, env, secrets, setup, connections }))
@@ -346,7 +348,7 @@ impl Renderer {
             run: Arc::clone(run),
             zone: zone.clone(),
         };
-        let mut context = Context::default();
+        let mut context = super::with_types_of(Context::default(), definition);
         context.set_shared("params", params);
         context.set_run(&RunFacts {
             id: id.to_string(),

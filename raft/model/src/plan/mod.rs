@@ -14,6 +14,7 @@ mod connection;
 mod dates;
 mod decision;
 mod declarations;
+mod declared_types;
 mod demand;
 mod draft;
 mod event_params;
@@ -61,6 +62,8 @@ pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
 #[doc(hidden)]
 pub use declarations::Declarations;
+#[doc(hidden)]
+pub use declared_types::{DeclaredTypes, with_start_types_of, with_types_of};
 pub use demand::{DEMAND_MAX, Demand, WorkerOffer, demand};
 pub use draft::Draft;
 pub use event_params::{authored_params, claim_date, event_params, newer_event_params};

@@ -181,14 +181,20 @@ impl RenderPass {
             [(&definition.environment, &definition.env), (&task.environment, &task.env)]
         {
             let picked = picked.as_ref().map(|name| self.environment(state, name)).transpose()?;
-            texts.extend(picked.into_iter().flatten().chain(own));
+            texts.extend(picked.into_iter().flatten().map(|(name, text)| (name, (text, true))));
+            texts.extend(own.iter().map(|(name, text)| (name, (text, false))));
         }
-        let render = |(name, text): (&String, &String)| {
+        let own = self.context.clone();
+        let render = |(name, (text, is_stored)): (&String, (&String, bool))| {
             let slot = SecretPlace::Env(name.clone());
             let place = format!("env.{name}");
+            // A stored environment is shared by workflows of all editions.
+            self.context = if is_stored { own.clone().with_types(None) } else { own.clone() };
             Ok((name.clone(), self.text_with_secrets(state, &place, &slot, (text, false))?))
         };
-        texts.into_iter().map(render).collect()
+        let rendered = texts.into_iter().map(render).collect();
+        self.context = own;
+        rendered
     }
 
     /// Looks up the named environment that a workflow or task selects.

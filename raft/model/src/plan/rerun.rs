@@ -202,8 +202,9 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let task = state.task_definition(start.task).ok()?;
     let Action::Workflow(call) = &task.action else { return None };
     let pinned = state.workflows().get(&call.workflow)?.versions.get(version)?.definition;
-    let effective =
-        state.version_definition(&call.workflow, *version)?.called_by(task, env).ok()?;
+    let caller = state.definition(state.runs().get(&start.task.run)?.definition);
+    let called = state.version_definition(&call.workflow, *version)?;
+    let effective = called.called_by((caller, task), env).ok()?;
     let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
     Some(PartialRun { run, executes, is_once_only })
 }

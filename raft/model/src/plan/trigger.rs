@@ -45,6 +45,12 @@ impl ResolvedTrigger {
         self.definition.triggers.iter().find(|trigger| trigger.name == self.name)
     }
 
+    fn context(&self, event: &Value) -> Context {
+        let mut context = Context::default().in_zone(self.definition.timezone.as_deref());
+        context.set("event", event);
+        super::with_start_types_of(context, &self.definition)
+    }
+
     /// Whether `event` meets the trigger's `when` condition. Without a condition, every event does.
     ///
     /// # Errors
@@ -54,8 +60,7 @@ impl ResolvedTrigger {
         let Some(when) = self.definition().and_then(|trigger| trigger.when.as_deref()) else {
             return Ok(true);
         };
-        let mut context = Context::default().in_zone(self.definition.timezone.as_deref());
-        context.set("event", event);
+        let context = self.context(event);
         evaluate_condition(when, &context)
             .map_err(|reason| TemplateError { place: "when".to_owned(), reason })
     }
@@ -68,8 +73,7 @@ impl ResolvedTrigger {
     pub fn params(&self, event: &Value) -> Result<Value, TemplateError> {
         let mut params =
             self.definition().map_or_else(|| json!({}), |trigger| trigger.params.value());
-        let mut context = Context::default().in_zone(self.definition.timezone.as_deref());
-        context.set("event", event);
+        let context = self.context(event);
         with_task_fuel(|| RenderPass::new(context).value("params", &mut params))?;
         Ok(params)
     }

@@ -372,13 +372,17 @@ impl State {
 
     /// Every unfinished task waits for something specific that will let it progress.
     fn check_task(&self, id: TaskId, task: &Task, run: &Run) -> Result<(), String> {
-        let stopping = matches!(run.status, RunStatus::Stopping(_));
+        let conventions = self.definition(run.definition).conventions;
+        let has_teardowns = conventions.teardown_timeout.is_some();
+        let spec = &self.definition(run.definition).tasks[id.position()];
+        let stopping = matches!(&run.status, RunStatus::Stopping(stop) if !(has_teardowns && spec.outlasts(stop.end())));
         let waits = match &task.status {
             TaskStatus::Waiting(counts) if run.status == RunStatus::Queued => {
                 *counts == UpstreamCounts::default()
             }
             TaskStatus::Waiting(_) if self.is_final_hook(id, run) => {
                 matches!(run.status, RunStatus::Running | RunStatus::Stopping(_))
+                    || has_teardowns && run.is_ending()
             }
             // The item waits for a free place, which `respects_parallelism` checks.
             TaskStatus::Waiting(_) if run.items().is_some() => !stopping,

@@ -6,10 +6,14 @@ use crate::state::concurrency::limit_of;
 use crate::types::id::{RunId, TaskId};
 use crate::types::run::{Run, RunStatus};
 use crate::types::task::TaskEnd;
-use crate::types::workflow::OnLost;
+use crate::types::workflow::{OnLost, TaskDefinition};
 
 pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
-    state.task_definition(task).is_ok_and(|spec| spec.on_lost == OnLost::Retry)
+    state.task_definition(task).is_ok_and(may_restart)
+}
+
+fn may_restart(spec: &TaskDefinition) -> bool {
+    spec.on_lost == OnLost::Retry && !spec.conduct.refuses_preemption
 }
 
 /// Whether a run is ending and is not held.
@@ -40,7 +44,7 @@ pub(crate) fn keeps_place(state: &State, id: RunId) -> bool {
 fn has_lasting_work(state: &State, id: RunId) -> bool {
     let Some(run) = state.runs.get(&id) else { return false };
     run.tasks.iter().zip(&state.definition(run.definition).tasks).any(|(task, spec)| {
-        let lasts = task.end() == Some(TaskEnd::Succeeded) || spec.on_lost != OnLost::Retry;
+        let lasts = task.end() == Some(TaskEnd::Succeeded) || !may_restart(spec);
         let mut children = task.children.iter();
         (spec.may_write() && task.attempts_begun.0 > 0 && lasts)
             || children.any(|child| child.ended.is_some() || has_lasting_work(state, child.run))

@@ -72,7 +72,11 @@ impl State {
 
     pub(crate) fn run_timeout_at(&self, id: RunId) -> Option<UnixMs> {
         let run = self.runs.get(&id)?;
-        run.timeout_at(self.definition(run.definition).timeout)
+        let definition = self.definition(run.definition);
+        if *run.is_tearing_down && !run.is_held() {
+            return definition.conventions.teardown_timeout.map(|it| run.timed_from.after(it));
+        }
+        run.timeout_at(definition.timeout)
     }
 
     fn run_deadline(&self, id: RunId) -> Option<UnixMs> {

@@ -59,7 +59,7 @@ fn is_switch_target(spec: &TaskDefinition, after: u32) -> bool {
 
 /// Whether a task's failure is handled and so does not fail the run. That is the case if the task
 /// continues on failure, or if all its successors handle failures and at least one is not skipped.
-/// With `result_from`, the listed tasks decide in place of the successors.
+/// Bystanders do not count. With `result_from`, the listed tasks decide in place of the successors.
 pub(crate) fn is_handled(
     definition: &Definition,
     graph: &Graph,
@@ -77,14 +77,17 @@ pub(crate) fn is_handled(
     if !definition.result_from.is_empty() {
         return task_rules::is_tolerated(definition, run, task);
     }
-    let after = graph.successors(task as usize);
+    let has_say = |&&after: &&u32| {
+        definition.tasks.get(after as usize).is_none_or(|after| !after.is_bystander_of(task))
+    };
+    let after = || graph.successors(task as usize).iter().filter(has_say);
     let asks = |&after: &u32| {
         definition.tasks.get(after as usize).is_some_and(|after| handles_failure(after, task))
     };
     let is_left_out = |&after: &u32| {
         run.tasks.get(after as usize).is_some_and(|after| after.end() == Some(TaskEnd::Skipped))
     };
-    after.iter().all(asks) && !after.iter().all(is_left_out)
+    after().all(asks) && !after().all(is_left_out)
 }
 
 /// Whether `after` handles the failure of `before`. A rule that only allows it to start after a
@@ -131,6 +134,16 @@ pub(crate) enum Readiness {
 pub(crate) fn evaluate(task: &TaskDefinition, counts: UpstreamCounts) -> Readiness {
     let needs = u32::try_from(task.needs.len()).unwrap_or(u32::MAX);
     evaluate_rule(task.trigger_rule, counts, needs)
+}
+
+/// Whether a rule that found no success among the predecessors must count the switch that chose the
+/// task as one.
+pub(crate) fn is_chosen(task: &TaskDefinition, counts: UpstreamCounts) -> bool {
+    use TriggerRule::{NoneFailedMinOneSuccess, OneDone, OneSuccess};
+    matches!(task.trigger_rule, NoneFailedMinOneSuccess | OneSuccess | OneDone)
+        && counts.taken > 0
+        && counts.failed == 0
+        && task.rules().teardown_of.is_empty()
 }
 
 /// The result does not depend on the order in which the predecessors ended: what is decided

@@ -92,6 +92,10 @@ pub struct Run {
     /// The parameters that a user set to the value of their default.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub explicit_defaults: Since<4, Box<[Name]>>,
+    /// Whether the run was stopped, and now runs the tasks that outlast a stop. It is then ending,
+    /// and `timed_from` is the start of that phase.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_tearing_down: Since<5, bool>,
 }
 
 /// The status of a run.
@@ -107,7 +111,7 @@ pub enum RunStatus {
     Running,
     /// No further task starts; the running ones are being killed.
     Stopping(RunStop),
-    /// All tasks of the DAG have finished, and the hooks are running.
+    /// The result is settled. The hooks are running, or before them the teardowns of a stopped run.
     Ending {
         /// The result that the run will have.
         end: RunEnd,
@@ -147,6 +151,17 @@ pub enum RunStop {
         /// The newer run.
         by: RunId,
     },
+}
+
+impl RunStop {
+    /// The result of a run that was stopped for this reason.
+    pub(crate) fn end(&self) -> RunEnd {
+        match self {
+            Self::Cancelled { .. } | Self::Replaced { .. } => RunEnd::Cancelled,
+            Self::TimedOut => RunEnd::TimedOut,
+            Self::Failed { .. } => RunEnd::Failed,
+        }
+    }
 }
 
 /// The result of a run.
@@ -299,6 +314,7 @@ impl Run {
             gate: Since(None),
             is_foreign_call: Since(false),
             explicit_defaults: Since::default(),
+            is_tearing_down: Since(false),
         }
     }
 

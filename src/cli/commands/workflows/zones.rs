@@ -54,9 +54,16 @@ pub(super) async fn note_other_days(client: &Client, files: &[&Parsed]) {
     }
     for (callee, caller, zone) in calls {
         let is_in_utc = match files.iter().find(|it| it.name == *callee) {
-            Some(file) => file.definition.timezone.is_none(),
+            Some(Parsed { definition, .. }) => {
+                let inherits =
+                    definition.conventions.shares_timezone && definition.schedules.is_empty();
+                definition.timezone.is_none() && !inherits
+            }
             // A workflow that is missing or private has no zone to compare.
-            None => client.workflow(callee.as_str()).await.is_ok_and(|it| it.timezone == UTC),
+            None => client
+                .workflow(callee.as_str())
+                .await
+                .is_ok_and(|it| it.timezone == UTC && !it.inherits_timezone),
         };
         if is_in_utc {
             warn_about(

@@ -207,9 +207,10 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     };
     let sealed = slots.iter().map(secret).collect();
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
+    let kind = task.action.work_kind()?;
+    add_conventions(workflow, kind.as_str(), &mut env);
     let project = project(state, dispatch.task, setup, &env);
     let job = job_order(state, cluster, dispatch.task, flight);
-    let kind = task.action.work_kind()?;
     let has_response =
         [WorkKind::Http, WorkKind::Look, WorkKind::Sql].iter().any(|it| it.is(kind.as_str()));
     if let Some(zone) = workflow.timezone.clone().filter(|_| has_response) {
@@ -237,6 +238,27 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
         (sql::facts(state, dispatch.task)?, state.has_api_access(dispatch.task));
     let origin = ScriptOrigin::of(state, &task);
     Some(SealedStart { task, connections, slots, sealed, facts, has_api_access, origin })
+}
+
+/// Tells a task its time zone and the rule for types. A `TZ` of the task's own wins.
+fn add_conventions(
+    workflow: &quorate_model::workflow::Definition,
+    kind: &str,
+    env: &mut BTreeMap<String, String>,
+) {
+    use quorate_runtime::protocol::sql::{SESSION_ZONE_VARIABLE, TYPES_VARIABLE};
+    let is_built_in = [WorkKind::Http, WorkKind::Look, WorkKind::Sql, WorkKind::Copy]
+        .iter()
+        .any(|it| it.is(kind));
+    if is_built_in && workflow.conventions.checks_types {
+        env.insert(TYPES_VARIABLE.to_owned(), true.to_string());
+    }
+    if workflow.conventions.shares_timezone {
+        let zone = workflow.timezone.as_deref().unwrap_or(quorate_expression::ZONE_DEFAULT);
+        env.entry("TZ".to_owned()).or_insert_with(|| zone.to_owned());
+        let of_sessions = workflow.timezone.clone().filter(|_| is_built_in);
+        env.extend(of_sessions.map(|zone| (SESSION_ZONE_VARIABLE.to_owned(), zone)));
+    }
 }
 
 /// Describes an attempt's job. A local task that commits checkpoints gets its job with the first.

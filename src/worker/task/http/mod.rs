@@ -24,7 +24,7 @@ use hyper::{Method, StatusCode};
 use quorate_expression::Context as Known;
 use quorate_model::workflow::WorkKind;
 use quorate_runtime::http::{
-    HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address,
+    HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address, becomes_get,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -67,8 +67,16 @@ struct Params {
     body: Option<Body>,
     #[serde(default)]
     timeout_ms: Option<u64>,
+    /// Replaces `timeout_ms` for the task's own request, but not for the polls of a job.
+    #[serde(default)]
+    start_timeout_ms: Option<u64>,
+    #[serde(default)]
+    max_wait_ms: Option<u64>,
     #[serde(default)]
     redirects: Option<u32>,
+    /// Whether a redirect that would change the method is not followed.
+    #[serde(default)]
+    keeps_method: bool,
     #[serde(default)]
     tls: TlsOptions,
     #[serde(default)]
@@ -160,9 +168,13 @@ pub(super) async fn execute(spec: Value, identity: &AttemptIdentity) -> Result<O
         redirects_max: params.redirects.unwrap_or(REDIRECTS_DEFAULT),
         timeout: Duration::from_millis(params.timeout_ms.unwrap_or(TIMEOUT_DEFAULT_MS)),
     };
-    let wait_max = params.timeout_ms.map_or(WAIT_DEFAULT, Duration::from_millis);
+    let wait_max =
+        params.max_wait_ms.or(params.timeout_ms).map_or(WAIT_DEFAULT, Duration::from_millis);
     let tracker = outcome::Tracker::default();
-    let way = Requester { way, proxies: Proxies::of_task(), told: identity, wait_max, tracker };
+    let start_timeout = params.start_timeout_ms.map_or(way.timeout, Duration::from_millis);
+    let (proxies, keeps_method) = (Proxies::of_task(), params.keeps_method);
+    let way =
+        Requester { way, start_timeout, keeps_method, proxies, told: identity, wait_max, tracker };
     way.tracker.run(Box::pin(request(&way, &params))).await
 }
 
@@ -209,6 +221,9 @@ fn explained(message: &str, why: Option<String>) -> Failure {
 /// Sends an attempt's requests, adding its identifying headers and logging each response.
 struct Requester<'a> {
     way: RequestOptions<'a>,
+    /// The timeout in [`Self::ask_patiently`].
+    start_timeout: Duration,
+    keeps_method: bool,
     proxies: Proxies,
     told: &'a AttemptIdentity,
     /// The longest total wait for `Retry-After` in one call of [`Self::ask_patiently`].
@@ -217,13 +232,27 @@ struct Requester<'a> {
 }
 
 impl Requester<'_> {
-    async fn ask(&self, mut question: HttpRequest) -> Result<Response, Failure> {
+    async fn ask(&self, question: HttpRequest) -> Result<Response, Failure> {
+        self.ask_within(self.way.timeout, question).await
+    }
+
+    async fn ask_within(
+        &self,
+        timeout: Duration,
+        mut question: HttpRequest,
+    ) -> Result<Response, Failure> {
         let (began, method) = (Instant::now(), question.method.clone());
         question.headers.insert(FENCING_TOKEN, value(&self.told.token)?);
         if method != Method::GET && method != Method::HEAD {
             question.headers.insert(IDEMPOTENCY_KEY, value(&ascii_key(&self.told.key))?);
         }
-        let request = Box::pin(self.way.ask_through(&self.proxies, question));
+        let way = RequestOptions { timeout, ..self.way };
+        let request = Box::pin(async {
+            match self.keeps_method {
+                true => way.ask_with_one_method(&self.proxies, question).await,
+                false => way.ask_through(&self.proxies, question).await,
+            }
+        });
         let response = self.tracker.send(&method, request).await?;
         let method = match response.is_redirected_to_get {
             true => format!("{method} was redirected to GET"),
@@ -244,8 +273,15 @@ impl Requester<'_> {
     ) -> Result<Response, Failure> {
         let (mut repeats, mut left) = (0, self.wait_max);
         loop {
-            let response = self.ask(question.clone()).await?;
-            let status = response.status;
+            let response = self.ask_within(self.start_timeout, question.clone()).await?;
+            let (method, status) = (&question.method, response.status);
+            if self.keeps_method && becomes_get(method, status) && !expected.accepts(status) {
+                return Err(Failure::permanent(format!(
+                    "the server answered the {method} with {status}, a redirect that drops the \
+                     body; correct `url` or the credentials. If the server has done the work, add \
+                     `redirect_to_get: true` or accept the status under `expect`"
+                )));
+            }
             let is_throttled = status == StatusCode::TOO_MANY_REQUESTS;
             let is_busy = is_throttled || status == StatusCode::SERVICE_UNAVAILABLE;
             let wait = response.retry_after().filter(|_| is_busy && !expected.accepts(status));
@@ -254,7 +290,7 @@ impl Requester<'_> {
             let Some(rest) = left.checked_sub(wait) else {
                 log_line(format_args!(
                     "Retry-After asks for {seconds}s, but this request may wait only {left:?} \
-                     more; raise `http.timeout` or the task's retry delay"
+                     more; raise `http.max_wait` or the task's retry delay"
                 ));
                 return Ok(response);
             };

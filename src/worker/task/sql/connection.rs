@@ -23,7 +23,7 @@ pub(super) struct Target {
     pub(super) connect_timeout: Duration,
     /// Replaces `url` if the database is reached through JDBC.
     pub(super) jdbc: Option<jdbc::Url>,
-    /// The task's `timezone`, or that of a JDBC connection.
+    /// The task's `timezone`, or that of a JDBC connection, or that of the workflow.
     pub(super) timezone: Option<String>,
 }
 
@@ -59,6 +59,16 @@ pub(super) fn resolve(
     connection: &str,
     env: impl Fn(&str) -> Option<String>,
 ) -> Result<Target, Failure> {
+    let mut target = resolve_url(connection, &env)?;
+    let in_options = |options: String| options.to_ascii_lowercase().contains("timezone=");
+    let has_zone = target.names_zone() || target.option("options").is_some_and(in_options);
+    if !has_zone && target.dialect != Dialect::Sqlite {
+        target.timezone = env(quorate_runtime::protocol::sql::SESSION_ZONE_VARIABLE);
+    }
+    Ok(target)
+}
+
+fn resolve_url(connection: &str, env: impl Fn(&str) -> Option<String>) -> Result<Target, Failure> {
     let url = if connection.contains(':') { Some(connection.to_owned()) } else { env(connection) };
     let url = url.ok_or_else(|| {
         Failure::permanent(format!(

@@ -27,7 +27,13 @@ pub(super) async fn set<S: Session>(session: &mut S, zone: &str) -> Result<(), F
     }
     // An offset needs no time zone tables.
     let zone = if zone == "UTC" { "+00:00" } else { zone };
-    session.command(&format!("SET time_zone = '{zone}'")).await.map_err(|failure| {
+    let mut done = session.command(&format!("SET time_zone = '{zone}'")).await;
+    if let Some(offset) =
+        inherited_offset(zone).filter(|_| done.as_ref().is_err_and(|it| !it.is_transient()))
+    {
+        done = session.command(&format!("SET time_zone = '{offset}'")).await;
+    }
+    done.map_err(|failure| {
         if failure.is_transient() {
             return failure;
         }
@@ -36,4 +42,18 @@ pub(super) async fn set<S: Session>(session: &mut S, zone: &str) -> Result<(), F
             failure.message()
         ))
     })
+}
+
+/// The offset of the workflow's zone, if its clocks never change. The task did not ask for the zone,
+/// so it should not need the server's tables.
+fn inherited_offset(zone: &str) -> Option<String> {
+    std::env::var(quorate_runtime::protocol::sql::SESSION_ZONE_VARIABLE)
+        .ok()
+        .filter(|it| it == zone)?;
+    let (zone, now) =
+        (jiff::tz::TimeZoneDatabase::bundled().get(zone).ok()?, jiff::Timestamp::now());
+    zone.following(now)
+        .next()
+        .is_none()
+        .then(|| now.to_zoned(zone.clone()).strftime("%:z").to_string())
 }

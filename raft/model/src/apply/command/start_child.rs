@@ -282,7 +282,11 @@ fn sub_workflow_run(
     let (labels, pause) = (definition.labels.clone(), found.pause.clone());
     let first = head_start.first;
     let tasks = head_start.tasks(&definition, state.stamp())?;
-    let made = if *parent.is_foreign { Ok(None) } else { definition.called_by(spec, env) };
+    let caller = state.definition(state.task_in_run(parent.task)?.0.definition);
+    let made = match *parent.is_foreign {
+        true => Ok(definition.started_by(caller)),
+        false => definition.called_by((caller, spec), env),
+    };
     let made = made.map_err(Rejection::BadDefinition)?;
     let id = made.as_ref().map_or(pinned.definition, Definition::id);
     let new = Run::new(workflow, version, id, tasks, state.stamp());

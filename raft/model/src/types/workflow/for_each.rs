@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::validate::{DefinitionError, TASKS_MAX};
-use super::{Action, Call, Definition, OnFailure, TaskDefinition};
+use super::{Action, Call, Conduct, Conventions, Definition, OnFailure, TaskDefinition};
+use crate::format::Since;
 use crate::types::id::{Json, Name};
 use crate::types::reason::Reason;
 
@@ -47,6 +48,7 @@ impl Definition {
             tasks: (0..count).map(one).collect(),
             bundle: self.bundle,
             namespace: self.namespace.clone(),
+            conventions: Since(Conventions { teardown_timeout: None, ..*self.conventions }),
             ..Self::default()
         }
     }
@@ -78,6 +80,11 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
         artifacts: task.artifacts.clone(),
         poll: task.poll,
         wait_deadline: task.wait_deadline,
+        conduct: Since(Conduct {
+            refuses_preemption: task.conduct.refuses_preemption,
+            has_new_params: task.conduct.has_new_params,
+            ..Conduct::default()
+        }),
         ..TaskDefinition::new(task.id.clone(), action)
     }
 }

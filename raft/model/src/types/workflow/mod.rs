@@ -6,6 +6,7 @@
 mod action;
 mod commit;
 mod concurrency;
+mod conventions;
 mod for_each;
 mod graph;
 pub(crate) mod kind;
@@ -46,6 +47,7 @@ use crate::types::version_tag::VersionTag;
 pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
 pub use commit::GitCommit;
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
+pub use conventions::{AfterStop, Bystands, Conduct, Conventions};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
 #[doc(hidden)]
@@ -194,6 +196,9 @@ pub struct Definition {
     /// without a `workdir` start there.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub folder: Since<3, Option<String>>,
+    /// The settings whose defaults edition 3 has changed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub conventions: Since<5, Conventions>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
@@ -401,6 +406,9 @@ pub struct TaskDefinition {
     /// The workflows that the task's own code waits for or starts.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub links: Since<4, Box<[TaskLink]>>,
+    /// The settings whose defaults edition 3 has changed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub conduct: Since<5, Conduct>,
 }
 
 impl TaskDefinition {
@@ -455,6 +463,7 @@ impl TaskDefinition {
             api_access: Since(false),
             connections: Since(None),
             links: Since::default(),
+            conduct: Since::default(),
         }
     }
 

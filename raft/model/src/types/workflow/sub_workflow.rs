@@ -15,12 +15,13 @@ impl Definition {
     /// Same as [`Self::called_with`].
     pub(crate) fn called_by(
         &self,
-        task: &TaskDefinition,
+        (caller, task): (&Self, &TaskDefinition),
         env: &BTreeMap<String, String>,
     ) -> Result<Option<Self>, DefinitionError> {
         let labels = &task.demand.labels;
         let passes_values = !labels.is_empty() || !env.is_empty();
-        passes_values.then(|| self.called_with(labels, env)).transpose()
+        let called = passes_values.then(|| self.called_with(labels, env)).transpose()?;
+        Ok(called.as_ref().unwrap_or(self).started_by(caller).or(called))
     }
 
     /// Returns a copy whose tasks inherit `labels` and `env`. Values set by a task or its workflow

@@ -202,6 +202,9 @@ impl World {
             if self.replicas.state.cluster_version() >= FormatVersion::V3 && self.rng.percent(50) {
                 rules::add(&mut self.rng, &mut definition);
             }
+            if self.replicas.state.cluster_version() >= FormatVersion::V5 && self.rng.percent(40) {
+                rules::add_conventions(&mut self.rng, &mut definition);
+            }
             definition.concurrency = self.rng.percent(70).then(|| self.concurrency.clone());
             let source = WorkflowSource::Inline { name: notation::name("w"), definition };
             let priority = self.rng.percent(20).then_some(-PRIORITY_MAX);

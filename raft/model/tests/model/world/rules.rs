@@ -1,7 +1,9 @@
 //! Adds the scheduling rules of format 3 to a random workflow.
 
+use quorate_model::DurationMs;
 use quorate_model::workflow::{
-    Action, ActiveLimits, Definition, OnFailure, Prerequisite, TaskRules, TriggerRule,
+    Action, ActiveLimits, AfterStop, Bystands, Definition, OnFailure, Prerequisite, TaskRules,
+    TriggerRule,
 };
 
 use crate::rng::Rng;
@@ -59,4 +61,20 @@ pub(crate) fn add(rng: &mut Rng, definition: &mut Definition) {
     }
     definition.decides_early.0 = rng.percent(50);
     definition.link_rules();
+}
+
+/// Adds the settings of edition 3: tasks that outlast a stop, only report, or refuse preemption.
+pub(crate) fn add_conventions(rng: &mut Rng, definition: &mut Definition) {
+    definition.conventions.0.teardown_timeout = Some(DurationMs(*rng.pick(&[50, 5_000, 600_000])));
+    for task in definition.tasks.iter_mut().filter(|task| task.hook.is_none()) {
+        let works = matches!(task.action, Action::Work { .. } | Action::Workflow(_) | Action::Noop);
+        let conduct = &mut task.conduct.0;
+        conduct.refuses_preemption = rng.percent(30);
+        conduct.bystands =
+            *rng.pick(&[Bystands::Nowhere, Bystands::Indirectly, Bystands::Everywhere]);
+        if works && task.poll.is_none() && rng.percent(40) {
+            conduct.after_stop = *rng.pick(&[AfterStop::IfFailed, AfterStop::Always]);
+            task.trigger_rule = *rng.pick(&[TriggerRule::AllDone, task.trigger_rule]);
+        }
+    }
 }

@@ -225,7 +225,10 @@ async fn add_items(
 /// Whether only failure handlers follow a task. Its failure is then the result that they need.
 fn has_handlers(definition: &Definition, task: &TaskDefinition) -> bool {
     let names_task = |positions: &[u32]| ids(definition, positions).contains(&task.id.as_str());
-    let mut following = definition.tasks.iter().filter(|next| names_task(&next.needs)).peekable();
+    let at = definition.position(task.id.as_str()).and_then(|at| u32::try_from(at).ok());
+    let has_say = |next: &&TaskDefinition| at.is_none_or(|at| !next.is_bystander_of(at));
+    let following = definition.tasks.iter().filter(|next| names_task(&next.needs));
+    let mut following = following.filter(has_say).peekable();
     following.peek().is_some()
         && following.all(|next| {
             let rule = next.trigger_rule;

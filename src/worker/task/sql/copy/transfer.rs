@@ -153,7 +153,7 @@ pub(super) async fn report(Reading { count, .. }: &Reading) -> Infallible {
 
 /// Checks `expect` and returns the outputs.
 fn judge(count: u64, deleted: u64, params: &Params) -> Result<Outputs, Failure> {
-    let mut known = Context::default();
+    let mut known = crate::task::child::in_run_zone(Context::default());
     known.set(RESPONSE, &json!({"count": count, "deleted": deleted}));
     if let Some(condition) = &params.response.condition {
         let holds = evaluate_condition(condition, &known)

@@ -1,0 +1,98 @@
+//! The settings whose defaults an edition has changed. The default of each field is the older one.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Definition, TaskDefinition};
+use crate::types::id::DurationMs;
+use crate::types::run::RunEnd;
+
+/// Settings of a whole workflow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Conventions {
+    /// Whether the declared types decide what an expression means.
+    pub checks_types: bool,
+    /// Whether scripts and SQL sessions get the workflow's time zone, and whether a workflow without
+    /// one takes that of the run which starts it.
+    pub shares_timezone: bool,
+    /// How long the tasks that [outlast a stop](Conduct::after_stop) may take together.
+    pub teardown_timeout: Option<DurationMs>,
+}
+
+/// Settings of one task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Conduct {
+    /// Whether an attempt runs to its end although other work needs its place.
+    pub refuses_preemption: bool,
+    /// The edges to this task that have no say in whether an upstream failure is handled.
+    pub bystands: Bystands,
+    /// The stops of its run after which the task still runs.
+    pub after_stop: AfterStop,
+    /// Whether the script writes its outputs as JSON, so that expressions can trust their types.
+    pub has_typed_outputs: bool,
+    /// Keeps the task from workers that would refuse its parameters.
+    pub has_new_params: bool,
+}
+
+/// Edges that neither handle a failure nor keep it from being handled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Bystands {
+    /// None.
+    #[default]
+    Nowhere,
+    /// Those that only its further rules name. `order: sequential` adds such edges.
+    Indirectly,
+    /// All: the task only reports a failure.
+    Everywhere,
+}
+
+/// Whether a task runs although its run is stopped.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AfterStop {
+    /// It is cancelled.
+    #[default]
+    Never,
+    /// It runs after a failure or a timeout, but not after a cancel.
+    IfFailed,
+    /// It runs after any stop.
+    Always,
+}
+
+impl TaskDefinition {
+    /// Whether the task still runs when its run is stopped with this result.
+    pub(crate) fn outlasts(&self, end: RunEnd) -> bool {
+        match self.conduct.after_stop {
+            AfterStop::Never => false,
+            AfterStop::IfFailed => end != RunEnd::Cancelled,
+            AfterStop::Always => true,
+        }
+    }
+
+    /// Whether the edge from `before` is left out when that task's failure is judged.
+    #[must_use]
+    pub fn is_bystander_of(&self, before: u32) -> bool {
+        match self.conduct.bystands {
+            Bystands::Nowhere => false,
+            Bystands::Indirectly => self.rules().indirect.binary_search(&before).is_ok(),
+            Bystands::Everywhere => true,
+        }
+    }
+}
+
+impl Definition {
+    /// Returns the zone that a run takes from the run which starts it, if it takes one. A schedule
+    /// fixes the dates of a workflow, so such a workflow keeps its own.
+    #[must_use]
+    pub fn zone_taken_from<'s>(&self, starter: &'s Self) -> Option<&'s str> {
+        let is_open = self.timezone.is_none() && self.schedules.is_empty();
+        starter.timezone.as_deref().filter(|_| is_open && self.conventions.shares_timezone)
+    }
+
+    /// Returns a copy in the zone of `starter`, if the workflow [takes it](Self::zone_taken_from).
+    #[must_use]
+    pub fn started_by(&self, starter: &Self) -> Option<Self> {
+        let timezone = Some(self.zone_taken_from(starter)?.to_owned());
+        Some(Self { timezone, ..self.clone() })
+    }
+}
