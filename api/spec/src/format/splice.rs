@@ -14,11 +14,41 @@ const ANCHOR_CHARS: usize = 5;
 
 /// Where a key goes in a mapping.
 #[derive(Clone, Copy)]
-struct Opening {
-    /// The offset of the first key, or of the closing brace.
-    at: usize,
-    is_flow: bool,
-    is_empty: bool,
+enum Opening {
+    /// Before the first key of a block, which is at this offset.
+    Block(usize),
+    /// Before the first key of a flow mapping. Its end may be inside a comment.
+    FlowStart(usize),
+    /// After the last value of a flow mapping on one line.
+    FlowEnd(usize),
+    /// Inside `{}`.
+    Empty(usize),
+}
+
+impl Opening {
+    fn of(text: &str, mapping: &Node<'_>, first_key: Option<usize>) -> Self {
+        let from = mapping.place.from;
+        let Some(first_key) = first_key else { return Self::Empty(from + 1) };
+        let source = text.get(from..mapping.place.to).unwrap_or_default();
+        match source.strip_suffix('}').filter(|it| !it.contains('\n')) {
+            _ if !text[from..].starts_with('{') => Self::Block(first_key),
+            Some(inside) => Self::FlowEnd(from + inside.trim_end_matches([' ', ',']).len()),
+            None => Self::FlowStart(first_key),
+        }
+    }
+
+    /// Returns the offset and the text that add an entry.
+    fn adding(self, text: &str, entry: &str) -> (usize, String) {
+        match self {
+            Self::Block(at) => {
+                let column = text[..at].chars().rev().take_while(|it| *it != '\n').count();
+                (at, format!("{entry}\n{:column$}", ""))
+            }
+            Self::FlowStart(at) => (at, format!("{entry}, ")),
+            Self::Empty(at) => (at, entry.to_owned()),
+            Self::FlowEnd(at) => (at, format!(", {entry}")),
+        }
+    }
 }
 
 /// Applies the edits. Returns `None` if one has no place in the text.
@@ -45,14 +75,9 @@ pub(super) fn apply(text: &str, edits: &[Keep]) -> Option<String> {
                     .push(entry(key, new, is_json));
             }
             Keep::Key { place, shorthand: None, key, value } => {
-                let Opening { at, is_flow, is_empty } = *openings.get(&place.from)?;
-                let column = text[..at].rsplit('\n').next()?.chars().count();
-                let after = match (is_flow, is_empty) {
-                    (true, true) => String::new(),
-                    (true, false) => ", ".to_owned(),
-                    (false, _) => format!("\n{:column$}", ""),
-                };
-                add(at, entry(key, value, is_json) + &after);
+                let opening = openings.get(&place.from)?;
+                let (at, entry) = opening.adding(text, &entry(key, value, is_json));
+                add(at, entry);
             }
             Keep::Word { place, before, word } => {
                 let (start, _) = before.char_indices().rev().take(ANCHOR_CHARS).last()?;
@@ -94,11 +119,9 @@ fn find_openings(
         Value::Map(entries) => {
             let (address, from) = (Rc::as_ptr(entries).addr(), node.place.from);
             let is_new = !seen.contains_key(&address);
-            let opening = *seen.entry(address).or_insert_with(|| Opening {
-                at: entries.first().map_or(from + 1, |(key, _)| key.place.from),
-                is_flow: text[from..].starts_with('{'),
-                is_empty: entries.is_empty(),
-            });
+            let first_key = entries.first().map(|(key, _)| key.place.from);
+            let opening =
+                *seen.entry(address).or_insert_with(|| Opening::of(text, node, first_key));
             openings.insert(from, opening);
             for (_, value) in entries.iter().filter(|_| is_new) {
                 find_openings(text, value, seen, openings);

@@ -454,7 +454,8 @@ pub(crate) fn unhandled_failures(
 }
 
 /// Stops a run early: unstarted tasks are cancelled and running tasks are stopped. The run ends
-/// when the last of them has exited, or after its [`teardown`]. If the run is already stopping, the first reason stays.
+/// when the last of them has exited, or after its [`teardown`]. If the run is already stopping, the
+/// first reason stays.
 pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: RunStop) {
     match state.runs.get(&run).map(|found| &found.status) {
         Some(RunStatus::Queued | RunStatus::Running | RunStatus::Ending { .. }) => {}
