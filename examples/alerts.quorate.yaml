@@ -7,13 +7,13 @@
 #
 # Without `alerts`, each channel receives the events it subscribes to: all problems by default, or
 # those set with --when.
-edition: 2
+edition: 3
 name: alerts
+params:
+  code: {type: int, default: 0}
+env: {CODE: "${{ params.code }}"}
 deadline: 30m                                     # reports the run as late; nothing is killed
 alerts:
   - {when: [failure, deadline], to: [ops, night]}
   - {when: success, to: ops}
-params:
-  code: {type: int, default: 0}
 run: exit "$CODE"
-env: {CODE: "${{ params.code }}"}

@@ -1,10 +1,9 @@
 # Creates a backup and verifies it before deleting old backups.
 #
 #     quorate run examples/backup.quorate.yaml -p source=/etc/ssl -p target=/srv/backups
-edition: 2
+edition: 3
 name: backup
 description: Archives a directory, verifies the archive and rotates old backups.
-timezone: Europe/Paris
 
 params:
   source: {type: string, description: Directory to back up.}
@@ -15,6 +14,7 @@ params:
 env:
   SOURCE: ${{ params.source }}
   FILE: ${{ params.target }}/backup-${{ params.day }}.tar.gz
+timezone: Europe/Paris
 
 tasks:
   - id: pack
@@ -34,10 +34,10 @@ tasks:
 
   - id: rotate
     needs: verify
-    env: {KEEP: "${{ params.keep }}"}
     run: |
       cd "$(dirname "$FILE")"
       # Sorting by name also sorts by date.
       ls backup-*.tar.gz | sort -r | tail -n "+$((KEEP + 1))" | xargs -r rm -v --
+    env: {KEEP: "${{ params.keep }}"}
 
 outputs: {file: "${{ params.target }}/backup-${{ params.day }}.tar.gz", bytes: "${{ tasks.pack.outputs.bytes }}"}

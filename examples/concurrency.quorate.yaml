@@ -3,7 +3,7 @@
 #
 # Other values of `on_conflict`: `skip` rejects the new run, `replace` cancels the old run and
 # starts once its tasks have stopped, and `allow` runs both.
-edition: 2
+edition: 3
 name: concurrency
 params:
   region: {type: string, enum: [eu, us], default: eu}

@@ -1,7 +1,7 @@
 # Runs two containers, and passes a file and an output between them. It needs Docker or Podman.
 #
 #   quorate run examples/container.quorate.yaml
-edition: 2
+edition: 3
 name: container
 description: Writes a file in one container and counts its lines in another.
 
@@ -10,21 +10,21 @@ params:
 
 tasks:
   - id: write
-    artifacts: [numbers.txt]
     docker:
       image: ${{ params.image }}
-      network: none
       run: seq 100 > numbers.txt          # runs in the task's directory
+      network: none
+    artifacts: [numbers.txt]
 
   - id: count
     needs: write
     inputs: [write]
-    capture: stdout
-    limits: {memory: 64Mi}
     docker:
       image: ${{ params.image }}
-      network: none
       command: [grep, -c, "7", numbers.txt]
+      network: none
+    capture: stdout
+    limits: {memory: 64Mi}
 
 outputs:
   with_seven: ${{ tasks.count.outputs.stdout }}

@@ -15,17 +15,16 @@
 #
 # The scripts in crates/ are shipped to the workers. Tasks pass tables as artifacts and single
 # numbers as outputs.
-edition: 2
+edition: 3
 name: crates
 description: Reports on the packages and the dependency graph of a Cargo.lock.
 labels: {example: crates}
-files: [crates/]
 
 params:
   lockfile:
     type: string
-    required: true
     description: absolute path of the lockfile, such as -p lockfile="$PWD/Cargo.lock"
+    required: true
   ledger:
     type: string
     default: ""
@@ -34,14 +33,15 @@ params:
     type: float
     default: 0
     description: seconds that every attempt sleeps first, so that you can watch the run
-
-timeout: 10m
+files: [crates/]
 
 env:
   LOCKFILE: ${{ params.lockfile }}
   LEDGER: ${{ params.ledger }}
   PACE: ${{ params.pace }}
   LC_ALL: C # the same collation for sort, join and comm
+
+timeout: 10m
 
 defaults:
   timeout: 1m
@@ -79,11 +79,11 @@ tasks:
   - id: unchanged
     name: Check that the lockfile is unchanged
     needs: lockfile
-    env: {SHA256: "${{ tasks.lockfile.outputs.sha256 }}"}
-    retry: {limit: 1, delay: 1s}
     run: |
       echo "$SHA256  $LOCKFILE" | sha256sum --check
       [ "$QUORATE_ATTEMPT" -gt 1 ] || { echo "unchanged so far; retrying to check again" >&2; exit 75; }
+    env: {SHA256: "${{ tasks.lockfile.outputs.sha256 }}"}
+    retry: {limit: 1, delay: 1s}
 
   - id: packages
     name: Number the packages
@@ -144,6 +144,7 @@ tasks:
     name: Write the Markdown report
     needs: [packages, sources, duplicates, edges, depth, direct, ends, transitive]
     inputs: [packages, sources, duplicates, depth, direct, transitive]
+    run: crates/report.sh
     env:
       PACKAGE_COUNT: ${{ tasks.packages.outputs.count }}
       EDGE_COUNT: ${{ tasks.edges.outputs.count }}
@@ -151,7 +152,6 @@ tasks:
       DEPTH: ${{ tasks.depth.outputs.depth }}
       ROOTS: ${{ tasks.ends.outputs.roots }}
       LEAVES: ${{ tasks.ends.outputs.leaves }}
-    run: crates/report.sh
     artifacts: [report.md]
 
   # The remaining tasks compute the same numbers by other methods to verify the report.
@@ -171,14 +171,15 @@ tasks:
     name: Find the dependants of the first crate again
     needs: [edges, transitive]
     inputs: [edges]
+    run: crates/reach.sh
     env:
       FIRST: ${{ tasks.transitive.outputs.first }}
-    run: crates/reach.sh
 
   - id: verify
     name: Verify the report
     needs: [report, recount, layers, reach, unchanged]
     inputs: [report]
+    run: crates/verify.sh
     env:
       PACKAGES: ${{ tasks.recount.outputs.packages }}
       EDGES: ${{ tasks.recount.outputs.edges }}
@@ -186,7 +187,6 @@ tasks:
       CRATES_IO: ${{ tasks.recount.outputs.crates_io }}
       DEPTH: ${{ tasks.layers.outputs.depth }}
       REACH: ${{ tasks.reach.outputs.all }}
-    run: crates/verify.sh
 
   - id: publish
     name: Publish the verified report

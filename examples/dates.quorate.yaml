@@ -3,35 +3,35 @@
 #     quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us
 #
 # Shows typed parameters, computed defaults, a workflow time zone and shell quoting.
-edition: 2
+edition: 3
 name: dates
 description: Computes the day, week and month partitions of a date.
-timezone: Europe/Paris
 
 params:
   day:
     type: date
     default: ${{ run.logical_time | date }}
-    min: 2020-01-01
     description: The day to load.
+    min: 2020-01-01
   month: ${{ params.day | date("yyyyMM") }}
   region: {type: enum, enum: [eu, us], default: eu}
   title: {type: string, max_length: 40, default: Bob's report}
+timezone: Europe/Paris
 
 tasks:
   - id: partitions
-    env:
-      DAY: ${{ params.day | date("%Y/%m/%d") }}
-      BEFORE: ${{ params.day | add_days(-1) }}
-      WEEK: ${{ params.day | first_day_of_week }} to ${{ params.day | last_day_of_week }}
-      MONTH_END: ${{ params.day | last_day_of_month }}
-      LAST_YEAR: ${{ params.day | add_years(-1) }}
     run: |
       echo "day=$DAY" >> "$QUORATE_OUTPUT"
       echo "before=$BEFORE" >> "$QUORATE_OUTPUT"
       echo "week=$WEEK" >> "$QUORATE_OUTPUT"
       echo "month_end=$MONTH_END" >> "$QUORATE_OUTPUT"
       echo "last_year=$LAST_YEAR" >> "$QUORATE_OUTPUT"
+    env:
+      DAY: ${{ params.day | date("%Y/%m/%d") }}
+      BEFORE: ${{ params.day | add_days(-1) }}
+      WEEK: ${{ params.day | first_day_of_week }} to ${{ params.day | last_day_of_week }}
+      MONTH_END: ${{ params.day | last_day_of_month }}
+      LAST_YEAR: ${{ params.day | add_years(-1) }}
 
   - id: report
     needs: partitions

@@ -2,7 +2,7 @@
 #
 #     quorate server --dev --label disk=ssd
 #     quorate submit examples/disk.quorate.yaml --wait
-edition: 2
+edition: 3
 name: disk
 description: Frees disk space when usage is high.
 
@@ -15,14 +15,14 @@ defaults:
 
 tasks:
   - id: look
-    capture: json
     run: |
       df -P /tmp | awk 'NR == 2 { printf "{\"used\": %d}\n", $5 }'
+    capture: json
   - id: clean
     needs: look
     when: tasks.look.outputs.used >= params.percent
-    delay: 100ms # lets other processes close their files
-    env: {FOLDER: "${{ params.folder }}"}
     run: |
       mkdir -p "$FOLDER"
       find "$FOLDER" -type f -mtime +7 -print -delete
+    env: {FOLDER: "${{ params.folder }}"}
+    delay: 100ms # lets other processes close their files

@@ -3,7 +3,7 @@
 #     quorate run examples/etl.quorate.yaml -p minimum=20
 #
 # Shows parameters, environment variables, outputs passed between tasks, retries and an artifact.
-edition: 2
+edition: 3
 name: etl
 description: Revenue by country, from a day of orders.
 labels: {team: sales}
@@ -50,9 +50,6 @@ tasks:
 
   - id: transform
     needs: orders
-    env: # pass data in the environment, not in the script, to prevent injection
-      ORDERS: ${{ tasks.orders.outputs.csv }}
-      MINIMUM: ${{ params.minimum }}
     run: |
       echo "$ORDERS" | awk -F, -v minimum="$MINIMUM" '
         $3 >= minimum { orders[$2]++; revenue[$2] += $3 }
@@ -60,14 +57,13 @@ tasks:
       ' | sort > revenue
       cat revenue
       { echo "revenue<<END"; cat revenue; echo END; } >> "$QUORATE_OUTPUT"
+    env: # pass data in the environment, not in the script, to prevent injection
+      ORDERS: ${{ tasks.orders.outputs.csv }}
+      MINIMUM: ${{ params.minimum }}
 
   - id: check
     name: Check that the totals match
     needs: [orders, transform]
-    env:
-      ORDERS: ${{ tasks.orders.outputs.csv }}
-      REVENUE: ${{ tasks.transform.outputs.revenue }}
-      MINIMUM: ${{ params.minimum }}
     run: |
       total() { awk '{ sum += $3 } END { printf "%.2f", sum }'; }
       wanted=$(echo "$ORDERS" | tr , ' ' | awk -v minimum="$MINIMUM" '$3 >= minimum' | total)
@@ -75,19 +71,23 @@ tasks:
       echo "orders: $wanted, by country: $found"
       [ "$wanted" = "$found" ]
       echo "total=$found" >> "$QUORATE_OUTPUT"
+    env:
+      ORDERS: ${{ tasks.orders.outputs.csv }}
+      REVENUE: ${{ tasks.transform.outputs.revenue }}
+      MINIMUM: ${{ params.minimum }}
 
   - id: load
     needs: [transform, countries, check]
-    env:
-      REVENUE: ${{ tasks.transform.outputs.revenue }}
-      COUNTRIES: ${{ tasks.countries.outputs.names }}
-    artifacts: [revenue.csv]
     run: |
       {
         echo "day,country,orders,revenue"
         join <(echo "$COUNTRIES") <(echo "$REVENUE") |
           awk -v OFS=, -v day="$DAY" '{ gsub("_", " ", $2); print day, $2, $3, $4 }'
       } | tee revenue.csv
+    env:
+      REVENUE: ${{ tasks.transform.outputs.revenue }}
+      COUNTRIES: ${{ tasks.countries.outputs.names }}
+    artifacts: [revenue.csv]
 
 outputs:
   total: ${{ tasks.check.outputs.total }}

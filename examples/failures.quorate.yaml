@@ -1,13 +1,13 @@
 # A handled failure does not fail the run. A switch checks the state of `fetch` and uses the mirror
 # if it failed. A failure of `ping` is ignored. `old_way` is disabled and counts as succeeded.
-edition: 2
+edition: 3
 name: failures
 params:
   exit_code: {type: int, default: 7}
 tasks:
   - id: ping
-    continue_on_failure: true
     run: exit 1
+    continue_on_failure: true
   - id: fetch
     needs: ping
     run: exit "$EXIT_CODE"

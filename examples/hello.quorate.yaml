@@ -1,3 +1,3 @@
 # quorate run examples/hello.quorate.yaml
-edition: 2
+edition: 3
 run: echo "Hello from run $QUORATE_RUN_ID"

@@ -1,14 +1,10 @@
 # Hooks run when a run starts, when it fails, and at its end whatever the result. A failed hook is
 # reported but does not change the run's result. A hook can also run a sub-workflow: `failure:
 # {workflow: notify-team}`.
-edition: 2
+edition: 3
 name: hooks
 params:
   exit_code: {type: int, default: 0}
-tasks:
-  - id: work
-    run: exit "$EXIT_CODE"
-    env: {EXIT_CODE: "${{ params.exit_code }}"}
 hooks:
   start:
     run: echo "begun"
@@ -18,3 +14,7 @@ hooks:
   finally:
     run: echo "cleaned up after a run that has $STATE"
     env: {STATE: "${{ run.state }}"}
+tasks:
+  - id: work
+    run: exit "$EXIT_CODE"
+    env: {EXIT_CODE: "${{ params.exit_code }}"}

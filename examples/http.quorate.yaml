@@ -1,7 +1,7 @@
 # Fetches exchange rates from an HTTP service, then has the service build a report from them.
 #
 #   quorate submit examples/http.quorate.yaml --param service=https://rates.example.com --wait
-edition: 2
+edition: 3
 name: rates
 description: Fetches one day's exchange rates and requests a report.
 
@@ -27,8 +27,8 @@ tasks:
 
   - id: check
     needs: rates
-    env: {EUR: "${{ tasks.rates.outputs.eur }}"}
     run: echo "one dollar is $EUR euros"
+    env: {EUR: "${{ tasks.rates.outputs.eur }}"}
 
   # An asynchronous job. Its URL is known in advance, so if the worker is lost, the next attempt
   # finds the running job and waits for it.
@@ -43,8 +43,8 @@ tasks:
         every: 100ms
         done: response.json.state == "done"
         failed: response.json.state == "failed"
-    timeout: 10m
     outputs: {pages: "${{ response.json.pages }}"}
+    timeout: 10m
 
 outputs:
   eur: "${{ tasks.rates.outputs.eur }}"

@@ -2,7 +2,7 @@
 # The worker needs credentials for a cluster; see docs/tasks/kubernetes.md.
 #
 #   quorate submit examples/kubernetes.quorate.yaml --wait
-edition: 2
+edition: 3
 name: kubernetes
 description: Counts rows in one pod and reports the result in another.
 
@@ -18,9 +18,9 @@ tasks:
       memory: 64Mi
     env:
       ROWS: ${{ params.rows }}
+    retry: 2
     # Without a timeout, a pod that cannot start waits until the run is cancelled.
     timeout: 10m
-    retry: 2
 
   - id: report
     needs: count

@@ -4,7 +4,7 @@
 #     quorate logs @last 'report[1]'
 #
 # The outputs of the items are collected in a list.
-edition: 2
+edition: 3
 name: map
 description: A report for each region that has orders.
 
@@ -16,17 +16,17 @@ tasks:
 
   - id: report
     needs: find
+    run: |
+      echo "report on $REGION"
+      echo "rows=$(( (NUMBER + 1) * 10 ))" >> "$QUORATE_OUTPUT"
     for_each: {items: "${{ tasks.find.outputs.regions }}", as: region, max_parallel: 2}
     env:
       REGION: ${{ region }}
       NUMBER: ${{ index }}
     retry: 2 # each item is retried separately
-    run: |
-      echo "report on $REGION"
-      echo "rows=$(( (NUMBER + 1) * 10 ))" >> "$QUORATE_OUTPUT"
 
   - id: total
     needs: report
+    run: echo "$ROWS = $(( ROWS )) rows"
     env:
       ROWS: ${{ tasks.report.outputs | map(attribute="rows") | join(" + ") }}
-    run: echo "$ROWS = $(( ROWS )) rows"

@@ -2,7 +2,7 @@
 # wait for the other mirrors.
 #
 #     quorate run examples/mirrors.quorate.yaml
-edition: 2
+edition: 3
 name: mirrors
 description: Fetches a file from the first mirror that has it.
 
@@ -20,13 +20,13 @@ tasks:
   - id: use
     needs: [far, archive]
     trigger_rule: one_success
+    run: echo "took it from $FROM"
     env:
       FROM: ${{ tasks.far.outputs.from | default(tasks.archive.outputs.from) }}
-    run: echo "took it from $FROM"
 
   - id: report
     needs: [near, far, archive]
     trigger_rule: all_done
-    env: {NEAR: "${{ tasks.near.state }}", FAR: "${{ tasks.far.state }}"}
     run: |
       echo "near has $NEAR, far has $FAR"
+    env: {NEAR: "${{ tasks.near.state }}", FAR: "${{ tasks.far.state }}"}

@@ -3,7 +3,7 @@
 #     for day in 2026-11-21 2026-11-22; do
 #       quorate submit examples/partitions.quorate.yaml --logical-time $day -p lake=/srv/lake
 #     done
-edition: 2
+edition: 3
 name: partitions
 description: Loads one day's partition into a data lake.
 
@@ -25,9 +25,9 @@ tasks:
 
   - id: catalog
     needs: load
-    env: {LAKE: "${{ params.lake }}"}
     run: |
       cd "$LAKE"
       echo "days=$(ls -d day=* | wc -l)" >> "$QUORATE_OUTPUT"
+    env: {LAKE: "${{ params.lake }}"}
 
 outputs: {days: "${{ tasks.catalog.outputs.days }}"}

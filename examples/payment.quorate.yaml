@@ -3,7 +3,7 @@
 #
 #     quorate submit examples/payment.quorate.yaml --wait
 #     quorate decide RUN pay succeeded
-edition: 2
+edition: 3
 name: payment
 description: Pays an invoice, at most once.
 
@@ -13,19 +13,19 @@ params:
 
 tasks:
   - id: check
-    env: {AMOUNT: "${{ params.amount }}"}
     run: echo "$AMOUNT euros are available"
+    env: {AMOUNT: "${{ params.amount }}"}
 
   - id: pay
     needs: check
-    on_lost: hold
-    env: {INVOICE: "${{ params.invoice }}", AMOUNT: "${{ params.amount }}"}
     run: |
       # If the bank receives the same idempotency key again, it returns its earlier response.
       echo "POST /payments, Idempotency-Key: $QUORATE_IDEMPOTENCY_KEY, $INVOICE: $AMOUNT"
       echo "receipt=R-$QUORATE_FENCING_TOKEN" >> "$QUORATE_OUTPUT"
+    env: {INVOICE: "${{ params.invoice }}", AMOUNT: "${{ params.amount }}"}
+    on_lost: hold
 
   - id: book
     needs: pay
-    env: {RECEIPT: "${{ tasks.pay.outputs.receipt }}"}
     run: echo "booked $RECEIPT"
+    env: {RECEIPT: "${{ tasks.pay.outputs.receipt }}"}

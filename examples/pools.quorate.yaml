@@ -3,7 +3,7 @@
 #
 # `total` has the highest priority, so it gets the first free slot. `quorate pool get reports` shows
 # which tasks hold slots, and `quorate ls tasks @last` shows what the others wait for.
-edition: 2
+edition: 3
 name: pools
 defaults: {pool: reports}
 tasks:
@@ -12,10 +12,10 @@ tasks:
   - id: orders
     run: sleep 0.3; echo "orders are counted"
   - id: total
-    priority: 10
     run: sleep 0.3; echo "the total is known"
+    priority: 10
   - id: archive
+    run: echo "archived"
+    resources: {cpu: 500m, memory: 64Mi}
     pool: {name: reports, slots: 2}    # takes all slots, so it runs alone
     priority: -10
-    resources: {cpu: 500m, memory: 64Mi}
-    run: echo "archived"

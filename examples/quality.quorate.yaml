@@ -2,7 +2,7 @@
 # published.
 #
 #     quorate run examples/quality.quorate.yaml -p bad_max=0
-edition: 2
+edition: 3
 name: quality
 description: Validates a day of orders before publishing it.
 
@@ -11,7 +11,6 @@ params:
 
 tasks:
   - id: check
-    artifacts: [rejected.csv]
     run: |
       # In practice, the rows come from a file or a database.
       printf '%s\n' 1001,fr,19.90 1002,,5.00 1003,fr,-1 1004,us,64.50 1005,de,33.10 > orders.csv
@@ -22,6 +21,7 @@ tasks:
         echo "bad=$(wc -l < rejected.csv)"
         echo "rows<<END"; cat good.csv; echo END
       } >> "$QUORATE_OUTPUT"
+    artifacts: [rejected.csv]
 
   - id: gate
     needs: check
@@ -31,13 +31,13 @@ tasks:
       - else: quarantine
 
   - id: publish
-    env: {ROWS: "${{ tasks.check.outputs.rows }}"}
     run: echo "$ROWS" | awk -F, '{ sum += $3 } END { printf "published %d rows, %.2f in all\n", NR, sum }'
+    env: {ROWS: "${{ tasks.check.outputs.rows }}"}
 
   - id: quarantine
-    env: {BAD: "${{ tasks.check.outputs.bad }}"}
     run: |
       echo "$BAD rows are wrong: see rejected.csv"
       exit 1
+    env: {BAD: "${{ tasks.check.outputs.bad }}"}
 
 outputs: {good: "${{ tasks.check.outputs.good }}", bad: "${{ tasks.check.outputs.bad }}"}

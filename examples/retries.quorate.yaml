@@ -2,7 +2,7 @@
 # failures fail the task immediately.
 #
 #     quorate run examples/retries.quorate.yaml -p fails=2
-edition: 2
+edition: 3
 name: retries
 description: Fetches from an unreliable source.
 
@@ -12,15 +12,15 @@ params:
 
 tasks:
   - id: fetch
-    env: {FAILS: "${{ params.fails }}", CODE: "${{ params.code }}"}
-    # Exit code 75 (EX_TEMPFAIL) means a temporary failure. Delays: 50 ms, 100 ms, 200 ms ...
-    retry: {limit: 4, delay: 50ms, backoff: 2, max_delay: 1s, jitter: 0.2, on: [exit:75, timeout]}
-    timeout: 10s
     run: |
       if [ "$QUORATE_ATTEMPT" -le "$FAILS" ]; then
         echo "the source is down, attempt $QUORATE_ATTEMPT"
         exit "$CODE"
       fi
       echo "attempts=$QUORATE_ATTEMPT" >> "$QUORATE_OUTPUT"
+    env: {FAILS: "${{ params.fails }}", CODE: "${{ params.code }}"}
+    # Exit code 75 (EX_TEMPFAIL) means a temporary failure. Delays: 50 ms, 100 ms, 200 ms ...
+    retry: {limit: 4, delay: 50ms, backoff: 2, max_delay: 1s, jitter: 0.2, on: [exit:75, timeout]}
+    timeout: 10s
 
 outputs: {attempts: "${{ tasks.fetch.outputs.attempts }}"}

@@ -1,7 +1,6 @@
-edition: 2
+edition: 3
 name: daily-sales
 description: Sums the previous day every night, and the previous week on Mondays.
-timezone: Europe/Paris
 schedule:
   - cron: 30 2 * * *
     jitter: 2m
@@ -12,6 +11,7 @@ catchup: {mode: last, window: 2d}
 params:
   days: 1
   until: {type: date, default: "${{ run.logical_time | date }}"}
+timezone: Europe/Paris
 tasks:
   - id: sum
     run: echo "total=$(seq "$DAYS" | wc -l) days to $UNTIL" >> "$QUORATE_OUTPUT"

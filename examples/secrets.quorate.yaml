@@ -6,22 +6,22 @@
 #
 #   quorate secret set API_TOKEN
 #   quorate submit examples/secrets.quorate.yaml --wait
-edition: 2
+edition: 3
 name: secrets
 description: Signs a message with a secret token.
 
 tasks:
   - id: sign
-    secrets: [API_TOKEN]                  # sets an environment variable of the same name
     run: |
       echo "signing with $API_TOKEN"
       signature=$(printf '%s' "hello $API_TOKEN" | sha256sum | cut -c 1-16)
       echo "signature=$signature" >> "$QUORATE_OUTPUT"
+    secrets: [API_TOKEN]                  # sets an environment variable of the same name
 
   - id: send
     needs: sign                           # this task does not receive the secret
-    env: {SIGNATURE: "${{ tasks.sign.outputs.signature }}"}
     run: echo "hello, signed $SIGNATURE${API_TOKEN-}"
+    env: {SIGNATURE: "${{ tasks.sign.outputs.signature }}"}
 
 outputs:
   signature: ${{ tasks.sign.outputs.signature }}

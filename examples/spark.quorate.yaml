@@ -4,14 +4,13 @@
 #   quorate submit examples/spark.quorate.yaml -p master=yarn
 #
 # On YARN, add `deploy_mode: cluster` to let the job outlive its worker. See docs/tasks/spark.md.
-edition: 2
-files: spark/primes.py
+edition: 3
 params:
   master: local[2]
   limit: 1000
+files: spark/primes.py
 tasks:
   - id: count
-    timeout: 10m
     spark:
       application: spark/primes.py
       args: ["${{ params.limit }}"]
@@ -19,9 +18,10 @@ tasks:
       conf:
         spark.app.name: primes
         spark.ui.enabled: false
+    timeout: 10m
   - id: report
     needs: count
+    run: echo "$PRIMES primes below $LIMIT"
     env:
       PRIMES: ${{ tasks.count.outputs.primes }}
       LIMIT: ${{ params.limit }}
-    run: echo "$PRIMES primes below $LIMIT"

@@ -3,7 +3,7 @@
 #   quorate run examples/ssh.quorate.yaml -p host=db1.example.com
 #
 # To use a key from a secret instead of ~/.ssh, see docs/tasks/ssh.md.
-edition: 2
+edition: 3
 name: ssh
 description: Reports the free space of a directory on another machine.
 
@@ -13,13 +13,13 @@ params:
 
 tasks:
   - id: measure
-    env: {DIRECTORY: "${{ params.directory }}"}
-    timeout: 5m
     ssh:
       host: ${{ params.host }}
       run: |
         echo "measuring $DIRECTORY on $(uname -n)"
         echo "free_kib=$(df -Pk "$DIRECTORY" | awk 'NR == 2 { print $4 }')" >> "$QUORATE_OUTPUT"
+    env: {DIRECTORY: "${{ params.directory }}"}
+    timeout: 5m
 
 outputs:
   free_kib: ${{ tasks.measure.outputs.free_kib }}

@@ -2,10 +2,15 @@
 # the cause.
 #
 #     quorate run examples/stop.quorate.yaml
-edition: 2
+edition: 3
 name: stop
 description: Trains two models and stops if either fails.
 on_failure: stop
+
+hooks:
+  failure:
+    run: echo "the small one ended with $CODE"
+    env: {CODE: "${{ tasks.small.exit_code }}"}
 
 tasks:
   - id: features
@@ -19,8 +24,3 @@ tasks:
   - id: compare
     needs: [small, large]
     run: echo "which is better?"
-
-hooks:
-  failure:
-    env: {CODE: "${{ tasks.small.exit_code }}"}
-    run: echo "the small one ended with $CODE"

@@ -2,22 +2,22 @@
 # run times out after one minute and is reported as late after 30 seconds.
 #
 #     quorate run examples/timeouts.quorate.yaml
-edition: 2
+edition: 3
 name: timeouts
 description: Falls back to cached data if the query is too slow.
-timeout: 1m
-deadline: 30s
 
 params:
   seconds: {type: float, default: 20, description: How long the query takes.}
+timeout: 1m
+deadline: 30s
 
 tasks:
   - id: fresh
-    timeout: 300ms
+    run: sleep "$SECONDS_NEEDED"; echo "fresh figures"
+    env: {SECONDS_NEEDED: "${{ params.seconds }}"}
     retry: {limit: 1, delay: 50ms, on: timeout}
     continue_on_failure: true
-    env: {SECONDS_NEEDED: "${{ params.seconds }}"}
-    run: sleep "$SECONDS_NEEDED"; echo "fresh figures"
+    timeout: 300ms
 
   - id: cached
     needs: fresh
@@ -27,6 +27,6 @@ tasks:
   - id: report
     needs: [fresh, cached]
     trigger_rule: none_failed
-    env: {FRESH: "${{ tasks.fresh.state }}"}
     run: |
       echo "fresh: $FRESH"
+    env: {FRESH: "${{ tasks.fresh.state }}"}

@@ -3,7 +3,7 @@
 #     psql -f examples/postgres/fence.sql
 #     quorate run examples/postgres/revenue.quorate.yaml -p host=/var/run/postgresql
 #
-edition: 2
+edition: 3
 name: revenue
 description: Loads revenue by country into a fenced table.
 
@@ -29,12 +29,6 @@ tasks:
 
   - id: load
     needs: count
-    retry: 2
-    env:
-      ROWS: ${{ tasks.count.outputs.rows }}
-      PGHOST: ${{ params.host }}
-      PGUSER: ${{ params.user }}
-      PGDATABASE: ${{ params.database }}
     run: |
       # Set the token on the session, so that the database sees it with every statement.
       export PGOPTIONS="-c quorate.fencing_token=$QUORATE_FENCING_TOKEN -c quorate.fencing_resource=revenue/$DAY"
@@ -47,3 +41,9 @@ tasks:
       \.
       INSERT INTO revenue SELECT :'day', country, amount FROM fresh;
       EOF
+    env:
+      ROWS: ${{ tasks.count.outputs.rows }}
+      PGHOST: ${{ params.host }}
+      PGUSER: ${{ params.user }}
+      PGDATABASE: ${{ params.database }}
+    retry: 2

@@ -1,7 +1,7 @@
 # Loads a day of orders into a database and queries the totals. See README.md.
 #
 #     quorate run examples/sql/shop.quorate.yaml -p shop=sqlite:/tmp/shop.db
-edition: 2
+edition: 3
 name: shop
 description: Loads orders into a database and queries the revenue.
 
@@ -45,13 +45,13 @@ tasks:
     needs: revenue
     sql:
       connection: SHOP
-      once: true
       query: insert into ledger values (:day, :total)
       params: {day: "${{ params.day }}", total: "${{ tasks.revenue.outputs.total }}"}
+      once: true
 
   - id: report
     needs: book
-    env: {TOTAL: "${{ tasks.revenue.outputs.total }}"}
     run: echo "$TOTAL euros"
+    env: {TOTAL: "${{ tasks.revenue.outputs.total }}"}
 
 outputs: {total: "${{ tasks.revenue.outputs.total }}"}

@@ -1,6 +1,6 @@
 # Shipped templates. The workers need the tools, and the cluster needs the secret SHOP_PASSWORD.
 # `quorate template NAME` shows the inputs of each.
-edition: 2
+edition: 3
 tasks:
   - id: import
     uses: sqoop
