@@ -34,6 +34,7 @@ pub mod keeper {
         TaskSettings, VERSION, decode, encode,
     };
     pub use quorate_worker::outbox::SavedResults;
+    pub use quorate_worker::outbox::journal::pending_attempts;
     pub use quorate_worker::sys::BootNs;
 }
 

@@ -1,10 +1,12 @@
 //! The simulated cluster: its hosts, and the operations that crash and restart them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use quorate::internal::keeper::pending_attempts;
 use quorate::internal::worker::{Profile, SeedServers, Worker, WorkerOptions};
+use quorate_model::Dispatch;
 use quorate_model::workflow::Resources;
 use quorate_raft::ClusterId;
 use turmoil::Sim;
@@ -224,8 +226,19 @@ impl Cluster {
         self.sim.crash(host);
         if power {
             self.keepers.kill(host, &[false, true]);
+            let before = self.pending_reports(host);
             self.machines.cut_power(host);
+            // A report is fsynced only once it has waited for the cluster.
+            for lost in before.difference(&self.pending_reports(host)) {
+                tracing::info!(host, %lost, "a power cut destroys a report");
+                self.keepers.successes().excuse(lost);
+            }
         }
+    }
+
+    /// Returns the attempts whose reports are in the journal of a worker.
+    fn pending_reports(&self, host: &str) -> BTreeSet<Dispatch> {
+        self.machines.disks(host).iter().flat_map(|disk| pending_attempts(disk)).collect()
     }
 
     /// Kills the selected keepers of a worker, along with their tasks.

@@ -291,8 +291,11 @@ impl Machine for Machines {
 
     fn disk(&self, dir: &Path) -> io::Result<Arc<dyn Disk>> {
         let seed = self.random();
+        let dir = dir.strip_prefix(std::env::current_dir()?).unwrap_or(dir);
         let name = dir.to_string_lossy().into_owned();
-        let disk = self.on_this(|hardware| {
+        // A keeper runs outside its host, in the folder of that name.
+        let host = if Handle::try_current().is_ok() { self.here() } else { name.clone() };
+        let disk = self.with(&host, |hardware| {
             let new = || SimDisk::new(seed).with_sync_time(hardware.sync_time);
             hardware.disks.entry(name).or_insert_with(new).clone()
         });

@@ -1,7 +1,8 @@
 //! Checks that finished work is repeated only when that cannot be avoided.
 //!
-//! A repeat is unavoidable if the keeper died with the only record of the success, or if the next
-//! attempt was assigned before the worker returned. In the second case the repeat must be recorded.
+//! A repeat is unavoidable if a dying keeper or a power cut took the only record of the success, or
+//! if the next attempt was assigned before the worker returned. In the second case the repeat must be
+//! recorded.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -16,7 +16,7 @@ use crate::machines::Machines;
 const SHOW: &str = "QUORATE_SIMULATION_SHOW";
 
 /// The events to count for coverage: a name, and a substring of the log line that reports it.
-const COUNTED: [(&str, &str); 39] = [
+const COUNTED: [(&str, &str); 40] = [
     ("leaders", "became leader"),
     ("expiries", "cause=Expired"),
     ("releases", "cause=Released"),
@@ -35,6 +35,7 @@ const COUNTED: [(&str, &str); 39] = [
     ("leases outlived", "goes on: the lease is over"),
     ("graces ended", "disconnect grace ended"),
     ("slow agents", "an agent thread is slow"),
+    ("reports destroyed", "a power cut destroys a report"),
     ("hand-overs", "leaving tasks to the next agent"),
     ("tasks disowned", "and is not here"),
     ("retries", "not the first attempt"),

@@ -191,7 +191,11 @@ async fn connect_to(address: &str) -> io::Result<Box<dyn Stream>> {
 }
 
 /// Opens the directory at `path`, creating it durably if needed.
-pub(crate) fn disk(path: &Path) -> io::Result<Arc<dyn Disk>> {
+///
+/// # Errors
+///
+/// Any I/O error.
+pub fn disk(path: &Path) -> io::Result<Arc<dyn Disk>> {
     match simulated() {
         Some(machine) => machine.disk(path),
         None => Ok(Arc::new(Directory::open(path)?)),

@@ -40,7 +40,7 @@ impl Agent {
         let Setup { outbox, journal, .. } = &mut self.setup;
         if let Some(file) = journal.take_unsynced(outbox) {
             let sync = platform::blocking(move || {
-                if let Err(error) = file.and_then(|file| file.sync_data()) {
+                if let Err(error) = file.sync() {
                     tracing::error!(%error, "cannot fsync pending reports to disk");
                 }
             });

@@ -5,14 +5,15 @@
 //! between two fsyncs can damage any unsynced record, and none was promised to be durable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::Dispatch;
 use quorate_model::command::ReportTask;
+use quorate_raft::platform;
+use quorate_raft::platform::disk::{Disk, DiskFile};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -20,7 +21,8 @@ use super::{Outbox, is_saved_first, reported_dispatch};
 use crate::disk_fault::is_of_disk;
 use crate::local_format;
 
-pub(super) const FILE: &str = "outbox";
+const FILE: &str = "outbox";
+const TEMPORARY: &str = "outbox.new";
 pub(super) const MAGIC: &[u8; 8] = b"QOUTBOX1";
 const HEAD_BYTES: usize = 8;
 
@@ -42,7 +44,7 @@ pub enum Record {
 /// The outbox file. Owned by the agent thread, which may block on the disk.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    file: File,
+    file: Arc<dyn DiskFile>,
     bytes: u64,
     /// Reports in the file that have no later `Recorded` entry.
     held: BTreeSet<u64>,
@@ -57,13 +59,13 @@ pub(crate) struct Journal {
 impl Journal {
     /// Opens the file in `dir` and returns its pending reports.
     pub(super) fn open(dir: &Path) -> io::Result<(Self, BTreeMap<u64, ReportTask>)> {
-        let path = dir.join(FILE);
-        let found = match fs::read(&path) {
+        let disk = platform::disk(dir)?;
+        let found = match contents(&*disk) {
             Ok(bytes) if is_newer(&bytes) => {
                 return Err(io::Error::other(format!(
                     "{} was written by a newer release and was not changed; start the worker \
                      with that release",
-                    path.display()
+                    disk.path(FILE).display()
                 )));
             }
             Ok(bytes) => bytes,
@@ -71,9 +73,9 @@ impl Journal {
             Err(error) => return Err(error),
         };
         let (pending, inherited) = (read(&found), attempts(&found));
-        let (file, bytes) = match rewrite(dir, &path, &pending) {
+        let (file, bytes) = match rewrite(&*disk, &pending) {
             // A worker must adopt its tasks on a full disk too.
-            Err(error) if is_of_disk(&error) && found.starts_with(MAGIC) => reuse(&path, &found)?,
+            Err(error) if is_of_disk(&error) && found.starts_with(MAGIC) => reuse(&*disk, &found)?,
             rewritten => rewritten?,
         };
         let held = pending.keys().copied().collect();
@@ -120,7 +122,7 @@ impl Journal {
             }
         }
         encode(&Record::Added { sequence, report: report.clone() }, &mut bytes)?;
-        self.file.write_all_at(&bytes, self.bytes)?;
+        self.file.write_at(self.bytes, &bytes)?;
         self.bytes += bytes.len() as u64;
         self.held.insert(sequence);
         self.sync_due.get_or_insert_with(|| Instant::now() + SYNC_AFTER);
@@ -156,10 +158,10 @@ impl Journal {
     }
 
     /// Returns a handle to the file if it still needs an fsync. Sync it on a thread that may block.
-    pub(crate) fn take_unsynced(&mut self, outbox: &Outbox) -> Option<io::Result<File>> {
+    pub(crate) fn take_unsynced(&mut self, outbox: &Outbox) -> Option<Arc<dyn DiskFile>> {
         self.sync_due = None;
         let waits = self.held.iter().any(|&held| outbox.is_pending(held));
-        waits.then(|| self.file.try_clone())
+        waits.then(|| Arc::clone(&self.file))
     }
 
     /// Closes the file on shutdown: truncates it if nothing is pending, and otherwise writes and
@@ -173,11 +175,11 @@ impl Journal {
             return self.clear();
         }
         self.catch_up(outbox)?;
-        self.file.sync_data()
+        self.file.sync()
     }
 
     fn clear(&mut self) -> io::Result<()> {
-        self.file.set_len(MAGIC.len() as u64)?;
+        self.file.truncate(MAGIC.len() as u64)?;
         self.bytes = MAGIC.len() as u64;
         self.held.clear();
         Ok(())
@@ -186,36 +188,38 @@ impl Journal {
 
 /// Replaces the file with one that contains only the pending reports.
 fn rewrite(
-    dir: &Path,
-    path: &PathBuf,
+    disk: &dyn Disk,
     pending: &BTreeMap<u64, ReportTask>,
-) -> io::Result<(File, u64)> {
+) -> io::Result<(Arc<dyn DiskFile>, u64)> {
     let mut bytes = MAGIC.to_vec();
     for (&sequence, report) in pending {
         encode(&Record::Added { sequence, report: report.clone() }, &mut bytes)?;
     }
-    let temporary = dir.join("outbox.new");
-    let file = File::create(&temporary)?;
-    file.write_all_at(&bytes, 0)?;
+    let file = match disk.create(TEMPORARY) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(TEMPORARY)?,
+        created => created?,
+    };
+    file.write_at(0, &bytes)?;
+    file.truncate(bytes.len() as u64)?;
     if !pending.is_empty() {
-        file.sync_data()?;
+        file.sync()?;
     }
-    fs::rename(&temporary, path)?;
+    disk.rename(TEMPORARY, FILE)?;
     if !pending.is_empty() {
-        File::open(dir)?.sync_all()?;
+        disk.sync_directory()?;
     }
     Ok((file, bytes.len() as u64))
 }
 
 /// Continues the file, whose contents are `bytes`, after its last intact record.
-fn reuse(path: &Path, bytes: &[u8]) -> io::Result<(File, u64)> {
+fn reuse(disk: &dyn Disk, bytes: &[u8]) -> io::Result<(Arc<dyn DiskFile>, u64)> {
     let mut rest = &bytes[MAGIC.len()..];
     while let Some((_, after)) = decode(rest) {
         rest = after;
     }
-    let (file, intact) = (File::options().write(true).open(path)?, bytes.len() - rest.len());
-    file.set_len(intact as u64)?;
-    file.sync_data()?;
+    let (file, intact) = (disk.open(FILE)?, bytes.len() - rest.len());
+    file.truncate(intact as u64)?;
+    file.sync()?;
     Ok((file, intact as u64))
 }
 
@@ -262,13 +266,33 @@ fn attempts(bytes: &[u8]) -> Vec<Dispatch> {
 
 /// Returns whether an agent has reported the attempt, and if so makes that report durable.
 pub(crate) fn keep_if_reported(dir: &Path, dispatch: &Dispatch) -> io::Result<bool> {
-    let path = dir.join(FILE);
-    let is_reported = attempts(&fs::read(&path)?).contains(dispatch);
+    let is_reported = attempts(&contents(&*existing_disk(dir)?)?).contains(dispatch);
     if is_reported {
-        File::open(path)?.sync_data()?;
-        File::open(dir)?.sync_all()?;
+        sync(dir)?;
     }
     Ok(is_reported)
+}
+
+/// Makes the journal in `dir` durable.
+pub(super) fn sync(dir: &Path) -> io::Result<()> {
+    let disk = existing_disk(dir)?;
+    disk.open(FILE)?.sync()?;
+    disk.sync_directory()
+}
+
+/// A keeper can outlive its worker's folder, and must not create it again.
+fn existing_disk(dir: &Path) -> io::Result<Arc<dyn Disk>> {
+    dir.metadata()?;
+    platform::disk(dir)
+}
+
+fn contents(disk: &dyn Disk) -> io::Result<Vec<u8>> {
+    disk.open(FILE)?.read_all()
+}
+
+/// Returns the attempts whose reports the next agent would find on this disk.
+pub fn pending_attempts(disk: &dyn Disk) -> Vec<Dispatch> {
+    read(&contents(disk).unwrap_or_default()).values().map(reported_dispatch).collect()
 }
 
 /// Whether the magic has a later version digit. Rewriting such a file would lose its reports.
@@ -293,8 +317,10 @@ fn decode(bytes: &[u8]) -> Option<(Record, &[u8])> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{self, File};
+    use std::path::PathBuf;
     use std::pin::pin;
-    use std::sync::{Arc, OnceLock};
+    use std::sync::OnceLock;
     use std::task::{Context, Wake, Waker};
 
     use quorate_model::{Attempt, Epoch, FencingToken, TaskId, Usage, WorkerId};
@@ -397,8 +423,10 @@ mod tests {
         let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
         add(&outbox, &mut journal, 1);
         // A read-only handle makes writes fail, like a full disk.
-        let sound =
-            std::mem::replace(&mut journal.file, File::open(dir.path().join(FILE)).unwrap());
+        let sound = std::mem::replace(
+            &mut journal.file,
+            Arc::new(File::open(dir.path().join(FILE)).unwrap()),
+        );
         let sequence = outbox.add(report(2));
         assert!(journal.append(sequence, &report(2), &outbox).is_err());
         assert!(journal.catch_up(&outbox).is_err());
@@ -415,7 +443,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
         add(&outbox, &mut journal, 1);
-        journal.file.write_all_at(b"torn", journal.bytes).unwrap();
+        journal.file.write_at(journal.bytes, b"torn").unwrap();
         std::os::unix::fs::symlink("/dev/full", dir.path().join("outbox.new")).unwrap();
         let (outbox, mut journal) = Outbox::open(dir.path()).unwrap();
         add(&outbox, &mut journal, 2);
@@ -463,7 +491,7 @@ mod tests {
         outbox.recorded(first);
         assert!(journal.take_unsynced(&outbox).is_none());
         add(&outbox, &mut journal, 2);
-        journal.take_unsynced(&outbox).unwrap().unwrap().sync_data().unwrap();
+        journal.take_unsynced(&outbox).unwrap().sync().unwrap();
         assert!(journal.sync_due().is_none());
     }
 }

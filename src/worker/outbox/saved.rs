@@ -52,7 +52,7 @@ impl SavedResults {
     pub fn save(&self, report: ReportTask) -> io::Result<()> {
         // An agent may have reported the attempt and cleaned its workspace just before it died. Its
         // report is the right one, and must not be lost while this one survives.
-        File::open(self.dir.join(journal::FILE))?.sync_data()?;
+        journal::sync(&self.dir)?;
         let path = self.path(report.task, report.token);
         let (mut bytes, new) = (journal::MAGIC.to_vec(), path.with_extension("new"));
         journal::encode(&Record::Added { sequence: 0, report }, &mut bytes)?;
@@ -88,8 +88,7 @@ impl SavedResults {
         if !folder.exists() {
             return Ok(());
         }
-        File::open(self.dir.join(journal::FILE))?.sync_data()?;
-        File::open(&self.dir)?.sync_all()?;
+        journal::sync(&self.dir)?;
         fs::remove_dir_all(folder)
     }
 }
