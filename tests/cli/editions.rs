@@ -97,6 +97,36 @@ fn a_sequence_goes_on_after_a_fallback_but_not_after_a_notice() {
 }
 
 #[test]
+fn a_failure_ends_a_sequence_behind_a_cleanup_or_a_task_with_needs() {
+    let ledger = Ledger::new();
+    for (second, expected) in [
+        ("trigger_rule: all_done", "b"),
+        ("needs: a, trigger_rule: all_done", "b"),
+        ("needs: []", "b"),
+        ("needs: [], when: params.yes", "b"),
+        ("trigger_rule: all_done, handles_failure: true", "b c"),
+    ] {
+        let source = |first: &str| {
+            let tasks = format!("[{{id: a, {first}}}, {{id: b, {second}, MARK}}, {{id: c, MARK}}]");
+            format!("order: sequential\nparams: {{yes: true}}\ntasks: {tasks}")
+        };
+        let run = |first| {
+            let (ran, lines) =
+                ledger.run(&ledger.write("w.yaml", &format!("edition: 3\n{}", source(first))));
+            (ran.code, lines)
+        };
+        assert_eq!(run("MARK"), (0, "a b c".to_owned()), "{second}");
+        if expected == "b" {
+            ledger.compare(&source("run: exit 1"), (3, "b c"), (3, expected));
+        } else {
+            assert_eq!(run("run: exit 1"), (0, expected.to_owned()));
+        }
+    }
+    let backwards = "order: sequential\ntasks: [{id: a, needs: c, MARK}, {id: b, needs: [], MARK}, {id: c, MARK}]";
+    ledger.compare(backwards, (0, "a b c"), (0, "a b c"));
+}
+
+#[test]
 fn a_notice_keeps_the_failure_and_a_fallback_covers_a_timeout() {
     let ledger = Ledger::new();
     let notice = "tasks: [{id: a, run: exit 1}, {id: b, needs: a, trigger_rule: one_failed, MARK}]";
@@ -169,6 +199,36 @@ fn the_zone_reaches_scripts_and_the_workflows_that_a_run_starts() {
     ledger.user.run("quorate submit parent --logical-time 2026-12-05 --wait").exits(0);
     let lines = until("the follower runs", || Some(ledger.lines()).filter(|it| it.len() == 2));
     assert_eq!(lines, ["child 2026-12-05 Asia/Shanghai", "follower 2026-12-05 Asia/Shanghai"]);
+
+    // The date keeps its zone, also in a later version.
+    let listed = ledger.user.run("quorate ls runs --workflow follower -o 'template={{ id }}'");
+    let run = listed.exits(0).out.trim().to_owned();
+    ledger.user.run(&format!("quorate wait {run}")).exits(0);
+    let later = format!("edition: 3\ndescription: later\ntriggers: {{workflow: parent}}\n{show}");
+    ledger.user.run(&format!("quorate apply {}", ledger.write("follower.yaml", &later))).exits(0);
+    for (count, command) in [
+        (3, &*format!("retry {run} --all --version latest --wait")),
+        (4, "repair follower --from 2026-12-04 --to 2026-12-05 --task main --yes --wait"),
+    ] {
+        ledger.user.run(&format!("quorate {command}")).exits(0);
+        assert_eq!(ledger.lines()[count - 1..], [lines[1].clone()], "{command}");
+    }
+}
+
+#[test]
+fn an_older_file_gets_a_note_if_its_zone_would_reach_further() {
+    let ledger = Ledger::new();
+    for (source, notes) in [
+        ("schedule: {cron: 0 1 * * *, timezone: Asia/Tokyo}", 1),
+        ("timezone: Asia/Tokyo", 1),
+        ("timezone: Asia/Tokyo\nenv: {TZ: Asia/Tokyo}", 0),
+        ("timezone: Asia/Tokyo\nshare_timezone: false", 0),
+        ("timezone: UTC", 0),
+    ] {
+        let file = ledger.write("w.yaml", &format!("edition: 2\n{source}\nrun: date"));
+        let checked = ledger.user.run(&format!("quorate validate --strict {file}"));
+        assert_eq!(checked.exits(0).err.matches("[older-edition]").count(), notes, "{source}");
+    }
 }
 
 #[test]

@@ -69,6 +69,7 @@ Copy = TypedDict("Copy", {
     "params": Mapping[str, Any],
     "expect": str,
     "once": bool,
+    "verbatim": bool,
 }, total=False)
 
 CopySource = TypedDict("CopySource", {
@@ -119,6 +120,7 @@ Defaults = TypedDict("Defaults", {
     "depends_on_past": bool,
     "retry": int | Retry,
     "on_lost": Literal['retry', 'fail', 'hold'],
+    "preemptible": bool,
     "on_master_loss": Literal['stop', 'continue'],
     "disconnect_grace": Duration,
     "timeout": Duration,
@@ -171,6 +173,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
     "requires": Sequence[Prerequisite],
     "count_items": bool,
+    "handles_failure": bool,
     "teardown_of": object,
     "may_skip": object,
     "links": Sequence[Link],
@@ -179,6 +182,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "disabled": bool,
     "inputs": object,
     "shell": str | Sequence[str],
+    "typed_outputs": bool,
     "exit_codes": ExitCodes,
     "python": Python,
     "preload": str | Sequence[str],
@@ -195,6 +199,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "retry": int | Retry,
     "continue_on_failure": bool,
     "on_lost": Literal['retry', 'fail', 'hold'],
+    "preemptible": bool,
     "on_master_loss": Literal['stop', 'continue'],
     "disconnect_grace": Duration,
     "timeout": Duration,
@@ -237,6 +242,7 @@ Hook = TypedDict("Hook", {
     "env": Mapping[str, object],
     "retry": int | Retry,
     "on_lost": Literal['retry', 'fail', 'hold'],
+    "preemptible": bool,
     "on_master_loss": Literal['stop', 'continue'],
     "disconnect_grace": Duration,
     "timeout": Duration,
@@ -269,7 +275,9 @@ Http = TypedDict("Http", {
     "form": Mapping[str, str | float | bool | date | Path | Sequence[str | float | bool | date | Path]],
     "expect": Expect,
     "timeout": Duration,
+    "max_wait": Duration,
     "redirects": int,
+    "redirect_to_get": bool,
     "tls": Tls,
     "job": Job,
 }, total=False)
@@ -404,6 +412,7 @@ Sql = TypedDict("Sql", {
     "timezone": str,
     "result_from": int,
     "max_rows": int,
+    "verbatim": bool,
 }, total=False)
 
 Ssh = TypedDict("Ssh", {
@@ -425,6 +434,7 @@ StepKeys = TypedDict("StepKeys", {
     "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
     "requires": Sequence[Prerequisite],
     "count_items": bool,
+    "handles_failure": bool,
     "teardown_of": object,
     "may_skip": object,
     "links": Sequence[Link],
@@ -451,6 +461,7 @@ StepKeys = TypedDict("StepKeys", {
     "outputs": Mapping[str, str | float | bool | date | Path],
     "shell": str | Sequence[str],
     "capture": Literal['stdout', 'json'],
+    "typed_outputs": bool,
     "exit_codes": ExitCodes,
     "python": Python,
     "preload": str | Sequence[str],
@@ -467,6 +478,7 @@ StepKeys = TypedDict("StepKeys", {
     "retry": int | Retry,
     "continue_on_failure": bool,
     "on_lost": Literal['retry', 'fail', 'hold'],
+    "preemptible": bool,
     "on_master_loss": Literal['stop', 'continue'],
     "disconnect_grace": Duration,
     "timeout": Duration,
@@ -537,6 +549,7 @@ Wait = TypedDict("Wait", {
 }, total=False)
 
 WorkflowKeys = TypedDict("WorkflowKeys", {
+    "edition": int,
     "name": str,
     "description": str,
     "labels": Mapping[str, str | float | bool],
@@ -556,9 +569,11 @@ WorkflowKeys = TypedDict("WorkflowKeys", {
     "secrets": str | Sequence[str],
     "env": Mapping[str, object],
     "timezone": str,
+    "share_timezone": bool,
     "timeout": Duration,
     "deadline": Duration,
     "on_failure": Literal['continue', 'stop'],
+    "teardown_timeout": Duration,
     "result_from": str | Sequence[str],
     "decide_early": bool,
     "max_active_tasks": int,

@@ -115,18 +115,37 @@ pub(crate) fn resolve<'n>(
             reader.has_at(edition::OPT_IN_PREEMPTION, place_of(at));
         }
     }
-    let has_zone = definition.timezone.as_deref().is_some_and(|zone| zone != "UTC");
-    if has_zone
-        && !fields.has("share_timezone")
-        && let Some(at) = definition.tasks.iter().position(has_session_without_zone)
-    {
-        reader.has_at(edition::SHARED_ZONE, place_of(at));
+    if !fields.has("share_timezone") && !reader.is_in(&edition::SHARED_ZONE) {
+        note_zone(reader, fields, definition);
     }
 }
 
-fn has_session_without_zone(task: &TaskDefinition) -> bool {
+/// Notes a zone that would reach further in a newer edition.
+fn note_zone<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>, definition: &Definition) {
+    let (item, zone) = match fields.get("timezone") {
+        Some(item) => (Some(item), definition.timezone.as_deref()),
+        None => {
+            let item = fields.get("schedule");
+            (item, item.and_then(|item| zone_of_schedules(item.node)))
+        }
+    };
+    let is_read = || {
+        let lacks_zone = |task| lacks_zone(task, definition);
+        definition.timezone.is_none() || definition.tasks.iter().any(lacks_zone)
+    };
+    if let Some(item) = item.filter(|_| zone.is_some_and(|zone| zone != "UTC") && is_read()) {
+        reader.has_at(edition::SHARED_ZONE, item.node.place);
+    }
+}
+
+/// Whether a task has a script or a SQL session that names no zone.
+fn lacks_zone(task: &TaskDefinition, workflow: &Definition) -> bool {
     let Action::Work { kind, params } = &task.action else { return false };
-    let params = if WorkKind::Sql.is(kind.as_str()) { params.value() } else { return false };
+    if !WorkKind::Sql.is(kind.as_str()) {
+        let names_zone = task.env.contains_key("TZ") || workflow.env.contains_key("TZ");
+        return !names_zone && !WorkKind::Http.is(kind.as_str());
+    }
+    let params = params.value();
     let dialect = params["connection"].as_str().and_then(Dialect::of_url);
     params["timezone"].is_null() && dialect != Some(Dialect::Sqlite)
 }

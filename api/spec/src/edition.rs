@@ -83,6 +83,8 @@ differences! {
         => "a comparison with `failed` also holds for `timed_out`";
     SEQUENCE_SKIPS_ONE: 3, "in a sequence, a task that does not run also skips the tasks after it"
         => "a false `when` skips only its own task";
+    SEQUENCE_FOLLOWS_ALL: 3, "in a sequence, a task waits only for the task before it"
+        => "a task without `needs` waits for all tasks above it, and a failure there stops it";
     TEARDOWN_AFTER_STOP: 3, "a cancel, a timeout or `on_failure: stop` cancels the teardowns too"
         => "teardowns still run, for `teardown_timeout`";
     NOTICE_KEEPS_FAILURE: 3, "a `one_failed` or `all_failed` task lets the run succeed"

@@ -1,8 +1,9 @@
-//! Makes `order: sequential` pass over the tasks that may not run.
+//! Makes a task of `order: sequential` follow all tasks above it, whether or not they ran.
 //!
-//! [`needs::in_sequence`](crate::needs::in_sequence) chains each task to the one before it, so a skip
-//! spreads to the end. Here a task instead waits for the optional tasks before it with
-//! `none_failed`, and requires the success of the last task that is not optional.
+//! [`needs::in_sequence`](crate::needs::in_sequence) chains each task to the one before it. A skip
+//! then spreads to the end, while a cleanup or a task with its own `needs` hides a failure. Here a
+//! task instead waits for the optional tasks before it with `none_failed`, and requires the success
+//! of the last task that is not optional, and of those that other tasks have bypassed.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -31,6 +32,23 @@ struct Tail {
     target: Option<usize>,
 }
 
+impl Tail {
+    fn merge(&mut self, other: Self) {
+        self.must.extend(other.must);
+        self.may.extend(other.may);
+        self.gates.extend(other.gates);
+        self.gates.truncate(GATES_MAX);
+        self.target = self.target.or(other.target);
+    }
+
+    /// Accepts a skip where a success was required. A task with a fallback has its own gate.
+    fn allow_skips(&mut self) {
+        let mut all = std::mem::take(&mut self.must);
+        all.retain(|task| !self.gates.iter().any(|(tasks, _)| tasks.contains(task)));
+        self.gates.extend((!all.is_empty()).then_some((all, TriggerRule::NoneFailed)));
+    }
+}
+
 /// The dependencies that replace those of a task.
 struct Step {
     at: usize,
@@ -45,12 +63,16 @@ pub(crate) fn pass_over_optional(
     drafts: &mut [Draft<'_>],
     tasks: &mut [TaskDefinition],
 ) {
-    if !drafts.iter().zip(&*tasks).any(|(draft, task)| is_optional(draft, task)) {
+    let mut all = drafts.iter().zip(&*tasks);
+    if !all.any(|(it, task)| is_optional(it, task) || is_cleanup(task) || it.has_explicit_needs) {
         return;
     }
     let steps = Walk::new(drafts, tasks).steps();
     let Some(first) = steps.first().map(|step| step.at) else { return };
-    if reader.has_at(edition::SEQUENCE_SKIPS_ONE, drafts[first].place) {
+    let skips = drafts[..first].iter().zip(&*tasks).any(|(draft, task)| is_optional(draft, task));
+    let difference =
+        if skips { edition::SEQUENCE_SKIPS_ONE } else { edition::SEQUENCE_FOLLOWS_ALL };
+    if reader.has_at(difference, drafts[first].place) {
         return steps.into_iter().for_each(|step| apply(drafts, tasks, step));
     }
     let later = drafts.iter().zip(&*tasks).skip(first).filter(|(draft, _)| is_implicit(draft));
@@ -72,6 +94,12 @@ fn is_optional(draft: &Draft<'_>, task: &TaskDefinition) -> bool {
     task.when.is_some()
         || matches!(task.trigger_rule, TriggerRule::OneFailed | TriggerRule::AllFailed)
         || !draft.rules.teardown_of.is_empty()
+}
+
+/// Whether the task succeeds whatever became of those before it.
+fn is_cleanup(task: &TaskDefinition) -> bool {
+    use TriggerRule::{AllDone, AllDoneMinOneSuccess, Always, NoneSkipped, OneDone};
+    matches!(task.trigger_rule, AllDone | AllDoneMinOneSuccess | Always | NoneSkipped | OneDone)
 }
 
 fn apply(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition], Step { at, needs, tail }: Step) {
@@ -108,19 +136,25 @@ struct Walk<'d, 'n> {
     targets: BTreeSet<&'d str>,
     /// For each task so far, the tail after it if it is optional.
     passed_on: Vec<Option<Tail>>,
+    /// The tasks that a task with `needs` has bypassed, and that no task waits for yet.
+    loose: BTreeSet<usize>,
+    /// The tasks that wait for one further down. The sequence cannot wait for them.
+    deferred: BTreeSet<usize>,
 }
 
 impl<'d, 'n> Walk<'d, 'n> {
     fn new(drafts: &'d [Draft<'n>], tasks: &'d [TaskDefinition]) -> Self {
-        let places = drafts.iter().enumerate().map(|(at, draft)| (&*draft.id, at)).collect();
-        let targets = drafts.iter().flat_map(|draft| draft.targets.iter().flatten());
-        Self {
-            drafts,
-            tasks,
-            places,
-            targets: targets.map(|it| &*it.id).collect(),
-            passed_on: Vec::new(),
+        let places: HashMap<_, _> =
+            drafts.iter().enumerate().map(|(at, draft)| (&*draft.id, at)).collect();
+        let (mut targets, mut deferred) = (BTreeSet::new(), BTreeSet::new());
+        for (switch, draft) in drafts.iter().enumerate() {
+            for target in draft.targets.iter().flatten() {
+                targets.insert(&*target.id);
+                deferred.extend(places.get(&*target.id).filter(|&&at| at < switch));
+            }
         }
+        let (passed_on, loose) = Default::default();
+        Self { drafts, tasks, places, targets, passed_on, loose, deferred }
     }
 
     fn steps(mut self) -> Vec<Step> {
@@ -128,16 +162,32 @@ impl<'d, 'n> Walk<'d, 'n> {
         for (at, (draft, task)) in self.drafts.iter().zip(self.tasks).enumerate() {
             let named = draft.needs.iter().filter_map(|need| self.places.get(&*need.id).copied());
             let named: BTreeSet<usize> = named.collect();
-            let (mut tail, judged) = (self.before(at, &named), self.judged(at));
-            let step = is_implicit(draft).then(|| self.step(at, &named, &tail, &judged)).flatten();
-            let needs = step.as_ref().map_or(&named, |step| &step.needs);
             let required = draft.rules.requires.iter().flat_map(|it| &it.tasks);
-            let required = required.filter_map(|need| self.places.get(&*need.id));
-            let mut stated = required.chain(named.iter().filter(|_| draft.has_explicit_needs));
+            let required = required.filter_map(|need| self.places.get(&*need.id).copied());
+            let required: BTreeSet<usize> = required.collect();
+            let loose = self.take_loose(at, &named, &required);
+            let (mut tail, judged) = (self.before(at, &named), self.judged(at));
+            for &end in &loose {
+                let mut other = Tail { target: None, ..self.tail_after(end) };
+                // It may be in a branch that was not chosen.
+                if !self.targets.is_empty() {
+                    other.may.append(&mut other.must);
+                }
+                tail.merge(other);
+            }
+            let step = is_implicit(draft).then(|| self.step(at, (&named, &loose), &tail, &judged));
+            let step = step.flatten();
+            let needs = step.as_ref().map_or(&named, |step| &step.needs);
+            let mut stated =
+                required.iter().chain(named.iter().filter(|_| draft.has_explicit_needs));
             let follows_optional = task.trigger_rule == TriggerRule::AllSuccess
                 && stated.any(|&need| self.after(need).is_some());
-            let passed_on = (is_optional(draft, task) || follows_optional).then(|| {
+            let passes_on = is_optional(draft, task) || is_cleanup(task) || follows_optional;
+            let passed_on = passes_on.then(|| {
                 self.add_optional(at, &mut tail, needs, &judged);
+                if is_cleanup(task) && draft.has_explicit_needs {
+                    tail.allow_skips();
+                }
                 tail
             });
             self.passed_on.push(passed_on);
@@ -148,6 +198,28 @@ impl<'d, 'n> Walk<'d, 'n> {
 
     fn after(&self, task: usize) -> Option<&Tail> {
         self.passed_on.get(task)?.as_ref()
+    }
+
+    fn tail_after(&self, task: usize) -> Tail {
+        self.after(task).cloned().unwrap_or_else(|| Tail { must: [task].into(), ..Tail::default() })
+    }
+
+    /// Returns the bypassed tasks that this task must wait for, and notes the one that it bypasses.
+    fn take_loose(
+        &mut self,
+        at: usize,
+        named: &BTreeSet<usize>,
+        required: &BTreeSet<usize>,
+    ) -> BTreeSet<usize> {
+        let draft = &self.drafts[at];
+        if named.union(required).any(|need| *need > at || self.deferred.contains(need)) {
+            self.deferred.insert(at);
+        }
+        if draft.has_explicit_needs && !self.targets.contains(&*draft.id) {
+            self.loose.extend(at.checked_sub(1).filter(|last| !self.deferred.contains(last)));
+        }
+        named.iter().for_each(|need| _ = self.loose.remove(need));
+        if is_implicit(draft) { std::mem::take(&mut self.loose) } else { BTreeSet::new() }
     }
 
     /// Whether the task is the first after the branches of a switch, which is its first need.
@@ -170,16 +242,10 @@ impl<'d, 'n> Walk<'d, 'n> {
             tail.gates.push((named.clone(), rule));
         } else {
             for &need in named.iter().take(if is_join { 1 } else { named.len() }) {
-                let own = Tail { must: [need].into(), ..Tail::default() };
-                let other = self.after(need).unwrap_or(&own);
-                tail.must.extend(&other.must);
-                tail.may.extend(&other.may);
-                tail.gates.extend(other.gates.iter().cloned());
-                tail.target = tail.target.or(other.target);
+                tail.merge(self.tail_after(need));
             }
             tail.may.extend(named.iter().skip(1).filter(|_| is_join));
         }
-        tail.gates.truncate(GATES_MAX);
         Tail { target: self.targets.contains(&*draft.id).then_some(at).or(tail.target), ..tail }
     }
 
@@ -197,13 +263,17 @@ impl<'d, 'n> Walk<'d, 'n> {
     fn step(
         &self,
         at: usize,
-        named: &BTreeSet<usize>,
+        (named, loose): (&BTreeSet<usize>, &BTreeSet<usize>),
         tail: &Tail,
         judged: &BTreeSet<usize>,
     ) -> Option<Step> {
         use TriggerRule::{AllDone, AllSuccess, NoneFailed, NoneFailedMinOneSuccess, OneFailed};
         let (draft, task) = (&self.drafts[at], &self.tasks[at]);
-        self.after(*named.first()?)?;
+        let is_passed_on = self.after(*named.first()?).is_some();
+        let all = named | loose;
+        if !is_passed_on && (loose.is_empty() || tail.must == all && tail.may.is_empty()) {
+            return (all != *named).then_some(Step { at, needs: all, tail: None });
+        }
         let is_plain_join =
             task.trigger_rule == NoneFailedMinOneSuccess && !draft.has_explicit_rule;
         if task.trigger_rule == AllSuccess || is_plain_join {
@@ -215,7 +285,8 @@ impl<'d, 'n> Walk<'d, 'n> {
         let gated = tail.gates.iter().flat_map(|(tasks, _)| tasks.intersection(judged));
         let needs: BTreeSet<usize> =
             tail.must.iter().chain(&tail.may).chain(gated).copied().collect();
-        (looks_back && needs != *named).then_some(Step { at, needs, tail: None })
+        let needs = if looks_back { needs } else { all };
+        (needs != *named).then_some(Step { at, needs, tail: None })
     }
 
     /// Adds an optional task with these `needs` to the tail before it.

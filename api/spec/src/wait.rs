@@ -95,9 +95,8 @@ pub(crate) static TERM: Schema = Schema {
         "task" | "external_task_id": {
             "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9._ª-ￜ-]{0,127}$",
         },
-        /// Logical dates of the upstream runs, relative to this run's logical date. With
-        /// `edition: 2`, every scheduled time in the period is required. Otherwise one run for each
-        /// hour or day is.
+        /// Logical dates of the upstream runs, relative to this run's logical date. Every scheduled
+        /// time in the period is required. Edition 1 requires one run for each hour or day.
         "logical_time": {
             "type": "string",
             "pattern": "^(same|same_hour|last_hour|last_([1-9][0-9]?|1[0-5][0-9]|16[0-8])_hours|same_day|today|last_day|yesterday|last_([1-9]|[1-5][0-9]|6[0-2])_days|(this|last)_(week|month)|last_(mon|tues|wednes|thurs|fri|satur|sun)day|(this|last)_month_(begin|end))$",

@@ -164,7 +164,7 @@ pub(crate) static FILE: Schema = Schema {
             "examples": [[{"when": ["failure", "deadline"], "to": "ops"}]],
         },
         "defaults" | "default_args": {"$ref": "#/$defs/defaults"},
-        /// Implicit dependency of a task without `needs`: none (`dag`), or the previous task in the
+        /// Implicit dependency of a task without `needs`: none (`dag`), or the tasks above it in the
         /// file (`sequential`).
         "order": {"enum": ["dag", "sequential"], "default": "dag"},
         /// The tasks of the DAG.

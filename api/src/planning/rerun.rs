@@ -71,8 +71,7 @@ pub(crate) fn checked_rerun(
     warnings.extend(repeats.list(app, &start)?);
     warnings.extend(outdated.explain_kept(&start, &earlier.definition));
     if is_other {
-        let (name, version) = (earlier.run.workflow.clone(), earlier.run.version);
-        start.source = WorkflowSource::Stored { name, version };
+        start.source = source_of(app, earlier);
         warnings.extend(changed_tasks(earlier, &start)?);
         let resumed = start.head_start.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
         let changed =
@@ -142,12 +141,24 @@ fn on_latest(app: &AppState, original: &ArchivedRun) -> Result<ArchivedRun, ApiE
     }
     let found = app.with_state(|state| latest::find(state, &past.workflow));
     let (version, definition) = found.ok_or_else(|| no_such_workflow(&past.workflow))?;
+    let definition = definition.started_by(&original.definition).map_or(definition, Arc::new);
     let mut moved = plan::carry_over(original, &definition);
     let run = Arc::make_mut(&mut moved.run);
     run.version = version;
     run.labels =
         definition.labels.clone().into_iter().chain(latest::own_labels(original)).collect();
     Ok(moved)
+}
+
+/// Names the version of a moved run. A run that keeps a zone which it took needs its own definition.
+fn source_of(app: &AppState, ArchivedRun { run, definition, .. }: &ArchivedRun) -> WorkflowSource {
+    let (name, version) = (run.workflow.clone(), run.version);
+    let stored = app.with_state(|state| state.version_definition(&name, version));
+    if stored.is_some_and(|stored| stored.timezone != definition.timezone) {
+        WorkflowSource::Executed { name, version, definition: (**definition).clone() }
+    } else {
+        WorkflowSource::Stored { name, version }
+    }
 }
 
 /// Warns about the tasks that run because the latest version has no result for them. Fails if the

@@ -59,7 +59,7 @@ pub fn upgrade(
     let is_kept = compile(&upgraded).is_ok_and(|after| meaning(after) == meaning(before));
     if !is_kept || comments(&upgraded) != comments(text) {
         let message = format!("no keys give this file its meaning in edition {EDITION_LATEST}");
-        let help = "write out the values that YAML aliases share, or change `edition` by hand";
+        let help = "write out aliases, and `http` as a mapping; or change `edition` by hand";
         return Err(vec![Diagnostic::error(Code::Edition, message).with_help(help)]);
     }
     Ok(format_in(&upgraded, default_name, inherited).unwrap_or(upgraded))

@@ -35,10 +35,9 @@ pub(super) fn read<'n>(
     let mut put = |key: &str, value: Option<DurationMs>| {
         params.extend(value.map(|ms| (key.to_owned(), json!(ms.0))));
     };
-    if (timeout, wait) != (Some(TIMEOUT), Some(WAIT)) {
-        put("timeout_ms", timeout);
-        put("max_wait_ms", wait.filter(|wait| *wait != timeout.unwrap_or(WAIT)));
-    }
+    let timeout = timeout.filter(|timeout| *timeout != TIMEOUT || wait.is_none());
+    put("timeout_ms", timeout);
+    put("max_wait_ms", wait.filter(|wait| *wait != timeout.unwrap_or(WAIT)));
     let method = params.get("method").and_then(Json::as_str).unwrap_or("GET");
     let may_change =
         !matches!(method, "GET" | "HEAD") && params.get("redirects") != Some(&json!(0));

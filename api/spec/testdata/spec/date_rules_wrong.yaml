@@ -1,4 +1,4 @@
-edition: 3
+edition: 4
 triggers:
   - all: []
   - {all: [a, a], logical_time: yesterday, state: failed}

@@ -6,6 +6,7 @@ use serde_json::json;
 fn workflow(template: &str) -> String {
     let file = json!({
         "edition": 2,
+        "accept_warnings": "older-edition",
         "name": "sync",
         "params": {
             "delete": {"type": "string", "default": "false"},

@@ -98,7 +98,8 @@ fn kubernetes_forms_are_accepted() {
 #[test]
 fn unambiguous_pattern_is_stored_as_written_without_warning() {
     for (dialect, written) in [
-        ("", "0  2 1,15 * MON"),
+        ("", "0  2 1,15 * *"),
+        ("posix", "0  2 1,15 * MON"),
         ("", "*/60 * */2 * *"),
         ("", "0 0 12 * * 2-6"),
         ("", "0 0 12 ? * MON-FRI *"),

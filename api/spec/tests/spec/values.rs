@@ -13,7 +13,8 @@ fn parse(text: &str) -> Parsed {
 
 /// A workflow with the parameter `x`, which one template uses.
 fn using(declaration: &str, template: &str) -> Parsed {
-    parse(&format!("params:\n  x: {declaration}\nenv:\n  A: {}\nrun: ls", json!(template)))
+    let rest = "run: ls\naccept_warnings: older-edition";
+    parse(&format!("params:\n  x: {declaration}\nenv:\n  A: {}\n{rest}", json!(template)))
 }
 
 fn resolve(definition: &Definition, given: &Value) -> Result<Value, String> {
@@ -150,7 +151,7 @@ fn decimals_that_are_passed_on_as_json_stay_numbers() {
     assert_eq!(given(&list, &format!("[2.50, {long}]")), Ok(json!([2.5, long])));
     let http = parse(
         "params: {x: 1.50}\ntasks: [{id: a, http: {method: POST, url: 'https://example.com', \
-         json: {zip: 01234, price: 2.50, x: '${{ params.x }}'}}}]",
+         redirects: 0, json: {zip: 01234, price: 2.50, x: '${{ params.x }}'}}}]",
     );
     assert_eq!((default(&http), http.warnings.len()), (json!(1.5), 2));
     let stored = serde_json::to_string(&http.definition.tasks[0]).unwrap().replace('\\', "");

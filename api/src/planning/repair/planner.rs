@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::format::Since;
 use quorate_model::plan::{Dates, kept_results};
 use quorate_model::{
     ArchivedRun, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN, Name,
@@ -87,6 +88,8 @@ impl<'a> Planner<'a> {
     /// Plans a date. The dates that it reads must have been added before.
     pub(super) fn add(&mut self, workflow: &Workflow, target: &Target) -> Result<(), ApiError> {
         let (date, is_requested) = (&target.date, !target.requested.is_empty());
+        let in_zone = workflow.in_zone_of(self.guard.app, self.upstream.dates, date)?;
+        let workflow = in_zone.as_ref().unwrap_or(workflow);
         let changed = workflow.links.iter().filter(|link| self.upstream.changes(link, date));
         let changed: Vec<&Link> = changed.collect();
         let trigger = changed.iter().find_map(|link| match link.kind {
@@ -288,7 +291,7 @@ impl<'a> Planner<'a> {
     /// parameters override both.
     fn values(
         &self,
-        Workflow { definition, .. }: &Workflow,
+        Workflow { definition, taken_zone, .. }: &Workflow,
         date: &Date,
         earlier: Option<&ArchivedRun>,
         fixed: Map<String, Value>,
@@ -308,6 +311,7 @@ impl<'a> Planner<'a> {
             params: Json::new(&params.into()),
             vars: earlier.map(|earlier| earlier.run.vars.clone()).unwrap_or_default(),
             labels: earlier.map(latest::own_labels).unwrap_or_default(),
+            timezone: Since(taken_zone.clone()),
         }
     }
 

@@ -22,6 +22,7 @@ use crate::resource::schedule::{point, workflow_zone};
 use crate::server::body::invalid;
 use crate::server::caller::Caller;
 use crate::server::context::AppState;
+use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::RequestContext;
 
@@ -34,9 +35,38 @@ pub(super) struct Workflow {
     pub(super) version: u32,
     pub(super) definition: Arc<Definition>,
     pub(super) links: Vec<Link>,
+    /// The zone of `definition`, if it comes from a run.
+    pub(super) taken_zone: Option<String>,
 }
 
 impl Workflow {
+    fn new(name: Name, version: u32, definition: Arc<Definition>) -> Self {
+        Self { name, version, links: Link::all(&definition), definition, taken_zone: None }
+    }
+
+    /// Returns the workflow in the zone of a date, if it takes its zone from other runs. That is the
+    /// zone of the date's newest run, or else of the run that would trigger it.
+    pub(super) fn in_zone_of(
+        &self,
+        app: &AppState,
+        dates: &Dates<'_>,
+        date: &Date,
+    ) -> Result<Option<Self>, ApiError> {
+        if !self.definition.takes_zone() {
+            return Ok(None);
+        }
+        let mut newest = date.newest().map(|record| record.run);
+        for link in self.links.iter().filter(|link| link.is_trigger()) {
+            let upstream = dates.get(&link.upstream, date.at).map_err(unreadable)?;
+            newest = newest.or_else(|| upstream.newest().map(|record| record.run));
+        }
+        let run = newest.map(|run| app.run(run)).transpose()?.flatten();
+        Ok(run.and_then(|run| self.definition.started_by(&run.definition)).map(|found| Self {
+            taken_zone: found.timezone.clone(),
+            ..Self::new(self.name.clone(), self.version, Arc::new(found))
+        }))
+    }
+
     pub(super) fn zone(&self) -> Zone {
         workflow_zone(&self.definition)
     }
@@ -122,7 +152,7 @@ impl Scope {
             names.filter_map(|name| Some((name.clone(), latest::find(state, name)?))).collect()
         });
         let workflows = all.into_iter().map(|(name, (version, definition))| {
-            (name.clone(), Workflow { name, version, links: Link::all(&definition), definition })
+            (name.clone(), Workflow::new(name, version, definition))
         });
         let workflows: BTreeMap<Name, Workflow> = workflows.collect();
         let root = workflows.get(name).ok_or_else(|| no_such_workflow(name))?;

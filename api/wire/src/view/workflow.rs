@@ -212,7 +212,7 @@ impl WorkflowView {
             origin,
             folder,
             namespace: _,
-            conventions,
+            conventions: _,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -246,9 +246,7 @@ impl WorkflowView {
             folder: folder.0.clone(),
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
-            inherits_timezone: conventions.shares_timezone
-                && spec.timezone.is_none()
-                && spec.schedules.is_empty(),
+            inherits_timezone: spec.takes_zone(),
             decide_early: decides_early.0,
             result_from: result_from.iter().filter_map(id).collect(),
             max_active_tasks: tasks.first().and_then(|task| task.active_limits.per_run),

@@ -224,7 +224,7 @@ fn causes<'a>(state: &'a State, run: &'a Run) -> Vec<(&'a Name, &'a Task)> {
         return Vec::new();
     }
     let stored = state.stored(run.definition);
-    let failed = propagate::unhandled_failures(stored, run, (0..).take(run.tasks.len()));
+    let failed = super::verdict::unhandled_failures(stored, run, (0..).take(run.tasks.len()));
     let named = failed.filter_map(|at| {
         Some((&stored.definition.tasks.get(at as usize)?.id, run.tasks.get(at as usize)?))
     });

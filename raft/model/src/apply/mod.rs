@@ -46,6 +46,7 @@ mod schedule;
 mod schedule_switch;
 mod teardown;
 mod trigger;
+mod verdict;
 mod version;
 mod wait;
 mod writers;

@@ -8,18 +8,19 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::apply::output::Output;
+use crate::apply::verdict::{evaluate_with_note, unhandled_failures};
 use crate::apply::{
     alert, child, concurrency, gate, import, job, preemption, teardown, wait, writers,
 };
 use crate::format::Feature;
 use crate::state::trigger_rule::{self, Readiness};
-use crate::state::{State, StoredDefinition, task_rules};
+use crate::state::{State, task_rules};
 use crate::types::concurrency::DateOptions;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, RunId, TaskId};
 use crate::types::reason::Reason;
 use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
-use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus, UpstreamCounts};
+use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
 use crate::types::workflow::{
     Action, Definition, Graph, Hook, OnFailure, Prerequisite, TaskDefinition, TriggerRule,
@@ -274,32 +275,6 @@ fn propagate(
     all
 }
 
-/// Evaluates all rules of a task, and records which one keeps it from ever starting.
-fn evaluate_with_note(
-    state: &mut State,
-    definition: &Definition,
-    task: TaskId,
-    counts: UpstreamCounts,
-) -> Readiness {
-    let Some(run) = state.runs.get(&task.run) else { return Readiness::Wait };
-    let (readiness, reason) = match task_rules::evaluate_early(definition, run, task.index, counts)
-    {
-        Some((end, reason)) => (Readiness::Never(end), reason),
-        None => task_rules::evaluate(definition, run, task.index, counts),
-    };
-    if reason.is_some() {
-        state.set_note(task, reason.as_ref());
-        return readiness;
-    }
-    let is_chosen = readiness == Readiness::Never(TaskEnd::Skipped)
-        && state.has(Feature::ChosenTargets)
-        && definition
-            .tasks
-            .get(task.position())
-            .is_some_and(|it| trigger_rule::is_chosen(it, counts));
-    if is_chosen { Readiness::Ready } else { readiness }
-}
-
 /// Skips and returns the waiting tasks that the output `skip` of a finished task lists.
 fn skip_listed(
     state: &mut State,
@@ -437,20 +412,6 @@ fn start_hooks(state: &mut State, output: &mut Output, hooks: &[(TaskId, Hook)],
             mark_ended(state, output, task, TaskEnd::Skipped);
         }
     }
-}
-
-/// Returns the unhandled failures among `tasks`.
-pub(crate) fn unhandled_failures(
-    stored: &StoredDefinition,
-    run: &Run,
-    tasks: impl Iterator<Item = u32>,
-) -> impl Iterator<Item = u32> {
-    tasks.filter(|&at| {
-        let end = run.tasks.get(at as usize).and_then(Task::end).filter(|end| end.is_failure());
-        end.is_some_and(|end| {
-            !trigger_rule::is_handled(&stored.definition, &stored.graph, run, at, end)
-        })
-    })
 }
 
 /// Stops a run early: unstarted tasks are cancelled and running tasks are stopped. The run ends

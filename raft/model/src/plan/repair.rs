@@ -112,12 +112,16 @@ impl NextDate<'_> {
         let &Self { due, position, instant, .. } = self;
         let decided = self.idle_date().transpose()?.and_then(|date| {
             let gone = || format!("version {} is no longer kept", due.backfill.version);
-            let definition = due.definition.as_ref().ok_or_else(gone)?;
-            let step = self.decide(&date, definition)?;
+            let stored = due.definition.as_ref().ok_or_else(gone)?;
+            let in_zone = |values: &RunValues| {
+                let taken = stored.in_zone(values.timezone.as_deref());
+                taken.map_or_else(|| Arc::clone(stored), Arc::new)
+            };
+            let step = self.decide(&date, &in_zone(&self.plan.values))?;
             let run = due.backfill.run(due.id, position);
             let given = match &step {
                 RepairStep::Run(values, _) => {
-                    complete(&Step { due, definition, run, instant }, values)?
+                    complete(&Step { due, definition: &in_zone(values), run, instant }, values)?
                 }
                 RepairStep::Done => due.backfill.params.clone().into(),
             };
@@ -261,6 +265,7 @@ impl NextDate<'_> {
             params: run.params.clone(),
             vars: run.vars.clone(),
             labels: run.labels.clone(),
+            timezone: self.plan.values.timezone.clone(),
         };
         Ok(RepairStep::Run(values, ReusedTasks::default()))
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::id::{Json, Name, RunId};
 use crate::types::reuse::ReusedTasks;
 
@@ -52,6 +53,9 @@ pub struct RunValues {
     pub vars: BTreeMap<Name, Json>,
     /// The labels in addition to those of the workflow.
     pub labels: BTreeMap<Name, String>,
+    /// The time zone that the date has taken from the run which started it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub timezone: Since<5, Option<String>>,
 }
 
 /// The tasks that keep earlier results, by their positions in the repair's version.

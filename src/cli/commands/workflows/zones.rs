@@ -55,9 +55,7 @@ pub(super) async fn note_other_days(client: &Client, files: &[&Parsed]) {
     for (callee, caller, zone) in calls {
         let is_in_utc = match files.iter().find(|it| it.name == *callee) {
             Some(Parsed { definition, .. }) => {
-                let inherits =
-                    definition.conventions.shares_timezone && definition.schedules.is_empty();
-                definition.timezone.is_none() && !inherits
+                definition.timezone.is_none() && !definition.takes_zone()
             }
             // A workflow that is missing or private has no zone to compare.
             None => client

@@ -19,7 +19,11 @@ pub(super) fn apply(state: &mut State<'_, '_>, all: Vec<Item>) -> Result<Item, E
             let read = |state: &mut State<'_, '_>, column: usize, keys: Vec<Item>| {
                 keys_in(state, modes.get(column).copied().unwrap_or(mode), keys).map_err(named)
             };
-            ordering::with_keys(state, name, &with(input.clone()), &read)
+            let found = ordering::with_keys(state, name, &with(input.clone()), &read)?;
+            // Beside a number, the result is a number whichever item wins.
+            let has_number = || input.try_iter().is_ok_and(|mut all| all.any(|it| it.is_number()));
+            let converts = mode == Mode::Number && found.as_str().is_some() && has_number();
+            if converts { mode.cast(state, &found).map_err(named) } else { Ok(found) }
         }
         "sum" if mode == Mode::Number => sum(state, &with(input.clone())).map_err(named),
         "attr" => compare::entry(state, input, &rest[0]),

@@ -10,7 +10,7 @@ use crate::apply::output::Output;
 use crate::apply::reason;
 use crate::format::{Feature, Since};
 use crate::state::State;
-use crate::types::backfill::Variant;
+use crate::types::backfill::{Backfill, Variant};
 use crate::types::id::BackfillId;
 use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
@@ -33,6 +33,17 @@ pub struct AdvanceBackfill {
     pub repair: Since<3, Option<Box<RepairStep>>>,
 }
 
+/// The values of every run of a plain backfill.
+fn values_of(backfill: &Backfill) -> RunValues {
+    RunValues {
+        schedule: backfill.schedule.name.clone(),
+        params: backfill.params.clone(),
+        vars: backfill.vars.0.clone(),
+        labels: BTreeMap::new(),
+        timezone: Since(None),
+    }
+}
+
 impl AdvanceBackfill {
     pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
         let Self { backfill, position, given, repair } = self;
@@ -44,31 +55,28 @@ impl AdvanceBackfill {
         };
 
         output.schedules_advanced = true;
-        let (schedule, chosen, vars, own_labels, head_start) = match repair.0.map(|step| *step) {
+        let (values, head_start) = match repair.0.map(|step| *step) {
             Some(RepairStep::Done) => {
                 state.change_backfill(backfill, |found| found.begun = position.saturating_add(1));
                 return Ok(Reply::Done);
             }
-            Some(RepairStep::Run(RunValues { schedule, params, vars, labels }, results)) => {
-                (schedule, params, vars, labels, results)
-            }
-            None => {
-                let (schedule, vars) = (found.schedule.name.clone(), found.vars.0.clone());
-                (schedule, found.params.clone(), vars, BTreeMap::new(), found.runs.head_start())
-            }
+            Some(RepairStep::Run(values, results)) => (values, results),
+            None => (values_of(found), found.runs.head_start()),
         };
+        let RunValues { schedule, params: chosen, vars, labels: own_labels, timezone } = values;
         let run = found.run(backfill, position);
         let started =
             given.map_err(Reason::text).and_then(|ResolvedParams { params, concurrency_key }| {
                 let (name, version) = (found.schedule.workflow.clone(), found.version);
                 let spec = state.backfill_definition(found);
+                let spec = spec.map(|it| it.in_zone(timezone.as_deref()).map_or(it, Arc::new));
                 let variant = found.runs.variant;
                 let is_stored = || state.workflows[&name].versions.contains_key(&version);
                 let source = match &spec {
                     Some(spec) if variant == Some(Variant::Simulated) => {
                         WorkflowSource::Unsaved { name, definition: (**spec).clone() }
                     }
-                    Some(spec) if variant.is_some() || !is_stored() => {
+                    Some(spec) if variant.is_some() || timezone.is_some() || !is_stored() => {
                         WorkflowSource::Executed { name, version, definition: (**spec).clone() }
                     }
                     Some(_) | None => WorkflowSource::Stored { name, version },

@@ -81,18 +81,28 @@ impl TaskDefinition {
 }
 
 impl Definition {
-    /// Returns the zone that a run takes from the run which starts it, if it takes one. A schedule
-    /// fixes the dates of a workflow, so such a workflow keeps its own.
+    /// Whether a run takes its zone from the run which starts it. A schedule fixes the dates of a
+    /// workflow, so such a workflow keeps its own.
+    #[must_use]
+    pub fn takes_zone(&self) -> bool {
+        self.conventions.shares_timezone && self.timezone.is_none() && self.schedules.is_empty()
+    }
+
+    /// Returns the zone that a run takes from the run which starts or precedes it, if it takes one.
     #[must_use]
     pub fn zone_taken_from<'s>(&self, starter: &'s Self) -> Option<&'s str> {
-        let is_open = self.timezone.is_none() && self.schedules.is_empty();
-        starter.timezone.as_deref().filter(|_| is_open && self.conventions.shares_timezone)
+        starter.timezone.as_deref().filter(|_| self.takes_zone())
+    }
+
+    /// Returns a copy in a zone that a run has taken, if there is one.
+    #[must_use]
+    pub fn in_zone(&self, taken: Option<&str>) -> Option<Self> {
+        Some(Self { timezone: Some(taken?.to_owned()), ..self.clone() })
     }
 
     /// Returns a copy in the zone of `starter`, if the workflow [takes it](Self::zone_taken_from).
     #[must_use]
     pub fn started_by(&self, starter: &Self) -> Option<Self> {
-        let timezone = Some(self.zone_taken_from(starter)?.to_owned());
-        Some(Self { timezone, ..self.clone() })
+        self.in_zone(self.zone_taken_from(starter))
     }
 }
