@@ -69,11 +69,11 @@ fn a_false_condition_skips_only_its_own_task_in_a_sequence() {
     );
     let (ran, lines) =
         ledger.run(&ledger.write("w.yaml", &format!("edition: 3\n{}", sequence(&branches))));
-    assert_eq!((ran.exits(0).code, &*lines), (0, "z"));
+    assert_eq!((ran.exits(0).code, &*lines), (Some(0), "z"));
     let failing = format!("- {{id: a, run: exit 1}}\n- {{id: b, {optional}}}\n- {{id: c, MARK}}\n");
     let (ran, lines) =
         ledger.run(&ledger.write("w.yaml", &format!("edition: 3\n{}", sequence(&failing))));
-    assert_eq!((ran.exits(3).code, &*lines), (3, ""));
+    assert_eq!((ran.exits(3).code, &*lines), (Some(3), ""));
 }
 
 #[test]
@@ -115,11 +115,11 @@ fn a_failure_ends_a_sequence_behind_a_cleanup_or_a_task_with_needs() {
                 ledger.run(&ledger.write("w.yaml", &format!("edition: 3\n{}", source(first))));
             (ran.code, lines)
         };
-        assert_eq!(run("MARK"), (0, "a b c".to_owned()), "{second}");
+        assert_eq!(run("MARK"), (Some(0), "a b c".to_owned()), "{second}");
         if expected == "b" {
             ledger.compare(&source("run: exit 1"), (3, "b c"), (3, expected));
         } else {
-            assert_eq!(run("run: exit 1"), (0, expected.to_owned()));
+            assert_eq!(run("run: exit 1"), (Some(0), expected.to_owned()));
         }
     }
     let backwards = "order: sequential\ntasks: [{id: a, needs: c, MARK}, {id: b, needs: [], MARK}, {id: c, MARK}]";
@@ -163,7 +163,7 @@ fn teardowns_run_after_a_failure_that_stops_the_run_and_after_its_timeout() {
     let timed = format!("edition: 3\ntimeout: 3s\n{}", TEARDOWNS.replace("WORK", "sleep 600"));
     let (ran, lines) = ledger.run(&ledger.write("w.yaml", &timed));
     assert_eq!(lines, "create drop tell tidy", "{ran:#?}");
-    assert_ne!(ran.code, 0);
+    assert_ne!(ran.code, Some(0));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn the_zone_reaches_scripts_and_the_workflows_that_a_run_starts() {
     assert_eq!(lines, ["child 2026-12-05 Asia/Shanghai", "follower 2026-12-05 Asia/Shanghai"]);
 
     // The date keeps its zone, also in a later version.
-    let listed = ledger.user.run("quorate ls runs --workflow follower -o 'template={{ id }}'");
+    let listed = ledger.user.run("quorate ls runs --workflow follower -o template={{id}}");
     let run = listed.exits(0).out.trim().to_owned();
     ledger.user.run(&format!("quorate wait {run}")).exits(0);
     let later = format!("edition: 3\ndescription: later\ntriggers: {{workflow: parent}}\n{show}");
@@ -209,10 +209,13 @@ fn the_zone_reaches_scripts_and_the_workflows_that_a_run_starts() {
     for (count, command) in [
         (3, &*format!("retry {run} --all --version latest --wait")),
         (4, "repair follower --from 2026-12-04 --to 2026-12-05 --task main --yes --wait"),
+        (5, "submit follower --logical-time 2026-12-05T00:00+08:00 --wait"),
     ] {
         ledger.user.run(&format!("quorate {command}")).exits(0);
         assert_eq!(ledger.lines()[count - 1..], [lines[1].clone()], "{command}");
     }
+    let refused = ledger.user.run("quorate backfill follower --at 2026-12-05T00:00+08:00");
+    assert_ne!(refused.prints_stderr("Asia/Shanghai").code, Some(0));
 }
 
 #[test]
@@ -227,7 +230,7 @@ fn an_older_file_gets_a_note_if_its_zone_would_reach_further() {
     ] {
         let file = ledger.write("w.yaml", &format!("edition: 2\n{source}\nrun: date"));
         let checked = ledger.user.run(&format!("quorate validate --strict {file}"));
-        assert_eq!(checked.exits(0).err.matches("[older-edition]").count(), notes, "{source}");
+        assert_eq!(checked.exits(0).out.matches("[older-edition]").count(), notes, "{source}");
     }
 }
 
@@ -290,14 +293,14 @@ fn what_edition_3_refuses_is_a_note_in_an_older_file() {
         (query, "`:day`", Some("verbatim: true")),
     ] {
         let file = ledger.write("w.yaml", &format!("edition: 3\n{source}"));
-        ledger.user.run(&format!("quorate validate {file}")).exits(1).prints_stderr(fix);
+        ledger.user.run(&format!("quorate validate {file}")).exits(1).prints(fix);
         let file = ledger.write("w.yaml", &format!("edition: 2\n{source}"));
         let checked = ledger.user.run(&format!("quorate validate --strict {file}"));
-        checked.exits(0).prints_stderr("[older-edition]");
+        checked.exits(0).prints("[older-edition]");
         let moved = ledger.user.run(&format!("quorate fmt --edition 3 {file}"));
         let text = fs::read_to_string(&file).unwrap();
         match kept {
-            Some(key) => assert!(text.contains(key) && moved.exits(0).code == 0, "{text}"),
+            Some(key) => assert!(text.contains(key) && moved.exits(0).code == Some(0), "{text}"),
             None => assert!(moved.exits(1).err.contains(fix) && text.ends_with(source), "{text}"),
         }
     }
@@ -334,6 +337,23 @@ fn generated(mut seed: u64) -> Value {
 }
 
 #[test]
+fn fmt_names_an_expression_whose_meaning_it_cannot_keep() {
+    let ledger = Ledger::new();
+    for (when, fix) in [
+        ("tasks.a.outputs.x + tasks.a.outputs.y == 'ab'", "`~`"),
+        ("'failed' in [tasks.a] | map(attribute='state')", "`tasks.ID.state`"),
+    ] {
+        let first = "{id: a, run: x, capture: json, timeout: 1m}";
+        let source = format!(
+            "edition: 2\ntasks: [{first}, {{id: b, needs: a, when: \"{when}\", run: x}}]\n"
+        );
+        let file = ledger.write("w.yaml", &source);
+        ledger.user.run(&format!("quorate fmt --edition 3 {file}")).exits(1).prints_stderr(fix);
+        assert_eq!(fs::read_to_string(&file).unwrap(), source);
+    }
+}
+
+#[test]
 fn generated_files_give_the_same_ledger_after_the_move() {
     let ledger = Ledger::new();
     for seed in 0..25 {
@@ -346,5 +366,29 @@ fn generated_files_give_the_same_ledger_after_the_move() {
         let (after, lines) = ledger.run(&file);
         assert!(expected.contains("t0"), "{before:#?}");
         assert_eq!((after.code, lines), (before.code, expected), "{source}{moved:#}");
+    }
+}
+
+#[test]
+fn in_generated_sequences_no_plain_task_runs_below_an_unhandled_failure() {
+    let ledger = Ledger::new();
+    for seed in 100..125 {
+        let mut file = generated(seed);
+        file["edition"] = json!(3);
+        let tasks = file["tasks"].as_array_mut().unwrap();
+        // Conditions on other tasks can handle a failure, or read text as a boolean.
+        for task in tasks.iter_mut().filter(|it| it["when"].to_string().contains("tasks.")) {
+            task["when"] = json!("params.no");
+        }
+        let tasks = tasks.clone();
+        let (ran, lines) = ledger.run(&ledger.write("w.json", &file.to_string()));
+        let mut has_failed = false;
+        for task in tasks {
+            let has_run = lines.contains(task["id"].as_str().unwrap());
+            let is_plain = task.as_object().unwrap().len() == 2;
+            assert!(!is_plain || has_run != has_failed, "{task} of {file:#}: {lines}{ran:#?}");
+            has_failed |= has_run && task["run"].as_str().unwrap().ends_with("exit 1");
+        }
+        ran.exits(if has_failed { 3 } else { 0 });
     }
 }

@@ -271,7 +271,7 @@ fn in_edition_3_a_write_is_not_redirected_to_a_read_and_gets_its_tasks_timeout()
     });
     let post = |path: &str, follows: Option<bool>| {
         let http = json!({"method": "POST", "url": site.url(path), "redirect_to_get": follows});
-        let task = json!({"id": "send", "timeout": "10m", "retry": 1, "http": http});
+        let task = json!({"id": "send", "timeout": "10m", "http": http});
         let file = user.file("w.json", &json!({"edition": 3, "tasks": [task]}).to_string());
         user.run(&format!("quorate run {file}"))
     };

@@ -277,7 +277,11 @@ impl<'d, 'n> Walk<'d, 'n> {
         let is_plain_join =
             task.trigger_rule == NoneFailedMinOneSuccess && !draft.has_explicit_rule;
         if task.trigger_rule == AllSuccess || is_plain_join {
-            return Some(Step { at, needs: tail.may.clone(), tail: Some(tail.clone()) });
+            // The other tasks of the tail are upstream of the optional ones.
+            let direct = if self.is_join(at, named) { loose } else { &all };
+            let plain = direct.iter().filter(|&&need| self.after(need).is_none());
+            let needs = tail.may.iter().chain(plain).copied().collect();
+            return Some(Step { at, needs, tail: Some(tail.clone()) });
         }
         let looks_back =
             matches!(task.trigger_rule, OneFailed | NoneFailed | NoneFailedMinOneSuccess)

@@ -85,7 +85,11 @@ fn check(reader: &mut Reader<'_>, written: Written<'_>, types: &dyn Types, can_t
                 reader.keep(|| insert(at, " | string"));
                 reader.has_at(edition::TIMEOUT_IS_FAILURE, place);
             }
-            return;
+            let is_old = !reader.is_in(&edition::CHECKED_TYPES);
+            let Some(changed) = checked.changed.into_iter().next().filter(|_| is_old) else {
+                return;
+            };
+            changed
         }
         Err(error) => error,
     };
@@ -98,7 +102,9 @@ fn check(reader: &mut Reader<'_>, written: Written<'_>, types: &dyn Types, can_t
     let end = text.trim_end().trim_end_matches("}}").trim_end().len();
     let is_whole =
         is_condition && text[..end].trim_start().trim_start_matches("${{").trim() == operand;
-    let is_mended = is_whole && check_types(&format!("{operand} | bool"), true, types).is_ok();
+    let is_mended = is_whole
+        && check_types(&format!("{operand} | bool"), true, types)
+            .is_ok_and(|it| it.changed.is_empty());
     reader.keep(|| if is_mended { insert(end, " | bool") } else { Keep::Nothing(error) });
     // The results of Python functions have types, which only a file of edition 3 declares.
     if !is_mended && !crate::changed_expression::is_from_python(reader.source) {

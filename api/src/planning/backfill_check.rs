@@ -1,4 +1,4 @@
-//! Warns about the dates of a new backfill.
+//! Checks the dates of a new backfill.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,32 @@ use super::issue::warning;
 use super::link::{Link, LinkKind};
 use crate::resource::date;
 use crate::resource::schedule::workflow_zone;
+use crate::server::body::invalid;
+use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 
 /// Only this many dates are examined. Each reads the history.
 const DATES_MAX: usize = 100;
+
+/// Refuses a date that has taken its zone from another run. A backfill has one zone for all dates.
+pub(crate) async fn zones(
+    context: &RequestContext,
+    BackfillSegment { schedule, version, instants, .. }: &BackfillSegment,
+) -> Result<(), ApiError> {
+    let (app, name) = (&context.app, &schedule.workflow);
+    let definition = app.with_state(|state| state.version_definition(name, *version));
+    let Some(definition) = definition else { return Ok(()) };
+    let times = instants.iter().map(|time| time.at).collect();
+    let Some((at, zone)) = super::zone::first_taken(app, (name, &definition), times).await? else {
+        return Ok(());
+    };
+    let date = workflow_zone(&definition).date_time(at.0);
+    let why = format!(
+        "the date {date} takes the zone {zone} from the run that triggers it; use `quorate repair`, \
+         or set `timezone` in {name}"
+    );
+    Err(invalid("dates", why))
+}
 
 /// Returns one warning of each kind, about the first date to which it applies.
 pub(crate) async fn warnings(

@@ -27,3 +27,4 @@ pub(crate) mod rerun;
 pub(crate) mod safeguard;
 pub(crate) mod settings;
 pub(crate) mod start;
+pub(crate) mod zone;

@@ -87,7 +87,10 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
     let has_dependents = body.dependents;
-    let planned = plan(&write.context, body, &times, &settings);
+    let planned = match plan(&write.context, body, &times, &settings) {
+        Ok(start) => backfill_check::zones(&write.context, &start.first).await.map(|()| start),
+        refused @ Err(_) => refused,
+    };
     if is_dry {
         return Ok(
             Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()

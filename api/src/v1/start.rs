@@ -23,7 +23,7 @@ use crate::planning::params::{position, with_params};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::start::begin;
-use crate::planning::{date_check, references};
+use crate::planning::{date_check, references, zone};
 use crate::resource::date::BackendDates;
 use crate::resource::run::{check_labels, check_priority};
 use crate::resource::schedule::{missing_schedule, resolve};
@@ -54,7 +54,7 @@ pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 }
 
 async fn plan_stored(
-    (body, options): (StartRunRequest, StartOptions),
+    (mut body, options): (StartRunRequest, StartOptions),
     write: &WriteRequest,
     name: Name,
     (version, stored): (u32, Arc<Definition>),
@@ -66,6 +66,16 @@ async fn plan_stored(
     }
     let Adjusted { runs, changed } =
         settings::apply(Safeguard::of(&write.context), &name, &stored, settings)?;
+    let at = body.logical_time.as_deref().and_then(|text| Zone::default().unix_ms(text));
+    let times = at.map(UnixMs).into_iter().collect();
+    let taken = zone::first_taken(&write.context.app, (&name, &stored), times).await?;
+    let changed = match taken {
+        Some((at, zone)) => {
+            body.logical_time = Some(Zone::default().date_time(at.0));
+            changed.as_ref().unwrap_or(&stored).in_zone(Some(&zone))
+        }
+        None => changed,
+    };
     let source = match changed.clone() {
         None => WorkflowSource::Stored { name, version },
         Some(definition) if settings.simulate => WorkflowSource::Unsaved { name, definition },

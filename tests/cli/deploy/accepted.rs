@@ -49,7 +49,8 @@ fn harmless_zone_and_longer_retention_draw_no_remark() {
     let repo = Repo::with_server(&[]);
     let apply = |age: &str| {
         let schedule = "schedule: {cron: 0 9 * * *, timezone: Europe/Paris}";
-        repo.write("w.yaml", &format!("{schedule}\nretention: {age}\nrun: 'true'\n"));
+        let rest = "share_timezone: false\nrun: 'true'\n";
+        repo.write("w.yaml", &format!("{schedule}\nretention: {age}\n{rest}"));
         repo.run("quorate apply w.yaml").exits(0)
     };
     apply("30d").has_no_remark();

@@ -78,7 +78,9 @@ pub(super) fn shadow_comment(name: &str) -> String {
 
 fn diagnostics(document: &Map) -> Vec<Diagnostic> {
     let parsed = quorate_spec::parse(&document.to_document(), Some("imported"));
-    parsed.map_or_else(|found| found, |parsed| parsed.warnings)
+    let mut found = parsed.map_or_else(|found| found, |parsed| parsed.warnings);
+    found.retain(|it| it.name != Some(quorate_spec::Warning::OlderEdition));
+    found
 }
 
 impl Context<'_, '_> {

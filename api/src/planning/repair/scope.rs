@@ -22,7 +22,6 @@ use crate::resource::schedule::{point, workflow_zone};
 use crate::server::body::invalid;
 use crate::server::caller::Caller;
 use crate::server::context::AppState;
-use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::RequestContext;
 
@@ -44,27 +43,19 @@ impl Workflow {
         Self { name, version, links: Link::all(&definition), definition, taken_zone: None }
     }
 
-    /// Returns the workflow in the zone of a date, if it takes its zone from other runs. That is the
-    /// zone of the date's newest run, or else of the run that would trigger it.
+    /// Returns the workflow in the zone that a date has taken, if there is one.
     pub(super) fn in_zone_of(
         &self,
         app: &AppState,
         dates: &Dates<'_>,
         date: &Date,
     ) -> Result<Option<Self>, ApiError> {
-        if !self.definition.takes_zone() {
-            return Ok(None);
-        }
-        let mut newest = date.newest().map(|record| record.run);
-        for link in self.links.iter().filter(|link| link.is_trigger()) {
-            let upstream = dates.get(&link.upstream, date.at).map_err(unreadable)?;
-            newest = newest.or_else(|| upstream.newest().map(|record| record.run));
-        }
-        let run = newest.map(|run| app.run(run)).transpose()?.flatten();
-        Ok(run.and_then(|run| self.definition.started_by(&run.definition)).map(|found| Self {
-            taken_zone: found.timezone.clone(),
-            ..Self::new(self.name.clone(), self.version, Arc::new(found))
-        }))
+        let taken =
+            crate::planning::zone::of_date((app, dates), (&self.name, &self.definition), date.at);
+        let taken_zone = taken.map_err(unreadable)?;
+        let found = self.definition.in_zone(taken_zone.as_deref()).map(Arc::new);
+        Ok(found
+            .map(|found| Self { taken_zone, ..Self::new(self.name.clone(), self.version, found) }))
     }
 
     pub(super) fn zone(&self) -> Zone {

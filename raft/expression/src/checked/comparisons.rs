@@ -99,7 +99,8 @@ impl<'s> Checker<'s, '_> {
             [Type::State, _] => Mode::LeftState,
             [_, Type::State] => Mode::RightState,
             _ if has(Type::Json) => Mode::Json,
-            _ => Mode::Text,
+            _ if all(Type::is_text) => Mode::Text,
+            _ => Mode::Words,
         })
     }
 

@@ -60,6 +60,8 @@ pub struct Checked {
     pub result: Type,
     /// The byte offset after each state that is compared with `failed`, which covers `timed_out`.
     pub widened_states: Vec<usize>,
+    /// The operations that may have another result in an older edition, and that no edit can keep.
+    pub changed: Vec<TypeError>,
 }
 
 /// Checks the types in a template or a condition. Syntax errors are left to
@@ -74,7 +76,7 @@ pub fn check_types(
     types: &dyn Types,
 ) -> Result<Checked, TypeError> {
     let offset = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
-    let mut found = Checked { result: Type::Text, widened_states: Vec::new() };
+    let mut found = Checked { result: Type::Text, widened_states: Vec::new(), changed: Vec::new() };
     let mut check = |part: &str, usage: Usage| {
         let mut checker = Checker::new(part, types);
         let result = match checker.compile(usage) {
@@ -84,6 +86,13 @@ pub fn check_types(
         };
         let states = checker.states.iter().filter(|_| checker.widens_state);
         found.widened_states.extend(states.map(|end| end + offset(part)));
+        found.changed.append(&mut checker.narrowed);
+        if checker.widens_state && checker.states.is_empty() {
+            let reason =
+                "in edition 3, a state that is compared with `failed` also covers `timed_out`";
+            let help = "name the states, as in `tasks.ID.state`";
+            found.changed.push(*checker.fault(&(0..part.len()), reason.to_owned(), help));
+        }
         Ok(result)
     };
     let (expression, parts) = (only_expression(text), pieces(text));
@@ -154,6 +163,8 @@ struct Checker<'s, 't> {
     /// Where each read of a state ends.
     states: Vec<usize>,
     widens_state: bool,
+    /// The operations that accept fewer values than in older editions.
+    narrowed: Vec<TypeError>,
 }
 
 impl<'s, 't> Checker<'s, 't> {
@@ -167,6 +178,7 @@ impl<'s, 't> Checker<'s, 't> {
             depth: 0,
             states: Vec::new(),
             widens_state: false,
+            narrowed: Vec::new(),
         }
     }
 

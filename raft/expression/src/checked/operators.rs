@@ -63,7 +63,7 @@ impl<'s> Checker<'s, '_> {
         Ok((binary(op, [self.number(left)?, self.number(right)?], span), Type::Number))
     }
 
-    fn sum(&self, sides: [Typed<'s>; 2], span: Span) -> Node<'s> {
+    fn sum(&mut self, sides: [Typed<'s>; 2], span: Span) -> Node<'s> {
         let any = |holds: fn(&Type) -> bool| sides.iter().any(|side| holds(&side.of));
         let (of, mode) = if any(Type::is_list) {
             sides.iter().try_for_each(|side| self.check_list(side))?;
@@ -73,6 +73,9 @@ impl<'s> Checker<'s, '_> {
             let sides = [self.text(left)?, self.text(right)?];
             return Ok((binary(BinOpKind::Add, sides, span), Type::Text));
         } else if sides.iter().all(|side| side.of.is_result()) {
+            let reason = "edition 3 adds two results as numbers or lists, and never joins them";
+            let help = "add `| float` or `| list` to one side, or join text with `~`";
+            self.narrowed.push(*self.fault(&sides[0].at, reason.to_owned(), help));
             (Type::Json, Mode::Summand)
         } else {
             return self.arithmetic(BinOpKind::Add, sides, span);

@@ -140,6 +140,30 @@ fn other_uses_of_text_are_refused_with_the_filter() {
 }
 
 #[test]
+fn results_that_json_can_only_spell_keep_their_meaning() {
+    let vars = json!({"day": "2026-03-01T00:00:00Z"});
+    let results = json!({
+        "at": "2026-03-01T01:00:00+01:00", "day": "2026-03-01", "zero": "0.00000000000000000000",
+        "ann": "ann", "one": "1", "person": "bob",
+    });
+    for (condition, expected) in [
+        (
+            "params.at == params.day and params.at in [params.day] and not params.at != vars.day",
+            true,
+        ),
+        ("vars.day == '2026-03-01'", true),
+        ("params.at | string == params.day | string", false),
+        ("not params.zero", true),
+        ("not params.one or not params.ann", false),
+        ("params.ann < params.person", true),
+    ] {
+        let found = evaluate_condition(condition, &context(&vars, &results));
+        assert_eq!(found, Ok(expected), "{condition}");
+    }
+    assert!(evaluate_condition("params.ann < params.one", &context(&vars, &results)).is_err());
+}
+
+#[test]
 fn a_condition_is_a_boolean() {
     for condition in ["vars.no", "params.n", "params.s", "params.list"] {
         assert!(check_types(condition, true, &Declared).is_err(), "{condition}");

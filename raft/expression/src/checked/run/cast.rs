@@ -5,7 +5,7 @@ use minijinja::{Error, State};
 
 use super::super::Type;
 use super::invalid;
-use crate::typing::reading::{self, parse_bool, scalar};
+use crate::typing::reading::{self, scalar};
 use crate::{filter, sandbox};
 
 /// Bytes of JSON whose parsing counts as one visit.
@@ -20,6 +20,8 @@ pub(in crate::checked) enum Mode {
     /// As they are.
     Plain,
     Text,
+    /// As text, but two spellings of one instant are equal.
+    Words,
     Number,
     Bool,
     /// As nanoseconds since 1970.
@@ -30,7 +32,7 @@ pub(in crate::checked) enum Mode {
     Spelled,
     /// As a number whose truth is tested. Empty text is false.
     Count,
-    /// A result whose truth is tested.
+    /// A result whose truth is tested. A long decimal arrives as text, and may be zero.
     Flag,
     /// A result that is added to another: a list or a number.
     Summand,
@@ -43,9 +45,10 @@ pub(in crate::checked) enum Mode {
     RightState,
 }
 
-const MODES: [(Mode, &str); 14] = [
+const MODES: [(Mode, &str); 15] = [
     (Mode::Plain, "plain"),
     (Mode::Text, "text"),
+    (Mode::Words, "words"),
     (Mode::Number, "number"),
     (Mode::Bool, "bool"),
     (Mode::Time, "time"),
@@ -92,7 +95,7 @@ impl Mode {
         }
         let Some(text) = value.as_str() else {
             return match self {
-                Self::Text | Self::LeftState | Self::RightState => {
+                Self::Text | Self::Words | Self::LeftState | Self::RightState => {
                     filter::json(value).map(Item::from)
                 }
                 Self::Bool => Ok(value.is_true().into()),
@@ -125,9 +128,10 @@ impl Mode {
                 parsed.map_err(|error| refusal(&format!("valid JSON: {error}")))
             }
             Self::Spelled => Ok(scalar(text).unwrap_or_else(|| value.clone())),
-            Self::Flag if parse_bool(text) == Some(false) => Ok(false.into()),
+            Self::Flag if scalar(text).is_some_and(|it| !it.is_true()) => Ok(false.into()),
             Self::Plain
             | Self::Text
+            | Self::Words
             | Self::Flag
             | Self::Measure
             | Self::Json
@@ -154,6 +158,11 @@ pub(super) fn measures(state: &mut State<'_, '_>, values: &[Item]) -> Option<Vec
     let mut all = |mode: Mode| values.iter().map(|it| mode.cast(state, it).ok()).collect();
     let numbers: Option<Vec<Item>> = all(Mode::Number);
     numbers.or_else(|| all(Mode::Time))
+}
+
+/// Whether a result is text that stands for no number and no time.
+pub(super) fn is_word(state: &mut State<'_, '_>, value: &Item) -> bool {
+    value.as_str().is_some() && measures(state, std::slice::from_ref(value)).is_none()
 }
 
 pub(super) fn shown(value: &Item) -> String {

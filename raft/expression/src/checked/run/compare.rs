@@ -5,11 +5,11 @@ use std::cmp::Ordering;
 use minijinja::value::{Value as Item, ValueKind};
 use minijinja::{Error, ErrorKind, State};
 
-use super::cast::{measures, shown};
+use super::cast::{is_word, measures, shown};
 use super::{Mode, Operator, about, invalid, word};
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::sandbox;
-use crate::typing::reading::{is_scalar, is_sequence};
+use crate::typing::reading::{is_scalar, is_sequence, looks_like_time};
 
 /// Bytes of two strings whose comparison counts as one visit.
 const BYTES_PER_VISIT: usize = 64;
@@ -101,7 +101,7 @@ fn count_work(state: &mut State<'_, '_>, sides: [&Item; 2]) -> Result<(), Error>
 
 fn order(state: &mut State<'_, '_>, mode: Mode, sides: [&Item; 2]) -> Result<Ordering, Error> {
     count_work(state, sides)?;
-    let read = if mode == Mode::Measure {
+    let read = if mode == Mode::Measure && !sides.iter().all(|side| is_word(state, side)) {
         measures(state, &sides.map(Item::clone)).ok_or_else(|| {
             let [left, right] = sides.map(shown);
             invalid(format!(
@@ -143,11 +143,13 @@ fn is_equal(
         state.as_str() == Some("timed_out") && wanted.as_str() == Some("failed")
     };
     let is_one_text = left.as_str().is_some() != right.as_str().is_some();
+    let are_times = sides.iter().all(|side| side.as_str().is_some_and(looks_like_time));
     let (left, right) = match mode {
         Mode::LeftState => return Ok(left == right || is_timeout(left, right)),
         Mode::RightState => return Ok(left == right || is_timeout(right, left)),
         Mode::Number | Mode::Bool => both(state, Mode::Spelled),
-        Mode::Text | Mode::Time => both(state, mode),
+        Mode::Words | Mode::Json if are_times => both(state, Mode::Time),
+        Mode::Text | Mode::Words | Mode::Time => both(state, mode),
         Mode::Json if is_one_text && sides.into_iter().any(is_scalar) => both(state, Mode::Spelled),
         Mode::Json if is_one_text => both(state, Mode::Parsed),
         Mode::Json
