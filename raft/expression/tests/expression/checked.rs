@@ -242,7 +242,7 @@ fn equivalent_spellings_agree_and_no_value_makes_an_accepted_one_fail() {
                 context(&vars, &json!({"n": 9, "b": false, "list": [1200, 0]}))
             });
     let (mut accepted, mut refused) = (0, 0);
-    for round in 0..1_500 {
+    for round in 0..2_400 {
         let pair = spelled(&mut rng, ['N', 'B', 'L'][round % 3], 2).map(|it| template(&it));
         let checked = pair.each_ref().map(|it| check_types(it, false, &Declared).is_ok());
         if checked != [true; 2] {
