@@ -79,7 +79,7 @@ pub(crate) fn read_handling<'n>(
         None if is_notice => {
             reader.keep(|| Keep::key(fields.place, "handles_failure", json!(true)));
             let place = fields.get("trigger_rule").map_or(fields.place, |it| it.node.place);
-            !reader.has_at(edition::NOTICE_KEEPS_FAILURE, place)
+            !reader.has_at(&edition::NOTICE_KEEPS_FAILURE, place)
         }
         None => return false,
     };
@@ -112,7 +112,7 @@ pub(crate) fn resolve<'n>(
         let is_exposed = |it: &TaskDefinition| it.demand.pool.is_some() && it.retry.limit == 0;
         let exposed = definition.tasks.iter().position(is_exposed);
         if let Some(at) = exposed.filter(|_| !definition.schedules.is_empty()) {
-            reader.has_at(edition::OPT_IN_PREEMPTION, place_of(at));
+            reader.has_at(&edition::OPT_IN_PREEMPTION, place_of(at));
         }
     }
     if !fields.has("share_timezone") && !reader.is_in(&edition::SHARED_ZONE) {
@@ -134,7 +134,7 @@ fn note_zone<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>, definition: &
         definition.timezone.is_none() || definition.tasks.iter().any(lacks_zone)
     };
     if let Some(item) = item.filter(|_| zone.is_some_and(|zone| zone != "UTC") && is_read()) {
-        reader.has_at(edition::SHARED_ZONE, item.node.place);
+        reader.has_at(&edition::SHARED_ZONE, item.node.place);
     }
 }
 
@@ -165,7 +165,7 @@ fn resolve_teardowns<'n>(
     if declared.is_none() {
         reader.keep(|| Keep::key(fields.place, "teardown_timeout", json!("0s")));
         let first = drafts.iter().zip(&kinds).find(|(_, kind)| **kind == AfterStop::Always);
-        first.inspect(|(draft, _)| _ = reader.has_at(edition::TEARDOWN_AFTER_STOP, draft.place));
+        first.inspect(|(draft, _)| _ = reader.has_at(&edition::TEARDOWN_AFTER_STOP, draft.place));
     }
     let default = reader.is_in(&edition::TEARDOWN_AFTER_STOP).then_some(TEARDOWN_TIMEOUT);
     let Some(timeout) = declared.or(default).filter(|timeout| timeout.0 > 0) else { return };

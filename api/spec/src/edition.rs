@@ -184,8 +184,8 @@ impl<'n> Reader<'n> {
 
     /// Like [`is_in`](Self::is_in), for a difference of edition 3 that affects this place. An older
     /// file gets one note in all.
-    pub(crate) fn has_at(&mut self, difference: Difference, place: Place) -> bool {
-        let is_in = self.is_in(&difference);
+    pub(crate) fn has_at(&mut self, difference: &Difference, place: Place) -> bool {
+        let is_in = self.is_in(difference);
         if !is_in && !std::mem::replace(&mut self.edition.is_told, true) {
             let Difference { edition, before, after } = difference;
             let note = Diagnostic::remark(

@@ -72,7 +72,7 @@ pub(crate) fn pass_over_optional(
     let skips = drafts[..first].iter().zip(&*tasks).any(|(draft, task)| is_optional(draft, task));
     let difference =
         if skips { edition::SEQUENCE_SKIPS_ONE } else { edition::SEQUENCE_FOLLOWS_ALL };
-    if reader.has_at(difference, drafts[first].place) {
+    if reader.has_at(&difference, drafts[first].place) {
         return steps.into_iter().for_each(|step| apply(drafts, tasks, step));
     }
     let later = drafts.iter().zip(&*tasks).skip(first).filter(|(draft, _)| is_implicit(draft));

@@ -83,7 +83,7 @@ fn check(reader: &mut Reader<'_>, written: Written<'_>, types: &dyn Types, can_t
         Ok(checked) => {
             for at in checked.widened_states.into_iter().filter(|_| can_time_out) {
                 reader.keep(|| insert(at, " | string"));
-                reader.has_at(edition::TIMEOUT_IS_FAILURE, place);
+                reader.has_at(&edition::TIMEOUT_IS_FAILURE, place);
             }
             let is_old = !reader.is_in(&edition::CHECKED_TYPES);
             let Some(changed) = checked.changed.into_iter().next().filter(|_| is_old) else {
@@ -108,6 +108,6 @@ fn check(reader: &mut Reader<'_>, written: Written<'_>, types: &dyn Types, can_t
     reader.keep(|| if is_mended { insert(end, " | bool") } else { Keep::Nothing(error) });
     // The results of Python functions have types, which only a file of edition 3 declares.
     if !is_mended && !crate::changed_expression::is_from_python(reader.source) {
-        reader.has_at(edition::CHECKED_TYPES, Place { span, ..place });
+        reader.has_at(&edition::CHECKED_TYPES, Place { span, ..place });
     }
 }

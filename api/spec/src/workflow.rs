@@ -75,14 +75,7 @@ pub(crate) fn read<'n>(
     }
 
     let positions = needs::positions(reader, &drafts);
-    needs::resolve(reader, &drafts, &mut tasks, &positions);
-    branch::resolve(reader, &drafts, &mut tasks, &positions);
-    branch::join_targets(&drafts, &mut tasks);
-    needs::check_item_names(reader, &drafts, &tasks, &positions);
-    needs::check_cycles(reader, &drafts, &tasks);
-    input::resolve(reader, &drafts, &mut tasks, &positions);
-    wait::check_own(reader, of, &drafts, &tasks);
-    needs::check_reach(reader, &drafts, &tasks);
+    link_tasks(reader, of, (&drafts, &positions), &mut tasks);
     let outputs = fields.get("outputs").map(|item| outputs(reader, item)).unwrap_or_default();
     let concurrency = fields.get("concurrency").and_then(|item| concurrency::read(reader, item));
     if !reader.templates.is_empty() {
@@ -119,6 +112,23 @@ pub(crate) fn read<'n>(
     schedule::pacing::check(reader, &fields, &definition);
     crate::idle_wait::check_times(reader, &drafts, &definition);
     Some((name?, definition))
+}
+
+/// Resolves the references between the tasks of the workflow `of`, and checks their graph.
+fn link_tasks<'n>(
+    reader: &mut Reader<'n>,
+    of: &str,
+    (drafts, positions): (&[Draft<'n>], &needs::Positions<'_>),
+    tasks: &mut [TaskDefinition],
+) {
+    needs::resolve(reader, drafts, tasks, positions);
+    branch::resolve(reader, drafts, tasks, positions);
+    branch::join_targets(drafts, tasks);
+    needs::check_item_names(reader, drafts, tasks, positions);
+    needs::check_cycles(reader, drafts, tasks);
+    input::resolve(reader, drafts, tasks, positions);
+    wait::check_own(reader, of, drafts, tasks);
+    needs::check_reach(reader, drafts, tasks);
 }
 
 /// Whether the file has the label that `quorate airflow` gives to the workflow of a DAG.

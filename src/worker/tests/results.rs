@@ -72,6 +72,18 @@ fn signal_keepers(harness: &Harness, signal: i32) {
     }
 }
 
+fn last_thread(pid: u32) -> Option<u32> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?;
+    threads.flatten().last()?.file_name().to_str()?.parse().ok()
+}
+
+/// Whether a process sleeps without a pending signal, or is gone.
+fn is_idle(pid: u32) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/status")).map_or(true, |status| {
+        status.contains("State:\tS") && status.contains("ShdPnd:\t0000000000000000")
+    })
+}
+
 fn place(harness: &Harness, index: u32) -> AttemptDir {
     let of = dispatch(index, 1, 0);
     AttemptDir::of(&harness.worker_dir().join("attempts"), of.task, of.attempt)
@@ -188,7 +200,12 @@ async fn exit_after_the_keeper_was_signalled_is_not_saved() {
     let trapping = task(dispatch(0, 1, 20), &format!("{trap}\n{}", harness.wait_at_gate()));
     let tasks = vec![trapping, gated(&harness, 1, "exit 0")];
     orphan(&mut harness, tasks).await;
-    signal_keepers(&harness, libc::SIGTERM);
+    // The signal must wake the keeper, which a test binary runs beside an idle main thread.
+    let keepers = processes_with(harness.worker_dir().to_str().unwrap());
+    let keepers: Vec<u32> = keepers.into_iter().filter_map(last_thread).collect();
+    keepers.iter().for_each(|&id| _ = sys::signal_process(id, libc::SIGTERM).unwrap());
+    // A task that exits before the keeper has looked at it counts as interrupted.
+    until("the keeper has handled the signal", || keepers.iter().all(|&pid| is_idle(pid))).await;
     harness.open_gate();
     await_keeper_exit(&harness).await;
     harness.start_worker();

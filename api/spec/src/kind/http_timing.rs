@@ -3,7 +3,7 @@
 //! A parameter is written only where it differs from the worker's default, so that a file which
 //! states the old defaults compiles as it did without them.
 
-use quorate_model::workflow::{Action, TaskDefinition, WorkKind};
+use quorate_model::workflow::{Action, TaskDefinition, Term, WorkKind};
 use quorate_model::{DurationMs, Json as Params};
 use serde_json::{Map, Value as Json, json};
 
@@ -46,7 +46,7 @@ pub(super) fn read<'n>(
         None if may_change => {
             reader.keep(|| Keep::key(fields.place, "redirect_to_get", json!(true)));
             let place = fields.get("method").map_or(fields.place, |it| it.node.place);
-            !reader.has_at(edition::REDIRECT_KEEPS_METHOD, place)
+            !reader.has_at(&edition::REDIRECT_KEEPS_METHOD, place)
         }
         None => true,
     };
@@ -63,7 +63,7 @@ pub(crate) fn resolve(
         NEW_PARAMS.iter().any(|key| params.as_str().contains(&format!("\"{key}\":")))
     };
     if let Some(wait) = task.action.wait() {
-        let is_new = |term: &_| matches!(term, &quorate_model::workflow::Term::Look { ref params, .. } if is_new(params));
+        let is_new = |term: &Term| matches!(term, Term::Look { params, .. } if is_new(params));
         task.conduct.0.has_new_params = wait.terms().any(is_new);
     }
     let Action::Work { kind, params } = &mut task.action else { return };
@@ -76,7 +76,7 @@ pub(crate) fn resolve(
             reader.keep(|| Keep::within(item, "url", "max_wait", json!("5m")));
         }
         if task.timeout.is_some_and(|timeout| timeout > TIMEOUT) {
-            reader.has_at(edition::REQUEST_TAKES_TIMEOUT, item.node.place);
+            reader.has_at(&edition::REQUEST_TAKES_TIMEOUT, item.node.place);
         }
         if reader.is_in(&edition::REQUEST_TAKES_TIMEOUT) {
             let mut value = params.value();

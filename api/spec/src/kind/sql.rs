@@ -259,7 +259,7 @@ pub(super) fn query<'n>(
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             is_rejected = true;
         } else if sql_placeholder::check(reader, item, (text, setting), &|_| String::new()) {
-            reader.has_at(NO_SQL_PLACEHOLDERS, item.node.place);
+            reader.has_at(&NO_SQL_PLACEHOLDERS, item.node.place);
         }
         texts.push(text);
     });

@@ -340,7 +340,7 @@ fn pattern<'n>(
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             warnings.retain(|it| !is_ambiguous(it));
         } else if warned.is_none() {
-            reader.has_at(STATED_CRON_DAYS, place);
+            reader.has_at(&STATED_CRON_DAYS, place);
         }
     }
     for (name, (message, help)) in warnings {

@@ -108,6 +108,7 @@ impl<'s> Checker<'s, '_> {
     }
 
     /// The type of the result says whether it is a boolean.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are tested as values")]
     fn tested(&mut self, node: &Expr<'s>) -> Checking<Typed<'s>> {
         let (span, at) = (node.span(), extent(node));
         let (tree, of) = self.nested(|this| match node {
@@ -207,10 +208,10 @@ impl<'s> Checker<'s, '_> {
         if of.is_structure() || of.is_result() || may_be_text && is_text {
             return Ok(());
         }
-        let help = match of {
-            _ if !is_text && !of.is_untyped() => "only a list, a map or text has parts",
-            _ if may_be_text => TO_STRUCTURE,
-            _ => "add `| from_json` if it holds JSON, as in `(TEXT | from_json).FIELD`",
+        let help = match (is_text || of.is_untyped(), may_be_text) {
+            (false, _) => "only a list, a map or text has parts",
+            (true, true) => TO_STRUCTURE,
+            (true, false) => "add `| from_json` if it holds JSON, as in `(TEXT | from_json).FIELD`",
         };
         Err(self.misuse(container, usage, help))
     }
@@ -236,11 +237,12 @@ impl<'s> Checker<'s, '_> {
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the language has no other literals")]
 fn type_of_literal(value: &Item) -> Type {
     match value.kind() {
-        _ if value.is_number() => Type::Number,
-        kind if kind == ValueKind::Bool => Type::Bool,
-        kind if kind == ValueKind::String => Type::Text,
+        ValueKind::Number => Type::Number,
+        ValueKind::Bool => Type::Bool,
+        ValueKind::String => Type::Text,
         _ => Type::Null,
     }
 }

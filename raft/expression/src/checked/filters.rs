@@ -325,7 +325,6 @@ fn result(name: &str, gives: Gives, input: &Type, given: &Arguments<'_>) -> Type
         (Gives::Json, _) => Type::Json,
         (Gives::Piece, _) => input.as_piece(),
         (Gives::Pieces, _) => Type::list(Type::Piece),
-        (Gives::Item, _) => input.items(),
         (Gives::Items, _) => Type::list(input.items()),
         (Gives::Batches, _) => Type::list(Type::list(input.items())),
         (Gives::Pairs, _) => Type::list(Type::tuple([Type::Text, input.field(None)])),
@@ -333,7 +332,7 @@ fn result(name: &str, gives: Gives, input: &Type, given: &Arguments<'_>) -> Type
         (Gives::Computed, "date") => first.map_or(Type::Time, |_| Type::Text),
         (Gives::Computed, "attr") => field_of(input, first),
         (Gives::Computed, "reverse") if input.is_structure() => Type::list(input.items()),
-        (Gives::Computed, "reverse") => input.items(),
+        (Gives::Item, _) | (Gives::Computed, "reverse") => input.items(),
         (Gives::Computed, "chain") if input.is_map() => {
             all().fold(Type::Null, |of, it| of.join(it))
         }

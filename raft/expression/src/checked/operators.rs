@@ -54,9 +54,10 @@ impl<'s> Checker<'s, '_> {
 
     fn arithmetic(&self, op: BinOpKind, [left, right]: [Typed<'s>; 2], span: Span) -> Node<'s> {
         if left.of.is_untyped() && right.of.is_untyped() {
-            let help = match op {
-                BinOpKind::Add => "add `| int` or `| float` to add, or join text with `~`",
-                _ => TO_NUMBER,
+            let help = if matches!(op, BinOpKind::Add) {
+                "add `| int` or `| float` to add, or join text with `~`"
+            } else {
+                TO_NUMBER
             };
             return Err(self.misuse(&left, "as a number beside other text", help));
         }

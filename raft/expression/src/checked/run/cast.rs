@@ -165,10 +165,11 @@ pub(super) fn is_word(state: &mut State<'_, '_>, value: &Item) -> bool {
     value.as_str().is_some() && measures(state, std::slice::from_ref(value)).is_none()
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others print themselves")]
 pub(super) fn shown(value: &Item) -> String {
     match value.kind() {
-        kind if kind == ValueKind::String => reading::shown(value),
-        kind if kind == ValueKind::Map => "a map".to_owned(),
+        ValueKind::String => reading::shown(value),
+        ValueKind::Map => "a map".to_owned(),
         _ if reading::is_sequence(value) => "a list".to_owned(),
         _ => value.to_string(),
     }
