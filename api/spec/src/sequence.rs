@@ -18,7 +18,7 @@ use crate::task::{Draft, Need};
 /// The most rules that one task inherits. A task has room for twice as many.
 const GATES_MAX: usize = 7;
 
-/// What the next task waits for.
+/// The dependencies of the next task in a sequence.
 #[derive(Clone, Debug, Default)]
 struct Tail {
     /// These must succeed.
@@ -227,7 +227,7 @@ impl<'d, 'n> Walk<'d, 'n> {
         is_implicit(&self.drafts[at]) && named.len() > 1
     }
 
-    /// What a task waits for, were it to pass over the optional ones among `named`.
+    /// Returns a task's dependencies, looking past the optional tasks in `named`.
     fn before(&self, at: usize, named: &BTreeSet<usize>) -> Tail {
         let (draft, rule, mut tail) =
             (&self.drafts[at], self.tasks[at].trigger_rule, Tail::default());

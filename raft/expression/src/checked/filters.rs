@@ -300,7 +300,7 @@ fn field_of(item: &Type, attribute: Option<&Typed<'_>>) -> Type {
     }
 }
 
-/// What each placeholder of a format such as `%s-%03d` takes.
+/// The argument type of each placeholder in a format such as `%s-%03d`.
 fn placeholders(format: &str) -> Vec<Takes> {
     let format = format.replace("%%", "");
     let specifiers = format.split('%').skip(1).filter(|it| !it.starts_with('('));

@@ -47,13 +47,13 @@ const QUOTED_CHARS_MAX: usize = 80;
 pub struct TypeError {
     /// The operand at fault, as it is written.
     pub operand: String,
-    /// What is wrong.
+    /// The cause of the error.
     pub reason: String,
-    /// What to write instead.
+    /// The suggested fix.
     pub help: String,
 }
 
-/// What the checker found in a correct template.
+/// The result of checking a correct template.
 #[derive(Clone, Debug)]
 pub struct Checked {
     /// The type of the template's value.
@@ -119,7 +119,7 @@ fn is_expression(inner: &str) -> bool {
     !inner.starts_with(['-', '+']) && !inner.ends_with(['-', '+'])
 }
 
-/// What a source is evaluated as.
+/// The role in which a source is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
     Template,

@@ -1,6 +1,6 @@
-//! What each filter takes and gives.
+//! The argument and result types of each filter.
 
-/// What a filter takes as its input or as an argument.
+/// The accepted type of a filter's input or argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Takes {
     Anything,
@@ -48,7 +48,7 @@ pub(super) struct Signature {
     pub(super) required: usize,
     /// The arguments that have only a keyword.
     pub(super) keywords: &'static [(&'static str, Takes)],
-    /// What any further positional argument takes.
+    /// The accepted type of any further positional argument.
     pub(super) rest: Option<Takes>,
     pub(super) gives: Gives,
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 /// A larger shape forgets its fields, so that a template cannot build an exponential one.
 const SHAPE_SIZE_MAX: usize = 128;
 
-/// What the file says about a value before any run.
+/// The type of a value, as the file declares it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
     /// Null, or an item of an empty list.

@@ -24,7 +24,7 @@ pub(crate) fn is_spared(state: &State, task: TaskId) -> bool {
         && spec.outlasts(stop.end())
 }
 
-/// Holds the spared tasks of a run that has just begun to stop. Those that run go on.
+/// Holds the spared tasks of a run that has just begun to stop. Running tasks continue.
 pub(crate) fn hold(state: &mut State, output: &mut Output, run: RunId, spared: &[TaskId]) {
     let mut has_child = false;
     for &task in spared {
@@ -76,7 +76,7 @@ pub(crate) fn begin_if_due(state: &mut State, output: &mut Output, id: RunId) {
     output.events.push(Event::Run(id));
 }
 
-/// Ends the phase early. The run's result is settled, so only an alert can tell of a timeout.
+/// Ends the phase early. The run's result is settled, so only an alert can report a timeout.
 pub(crate) fn abandon(state: &mut State, id: RunId, why: &RunStop) {
     if why.end() == RunEnd::TimedOut {
         let mut open = state.open_tasks(id);

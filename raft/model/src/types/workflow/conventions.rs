@@ -40,7 +40,7 @@ pub enum Bystands {
     /// None.
     #[default]
     Nowhere,
-    /// Those that only its further rules name. `order: sequential` adds such edges.
+    /// The edges that come only from `requires`. `order: sequential` adds such edges.
     Indirectly,
     /// All: the task only reports a failure.
     Everywhere,
