@@ -51,6 +51,7 @@ impl Place {
             Subject::Run { .. }
             | Subject::Schedule { .. }
             | Subject::Trigger { .. }
+            | Subject::Workflow(_)
             | Subject::Node(_)
             | Subject::Channel(_) => None,
         }

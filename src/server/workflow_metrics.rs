@@ -28,6 +28,8 @@ struct Figures {
     success: (UnixMs, DurationMs),
     /// The entry that created the first run in these figures.
     since: LogIndex,
+    /// Set for a scrape, from the state.
+    overdue: u64,
 }
 
 impl Figures {
@@ -129,18 +131,19 @@ impl WorkflowMetrics {
         }
         turns.sort_unstable();
         let figures = turns.into_iter().map(|(_, name)| {
-            (
-                name.clone(),
-                all.get(name).copied().filter(|it| it.is_current(state, name)).unwrap_or_default(),
-            )
+            let known = all.get(name).copied().filter(|it| it.is_current(state, name));
+            let overdue = state.overdue(name).map_or(0, |it| it.count);
+            (name.clone(), Figures { overdue, ..known.unwrap_or_default() })
         });
         let omitted = state.workflows().len().saturating_sub(WORKFLOWS_MAX);
-        Series { workflows: figures.take(WORKFLOWS_MAX).collect(), omitted }
+        let watched = state.watchlist().workflows.values();
+        let overdue = watched.filter(|it| it.overdue.is_some()).count();
+        Series { workflows: figures.take(WORKFLOWS_MAX).collect(), omitted, overdue }
     }
 }
 
 fn is_counted(found: &ArchivedRun) -> bool {
-    found.run.items().is_none() && !found.run.is_unsaved()
+    found.run.standing().has_date()
 }
 
 /// The series of one scrape.
@@ -148,6 +151,8 @@ fn is_counted(found: &ArchivedRun) -> bool {
 pub(crate) struct Series {
     workflows: Vec<(Name, Figures)>,
     omitted: usize,
+    /// The number of workflows with overdue dates, including omitted ones.
+    overdue: usize,
 }
 
 /// A metric's name, help and type, and its value: a count, or for a gauge, milliseconds.
@@ -189,6 +194,17 @@ impl Collector for Series {
                 }
             }
         }
+        let help = "Dates that are incomplete or stale for longer than fresh_within, by workflow";
+        let mut metric =
+            encoder.encode_descriptor("workflow_overdue_dates", help, None, MetricType::Gauge)?;
+        for (workflow, figures) in &self.workflows {
+            let labels = [("workflow", workflow.as_str())];
+            metric.encode_family(&labels)?.encode_gauge(&figures.overdue)?;
+        }
+        let help = "Workflows that have an overdue date";
+        let mut metric =
+            encoder.encode_descriptor("workflows_overdue", help, None, MetricType::Gauge)?;
+        metric.encode_gauge(&i64::try_from(self.overdue).unwrap_or(i64::MAX))?;
         let help = "Workflows without series of their own, because of the cap of 1,000";
         let mut metric =
             encoder.encode_descriptor("workflow_metrics_omitted", help, None, MetricType::Gauge)?;
@@ -220,7 +236,7 @@ mod tests {
         let requests = manual.chain([put("z".to_owned(), "schedule: 0 2 * * *\nrun: x")]).collect();
         let mut state = State::default();
         state.apply(LogIndex(1), Entry { proposed_at: UnixMs(1), requests });
-        let Series { workflows, omitted } = WorkflowMetrics::default().series(&state);
+        let Series { workflows, omitted, .. } = WorkflowMetrics::default().series(&state);
         assert_eq!((workflows.len(), workflows[0].0.as_str(), omitted), (WORKFLOWS_MAX, "z", 2));
     }
 }

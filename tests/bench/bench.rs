@@ -178,6 +178,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "F3" => distant::failover(scale).await,
         "R1" => remote::jobs_in_flight(scale).await,
         "S3" => schedules::idle(scale).await,
+        "S4" => schedules::watched(scale).await,
         "P1" => site::deploys(scale).await,
         "P2" => site::tenfold(scale).await,
         "G1" => growth::growth(scale).await,

@@ -11,7 +11,7 @@ use quorate_wire::view::{RunState, RunView};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, sleep_until};
 
-use crate::report::{Figure, median, percentile, ratio};
+use crate::report::{Figure, Goal, median, percentile, ratio};
 use crate::servers::Servers;
 use crate::works::{Result, Scale, bare_starts, cpu_seconds, text};
 
@@ -150,6 +150,25 @@ pub(crate) async fn idle(scale: Scale) -> Result<Vec<Figure>> {
         Figure::new("S3", 1, "killed to ready again", restart, "ms")
             .against("target", Some(RESTART_MS_MAX)),
     ])
+}
+
+/// S4: the cost of `fresh_within` while no date is due. Both servers are measured at the same time.
+pub(crate) async fn watched(scale: Scale) -> Result<Vec<Figure>> {
+    let (count, mut servers) = (scale.idle / 10, Vec::new());
+    for key in ["", "fresh_within: 5h\n"] {
+        let started = Servers::start(1, &["--no-worker"]).await?;
+        // Twelve hours from now, so that nothing runs.
+        let hour = (now().0 / 3_600_000 + 12) % 24;
+        let source = |_| format!("{key}schedule: 0 {hour} * * *\ntasks: [{{id: a, noop: true}}]\n");
+        put(&started.client()?, count, source).await?;
+        servers.push(started);
+    }
+    sleep(SETTLED_AFTER).await;
+    let (plain, watched) =
+        tokio::try_join!(idle_cpu(&servers[0], scale), idle_cpu(&servers[1], scale))?;
+    let measure = format!("idle CPU with {count} workflows that have fresh_within");
+    let figure = Figure::new("S4", 1, &measure, watched, "%").against("without it", Some(plain));
+    Ok(vec![figure.aiming(Goal::AboveYardstick(1.0))])
 }
 
 async fn idle_cpu(servers: &Servers, scale: Scale) -> Result<f64> {

@@ -55,6 +55,7 @@ mod stopping;
 mod storage_quota;
 mod systemd;
 mod teams;
+mod timeline;
 mod transcript;
 mod users;
 mod workers;

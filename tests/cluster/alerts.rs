@@ -74,6 +74,50 @@ fn alerts_are_delivered_after_leader_and_quorum_loss() {
     });
 }
 
+/// A paused schedule makes the workflow that it triggers overdue. The leader is killed in between.
+#[test]
+fn overdue_period_alerts_once_across_a_leader_kill_and_ends_with_a_recovery() {
+    let site = Site::start(|_| ok(""));
+    let env = vec![("QUORATE_HTTP_ALLOW".to_owned(), "127.0.0.0/8".to_owned())];
+    let mut cluster = Cluster::start(3, &Options { workers: false, env, ..Options::default() });
+    let when = ["failure", "recovery"];
+    let channel =
+        json!({"kind": "webhook", "options": {"url": site.url("/")}, "every": "0s", "when": when});
+    assert!(
+        cluster.client.request(&Request::new("PUT", "/v1/channels/ops").json(&channel)).is_ok()
+    );
+    let store = |cluster: &Cluster, name: &str, head: &str| {
+        let text = format!("edition: 3\n{head}\ntasks: [{{id: a, noop: true}}]");
+        let put = Request::new("PUT", &format!("/v1/workflows/{name}")).yaml(&text);
+        assert!(cluster.client.request(&put).is_ok());
+    };
+    store(&cluster, "sales", "schedule: {every: 2s, paused: true}\ncatchup: all");
+    store(&cluster, "report", "triggers: {workflow: sales}\nfresh_within: 4s");
+    let texts = |event: &str| {
+        let mut requests = site.requests();
+        requests.dedup_by(|one, other| key(one) == key(other));
+        let alerts = requests.iter().flat_map(|it| body(it)["alerts"].as_array().unwrap().clone());
+        Vec::from_iter(alerts.filter(|it| it["event"] == event).map(|it| it["text"].to_string()))
+    };
+    let alert = until(SOON, "the alert arrives", || texts("overdue").pop());
+    assert!(
+        alert.contains("report is overdue") && alert.contains("schedule resume sales"),
+        "{alert}"
+    );
+
+    let leader = cluster.await_leader();
+    cluster.nodes[leader].kill();
+    cluster.await_leader_other_than(leader);
+    let count = || cluster.client.get("/v1/workflows/report")["overdue"]["count"].as_u64();
+    let before = count();
+    until(SOON, "the new leader finds another date", || (count() > before).then_some(()));
+    assert_eq!(cluster.client.get("/v1/workflows?overdue=true")["items"][0]["name"], "report");
+    store(&cluster, "sales", "schedule: {every: 2s}\ncatchup: all");
+    let recovery = until(SOON, "the recovery arrives", || texts("recovery").pop());
+    assert!(recovery.contains("report is no longer overdue"), "{recovery}");
+    assert_eq!(texts("overdue").len(), 1);
+}
+
 fn key(request: &RecordedRequest) -> &str {
     request.headers["idempotency-key"].as_str()
 }

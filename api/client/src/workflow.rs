@@ -149,6 +149,20 @@ impl Client {
         self.validate_with_bundle(source, None).await
     }
 
+    /// Like [`validate`](Self::validate), for a file that may have no `name` of its own.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn validate_named(
+        &self,
+        name: &str,
+        source: &str,
+    ) -> Result<ValidationResult, Error> {
+        let request = Request::write(Method::POST, "/v1/workflows/validate").query("name", &name);
+        self.view(request.body(YAML, source.to_owned())).await
+    }
+
     /// Like [`validate`](Self::validate), with the uploaded bundle of its project files.
     ///
     /// # Errors

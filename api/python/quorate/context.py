@@ -54,6 +54,9 @@ def logical_time() -> datetime.datetime:
 
 def data_interval() -> tuple[datetime.datetime, datetime.datetime]:
     """Return the previous and the current scheduled time."""
+    if not _api.graph and os.environ.get("RUN_INTERVAL_START") == "":
+        advice = "run a scheduled date, as with `--logical-time last`"
+        raise LookupError(f"this run has no data interval; {advice}")
     return _time("RUN_INTERVAL_START"), _time("RUN_INTERVAL_END")
 
 

@@ -22,7 +22,7 @@ pub(crate) static ALERT: Schema = Schema {
             "event": {
                 "enum": [
                     "start", "success", "failure", "timeout", "deadline", "lost", "missed",
-                    "late_start", "approval",
+                    "late_start", "approval", "overdue", "recovery",
                 ],
             },
         },
@@ -30,7 +30,8 @@ pub(crate) static ALERT: Schema = Schema {
     keys: keys! {
         /// Events to send alerts for: a run starts, succeeds, fails (including timeouts; `timeout`
         /// selects only those) or is late; a task is lost with its worker or waits for a person; a
-        /// scheduled time is missed or its run starts late.
+        /// scheduled time is missed or its run starts late; a date is overdue (`failure` includes
+        /// this); the workflow recovers.
         "when" | "event" | "events": {
             "anyOf": [
                 {"$ref": "#/$defs/event"},
@@ -88,7 +89,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Ve
 
 fn kind<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<AlertKind> {
     let text = reader.fixed(item)?;
-    let known = || AlertKind::ALL.into_iter().filter(|kind| !kind.is_cluster_alert());
+    let known = || AlertKind::subscribable().filter(|kind| !kind.is_cluster_alert());
     if let Some(found) = known().find(|kind| kind.text() == text) {
         return Some(found);
     }

@@ -39,6 +39,9 @@ pub fn given_to_run(
 ) -> Result<ResolvedParams, Vec<Diagnostic>> {
     let mut context = quorate_model::plan::with_start_types_of(Context::default(), definition);
     context.set_run(facts);
+    if definition.conventions.hides_empty_interval && facts.data_since_ms == facts.logical_time_ms {
+        context.hide_interval_start();
+    }
     context.set_lookup("vars", Arc::new(vars));
     // The version is left out: an inline workflow only gets its version from the log.
     let (name, namespace) = (workflow.local_str(), workflow.namespace_str());

@@ -101,6 +101,10 @@ differences! {
         => "such a pattern must say what it means, as `MON#1`, `+MON` or `dialect` do";
     NO_SQL_PLACEHOLDERS: 3, "another tool's placeholder reaches the database as it is"
         => "SQL with such a placeholder is refused, unless it has `verbatim: true`";
+    SHARED_INTERVALS: 3, "each schedule has its own intervals, and a backfill uses the newest times"
+        => "schedules with the same parameters share one sequence, and the past keeps its times";
+    NO_EMPTY_INTERVAL: 3, "a run without a data interval reads an empty one"
+        => "the start of the interval is undefined in such a run";
 }
 
 /// Whether the Python scripts of a workflow file import its own modules ahead of installed

@@ -99,6 +99,7 @@ mod task_id;
 mod task_keys;
 mod template;
 pub mod text;
+mod timeline;
 mod trigger;
 mod type_check;
 mod typed;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_model::command::{FireTrigger, StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::plan::{
-    CompletedDate, DateSource, Dates, ResolvedTrigger, claim_date, event_seen_from,
+    CompletedDate, DateSource, Dates, ResolvedTrigger, claim_date, event_for, event_seen_from,
 };
 use quorate_model::workflow::{EventSource, ExpectedResult};
 use quorate_model::{
@@ -42,20 +42,27 @@ fn start_run(
     let Some(ended) = released(source, found, ended)? else {
         return Ok(None);
     };
-    let in_zone = found.definition.started_by(&ended.definition).map(Arc::new);
+    let is_all =
+        found.definition().is_some_and(|it| matches!(it.source, EventSource::AllRuns { .. }));
+    let mut zone = found.definition.zone_taken_from(&ended.definition).map(str::to_owned);
+    if is_all && found.definition.takes_zone() {
+        // The day must not depend on which upstream run ends last.
+        source.with_state(&mut |state| zone = state.zone_of(&found.definition).map(str::to_owned));
+    }
+    let in_zone = found.definition.in_zone(zone.as_deref()).map(Arc::new);
     let found = &ResolvedTrigger {
         definition: in_zone.clone().unwrap_or_else(|| Arc::clone(&found.definition)),
         ..found.clone()
     };
-    let watched = found.definition().map(|spec| &spec.source);
-    let (about, logical_time, since) = if matches!(watched, Some(EventSource::AllRuns { .. })) {
+    let (about, logical_time, since) = if is_all {
         let date = found.completed_date(&Dates::new(source), &ended)?;
         let Some(date) = date.filter(|date| !date.has_run || is_repair(source, &ended)) else {
             return Ok(None);
         };
         (event_of_date(source, found, &date)?, date.logical_time, date.since)
     } else {
-        let (_, about) = event_seen_from(&found.definition.namespace, &ended);
+        let spec = found.definition().ok_or("the trigger no longer exists")?;
+        let (_, about) = event_for((&found.definition.namespace, spec), &ended);
         (about, ended.run.logical_time, ended.run.data_since())
     };
     if !found.accepts(&about).map_err(|error| error.to_string())? {
@@ -129,6 +136,9 @@ fn released(
     trigger: &ResolvedTrigger,
     mut ended: ArchivedRun,
 ) -> Result<Option<ArchivedRun>, String> {
+    if trigger.definition().is_some_and(|spec| spec.task.is_some()) {
+        return Ok(Some(ended));
+    }
     let wants_success = trigger.definition().filter(|found| {
         matches!(found.source, EventSource::Runs { wanted: ExpectedResult::Succeeded, .. })
     });

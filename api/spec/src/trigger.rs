@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_expression::words::{self, Word};
 use quorate_model::format::Since;
 use quorate_model::workflow::validate::{CONDITION_BYTES_MAX, PERIOD_MIN, TRIGGERS_MAX};
-use quorate_model::workflow::{EventSource, Param, TERMS_MAX, TriggerDefinition};
+use quorate_model::workflow::{EventSource, ExpectedResult, Param, TERMS_MAX, TriggerDefinition};
 use quorate_model::{DurationMs, Json, MAIN, Name};
 use serde_json::{Map, Value as Tree};
 
@@ -44,6 +44,8 @@ pub(crate) static TRIGGER: Schema = Schema {
         },
         /// Upstream workflow. Each of its runs that reaches `state` starts a run.
         "workflow": {"$ref": "#/$defs/workflow_name"},
+        /// Task of the upstream workflow. Its success starts a run, whatever the other tasks do.
+        "task": {"$ref": "#/$defs/name"},
         "state": {"$ref": "#/$defs/term/properties/state"},
         /// Upstream workflows. One run starts for each date on which all of them have succeeded.
         "all": {
@@ -118,6 +120,7 @@ fn one<'n>(
         name = reader.name(name::any(text), item.node.place, &item.path)?;
     }
     let (source, s3) = source(reader, item, &fields)?;
+    let task = Since(fields.get("task").and_then(|item| task(reader, item, &source)));
     let mut scope = EventScope { source: &source, reads_headers: false };
     let when = fields.get("when").and_then(|item| when(reader, item, &mut scope));
     let params = fields.get("params").map(|item| params(reader, item, declared, &mut scope));
@@ -146,7 +149,19 @@ fn one<'n>(
         reads_headers,
         ignores_overrides,
         s3: Since(s3),
+        task,
     })
+}
+
+/// Reads `task`.
+fn task<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, source: &EventSource) -> Option<Name> {
+    if !matches!(source, EventSource::Runs { wanted: ExpectedResult::Succeeded, .. }) {
+        let message = "`task` only applies to a `workflow` trigger on a success".to_owned();
+        reader.bad_value(item, Code::Conflict, message);
+        return None;
+    }
+    let text = reader.fixed(item)?;
+    reader.name(name::any(text), item.node.place, &item.path)
 }
 
 /// The event that a trigger's templates can read.

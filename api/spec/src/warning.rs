@@ -271,6 +271,16 @@ catalog! {
         ScheduleZoneDiffers = "schedule-zone-differs", Note;
         /// A workflow has a time zone, but the dates of its sub-workflow are in UTC.
         SubWorkflowZoneDiffers = "sub-workflow-zone-differs", Note;
+        /// A triggered workflow has another time zone than its upstream, and so gets another day.
+        TriggerZoneDiffers = "trigger-zone-differs", Note;
+        /// A trigger names a workflow or a task that does not exist.
+        MissingUpstream = "missing-upstream", Warning;
+        /// A task waits for a sub-workflow that is called several times for a date.
+        WaitForSubWorkflow = "wait-for-sub-workflow", Note;
+        /// A changed schedule leaves a day without a run.
+        DayWithoutRun = "day-without-run", Warning;
+        /// A changed schedule runs a day twice.
+        DayWithTwoRuns = "day-with-two-runs", Warning;
         /// The file removes a schedule of the stored workflow.
         RemovedSchedule = "removed-schedule", Warning;
         /// The file removes a trigger of the stored workflow.
@@ -301,6 +311,8 @@ catalog! {
         HiddenFailure = "hidden-failure", Warning;
         /// The logical date is not a scheduled time, so it becomes a separate date.
         UnscheduledDate = "unscheduled-date", Warning;
+        /// The run reads its data interval, which is empty.
+        EmptyInterval = "empty-interval", Warning;
         /// The run waits for another run with the same date and values.
         WaitsForSameDate = "waits-for-same-date", Warning;
         /// Another run works on the same date with other values.

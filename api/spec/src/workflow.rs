@@ -100,10 +100,11 @@ pub(crate) fn read<'n>(
         keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
-        conventions: Since(conventions),
+        conventions: Since(conventions), fresh_within: Since(None),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);
+    crate::timeline::resolve(reader, &fields, &mut definition);
     crate::type_check::check_all(reader, &definition);
     crate::changed_expression::check(reader, &definition);
     safeguard::check(reader, &fields, &definition);
@@ -145,7 +146,7 @@ fn zone_and_conventions<'n>(
     let conventions = Conventions {
         checks_types: reader.is_in(&crate::edition::CHECKED_TYPES),
         shares_timezone: crate::conventions::shares_timezone(reader, fields),
-        teardown_timeout: None,
+        ..Conventions::default()
     };
     let schedule = fields.get("schedule").filter(|_| conventions.shares_timezone);
     let of_schedules = schedule.and_then(|item| crate::conventions::zone_of_schedules(item.node));

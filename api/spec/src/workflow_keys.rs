@@ -45,6 +45,13 @@ pub(crate) static FILE: Schema = Schema {
             "anyOf": [{"$ref": "#/$defs/catchup/properties/mode"}, {"$ref": "#/$defs/catchup"}],
             "default": "none",
         },
+        /// Whether schedules with the same parameters share one sequence of dates and data
+        /// intervals, in which the past keeps its times when a schedule changes.
+        "share_intervals": {"type": "boolean", "default": true},
+        /// Whether a run without a data interval may read one, which is then empty.
+        "allow_empty_interval": {"type": "boolean", "default": false},
+        /// How long a date may be incomplete or stale before it raises the `overdue` alert.
+        "fresh_within": {"$ref": "#/$defs/timeout", "examples": ["5h"]},
         /// Events that start runs: a webhook request, a finished run of another workflow, or a
         /// file. One trigger or a list.
         "triggers": {

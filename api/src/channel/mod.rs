@@ -277,8 +277,8 @@ impl Kind {
         payloads
     }
 
-    /// Builds the payloads that resolve problems, from the last alert about each. There are none
-    /// if the receiver does not track problems.
+    /// Builds the payloads that resolve problems, from the last alert about each. A receiver that
+    /// does not track problems gets only the `recovery` of workflows.
     #[must_use]
     pub fn resolutions(
         &self,
@@ -287,11 +287,29 @@ impl Kind {
         console: &str,
         resolved: &[Notification],
     ) -> Vec<AlertPayload> {
-        if resolved.is_empty() || !(self.is_by_group || self.needs_reminders()) {
+        let (mut builder, mut notices) = (Builder::new(cluster, console), resolved.to_vec());
+        if self.is_by_group || self.needs_reminders() {
+            builder.phase = Phase::Resolved;
+        } else {
+            let mut seen = BTreeSet::new();
+            // A failure and a timeout end with the same success.
+            let is_new = |it: &&Notification| {
+                seen.insert((it.workflow().cloned(), it.kind == AlertKind::Overdue))
+            };
+            let recovery = |it: &Notification| {
+                Notification::new(AlertKind::Recovery, it.at, it.about.clone(), String::new())
+            };
+            notices = resolved
+                .iter()
+                .filter(|it| it.has_recovery())
+                .filter(is_new)
+                .map(recovery)
+                .collect();
+        }
+        if notices.is_empty() {
             return Vec::new();
         }
-        let builder = Builder { phase: Phase::Resolved, ..Builder::new(cluster, console) };
-        self.build(builder, &format!("{key}-resolved"), resolved, resolved.len() as u64)
+        self.build(builder, &format!("{key}-resolved"), &notices, notices.len() as u64)
     }
 
     /// Builds the payloads that say that problems still exist at `now`.

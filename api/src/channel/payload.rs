@@ -98,7 +98,9 @@ impl<'a> Builder<'a> {
             |at: usize| alerts[at + 1..].iter().all(|later| later["group"] != alerts[at]["group"]);
         let mut kinds = notices.iter().map(|notice| notice.kind).enumerate();
         let is_over = self.phase == Phase::Resolved
-            || kinds.all(|(at, kind)| kind.ended().is_some() || !is_last(at));
+            || kinds.all(|(at, kind)| {
+                kind.ended().is_some() || kind == AlertKind::Recovery || !is_last(at)
+            });
         let group = alerts.first().map(|alert| alert["group"].clone()).unwrap_or_default();
         AlertPayload(json!({
             "key": key, "title": title, "text": text, "count": count, "severity": worst.text(),
@@ -295,6 +297,7 @@ fn severity(kind: AlertKind) -> Severity {
         | AlertKind::QuorumBack
         | AlertKind::DiskFreed
         | AlertKind::ChannelBack
+        | AlertKind::Recovery
         | AlertKind::NodeBack => Severity::Info,
         AlertKind::Deadline
         | AlertKind::LateStart
@@ -305,9 +308,11 @@ fn severity(kind: AlertKind) -> Severity {
         | AlertKind::Certificate
         | AlertKind::Clock
         | AlertKind::NodeLost => Severity::Warning,
-        AlertKind::Failure | AlertKind::Timeout | AlertKind::Lost | AlertKind::Missed => {
-            Severity::Error
-        }
+        AlertKind::Failure
+        | AlertKind::Timeout
+        | AlertKind::Lost
+        | AlertKind::Missed
+        | AlertKind::Overdue => Severity::Error,
         AlertKind::NoQuorum | AlertKind::StatesDiffer | AlertKind::Copies => Severity::Critical,
     }
 }
@@ -350,6 +355,10 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
         Subject::Trigger { workflow, trigger } => {
             set("workflow", json!(workflow));
             set("trigger", json!(trigger));
+            format!("workflows/{workflow}")
+        }
+        Subject::Workflow(workflow) => {
+            set("workflow", json!(workflow));
             format!("workflows/{workflow}")
         }
         Subject::Worker { worker, name } => {
@@ -395,7 +404,10 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
 fn text(notice: &Notification) -> String {
     let mut parts = vec![sentence(notice), detail(notice)];
     // The sentence about a schedule has its date.
-    let facts = notice.facts.as_deref().filter(|_| matches!(notice.about, Subject::Run { .. }));
+    let facts = notice
+        .facts
+        .as_deref()
+        .filter(|_| matches!(notice.about, Subject::Run { .. } | Subject::Workflow(_)));
     if let Some(AlertFacts { logical_time, cause, .. }) = facts {
         let date = t!(" (logical date {date})", local(notice, *logical_time));
         if let Some(FailedTask { run, task, error }) = cause {
@@ -482,7 +494,12 @@ fn lifetime(kind: AlertKind) -> DurationMs {
 
 fn sentence(notice: &Notification) -> String {
     let subject = match &notice.about {
-        Subject::Run { workflow, task: None, .. } => workflow.to_string(),
+        Subject::Workflow(workflow) if notice.kind == AlertKind::Recovery => {
+            return t!("{workflow} is no longer overdue", workflow);
+        }
+        Subject::Run { workflow, task: None, .. } | Subject::Workflow(workflow) => {
+            workflow.to_string()
+        }
         Subject::Run { workflow, task: Some(task), .. } => {
             t!("task {task} of {workflow}", task, workflow)
         }
@@ -516,6 +533,8 @@ fn sentence(notice: &Notification) -> String {
         AlertKind::Lost => "lost its worker; the outcome is unknown",
         AlertKind::Missed => "missed its scheduled time",
         AlertKind::LateStart => "started late",
+        AlertKind::Overdue => "is overdue",
+        AlertKind::Recovery => "has recovered from its failure",
         AlertKind::Approval => "needs approval",
         AlertKind::WorkerLost => "is unreachable; its tasks are being reassigned",
         AlertKind::NoQuorum => "has no quorum; no runs can start and no changes can be made",

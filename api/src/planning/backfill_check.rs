@@ -9,35 +9,36 @@ use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 
 use super::date_check::{default_for_event, guest_warning, off_schedule};
-use super::issue::warning;
+use super::issue::{refused, warning};
 use super::link::{Link, LinkKind};
+use super::params::with_params;
+use super::timeline::check_interval;
 use crate::resource::date;
 use crate::resource::schedule::workflow_zone;
-use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 
 /// Only this many dates are examined. Each reads the history.
 const DATES_MAX: usize = 100;
 
-/// Refuses a date that has taken its zone from another run. A backfill has one zone for all dates.
-pub(crate) async fn zones(
+/// Refuses a date that must read a data interval and has none, or warns about it in older editions.
+pub(crate) async fn interval(
     context: &RequestContext,
-    BackfillSegment { schedule, version, instants, .. }: &BackfillSegment,
-) -> Result<(), ApiError> {
-    let (app, name) = (&context.app, &schedule.workflow);
-    let definition = app.with_state(|state| state.version_definition(name, *version));
-    let Some(definition) = definition else { return Ok(()) };
-    let times = instants.iter().map(|time| time.at).collect();
-    let Some((at, zone)) = super::zone::first_taken(app, (name, &definition), times).await? else {
-        return Ok(());
+    segment: &BackfillSegment,
+) -> Result<Option<ValidationIssue>, ApiError> {
+    let (name, version) = (segment.schedule.workflow.clone(), segment.version);
+    let definition = context.app.with_state(|state| state.version_definition(&name, version));
+    let empty = segment.instants.iter().find(|time| time.since == time.at);
+    let Some((definition, time)) = definition.zip(empty) else { return Ok(None) };
+    let start = StartRun {
+        logical_time: time.at,
+        vars: segment.vars.0.clone(),
+        head_start: segment.runs.head_start(),
+        ..StartRun::new(RunId::default(), WorkflowSource::Stored { name, version })
     };
-    let date = workflow_zone(&definition).date_time(at.0);
-    let why = format!(
-        "the date {date} takes the zone {zone} from the run that triggers it; use `quorate repair`, \
-         or set `timezone` in {name}"
-    );
-    Err(invalid("dates", why))
+    let given = segment.params.value().as_object().cloned().unwrap_or_default();
+    let start = with_params(&context.app, start, &definition, &given).map_err(refused)?;
+    check_interval(&context.app, &start, &definition, "--at").await
 }
 
 /// Returns one warning of each kind, about the first date to which it applies.

@@ -1,6 +1,7 @@
 //! Reads the times that a backfill selects.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use jiff::civil::DateTime;
@@ -35,60 +36,30 @@ pub(crate) fn selectable(found: &DueSchedule, request: &BackfillTimes) -> DueSch
     found
 }
 
-/// Parses explicit scheduled times. A date expands to all scheduled times on that day.
+/// Parses explicit times. A day stands for the times that `within` lists for it.
 pub(crate) fn parse_times(
-    texts: &[String],
-    ticks: &Ticks<'_>,
+    (field, texts): (&str, &[String]),
     zone: &Zone,
     horizon: UnixMs,
-) -> Result<Vec<BackfillTime>, ApiError> {
-    let mut named = Vec::new();
+    within: impl Fn(TimeRange, &str) -> Result<Vec<UnixMs>, ApiError>,
+) -> Result<Vec<UnixMs>, ApiError> {
+    check_count(field, texts)?;
+    let mut named = BTreeSet::new();
     for text in texts {
-        let from = point("instants", text, zone.unix_ms(text))?;
+        let from = point(field, text, zone.unix_ms(text))?;
+        if from > horizon {
+            let when = if field == "dates" { text.clone() } else { Time(from).to_string() };
+            let why = format!("{when} is in the future; a backfill covers only past times");
+            return Err(invalid(field, why));
+        }
         let to = zone.end_unix_ms(text).map_or(from, UnixMs).min(horizon);
-        if to <= from {
-            named.push(from);
-            continue;
-        }
-        let of_day = TimeRange { from, to }.instants(ticks)?;
-        if of_day.is_empty() {
-            return Err(invalid(
-                "instants",
-                format!("the schedule has no scheduled times on {text}"),
-            ));
-        }
-        named.extend(of_day.iter().map(|one| one.at));
+        named.extend(if to <= from { vec![from] } else { within(TimeRange { from, to }, text)? });
         at_most(named.len())?;
     }
-    named.sort_unstable();
-    named.dedup();
-    if let Some(coming) = named.last().filter(|at| **at > horizon) {
-        let why = format!("{} is in the future; a backfill covers only past times", Time(*coming));
-        return Err(invalid("instants", why));
-    }
-    Ok(named.into_iter().map(|at| past(ticks, at)).collect())
+    Ok(named.into_iter().collect())
 }
 
-/// Parses explicit logical dates. As in a manual run, their data interval is empty.
-pub(crate) fn parse_dates(
-    texts: &[String],
-    zone: &Zone,
-    horizon: UnixMs,
-) -> Result<Vec<BackfillTime>, ApiError> {
-    check_count("dates", texts)?;
-    let mut dates = BTreeSet::new();
-    for text in texts {
-        let at = point("dates", text, zone.unix_ms(text))?;
-        if at > horizon {
-            let why = format!("{text} is in the future; a backfill covers only past times");
-            return Err(invalid("dates", why));
-        }
-        dates.insert(at);
-    }
-    Ok(dates.into_iter().map(|at| BackfillTime { at, since: at }).collect())
-}
-
-pub(crate) fn check_count(field: &str, texts: &[String]) -> Result<(), ApiError> {
+fn check_count(field: &str, texts: &[String]) -> Result<(), ApiError> {
     if texts.len() > BACKFILL_TIMES_MAX {
         let why = format!("at most {BACKFILL_TIMES_MAX} scheduled times are allowed");
         return Err(invalid(field, why));
@@ -117,7 +88,7 @@ fn add_intervals(from: UnixMs, count: i64, interval_ms: u64, zone: &Zone) -> Opt
     zone.unix_ms(&wall.to_string()).map(|ms| UnixMs(ms + from.0 % 1_000))
 }
 
-fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
+pub(crate) fn past(ticks: &Ticks<'_>, at: UnixMs) -> BackfillTime {
     BackfillTime { at, since: ticks.previous(at).unwrap_or(at) }
 }
 
@@ -129,6 +100,10 @@ pub(crate) struct TimeRange {
 }
 
 impl TimeRange {
+    pub(crate) fn half_open(self) -> Range<UnixMs> {
+        self.from..UnixMs(self.to.0.saturating_add(1))
+    }
+
     pub(crate) fn read(
         body: &CreateBackfillRequest,
         zone: &Zone,

@@ -17,6 +17,7 @@ use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 
 use super::issue::warning;
+use super::timeline::check_interval;
 use crate::resource::date;
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
@@ -31,8 +32,21 @@ pub(crate) fn options(replace: bool, ignore_upstream: bool) -> DateOptions {
     options
 }
 
-/// Refuses a run whose tasks would read an incomplete upstream date. Returns the warnings.
+/// Refuses a run whose tasks would read an incomplete upstream date, or a data interval that the run
+/// lacks. Returns the warnings.
 pub(crate) async fn check(
+    context: &RequestContext,
+    start: &StartRun,
+) -> Result<Vec<ValidationIssue>, ApiError> {
+    let is_new = start.trigger == Trigger::Manual;
+    let empty = match is_new.then(|| own_definition(context, start)).flatten() {
+        Some(it) => check_interval(&context.app, start, &it, "--logical-time").await?,
+        None => None,
+    };
+    Ok(empty.into_iter().chain(check_date(context, start).await?).collect())
+}
+
+async fn check_date(
     context: &RequestContext,
     start: &StartRun,
 ) -> Result<Vec<ValidationIssue>, ApiError> {
@@ -253,6 +267,17 @@ fn has_reader(start: &StartRun, definition: &Definition, gap: &Gap) -> bool {
     readers.contains(&true)
 }
 
+fn own_definition(context: &RequestContext, start: &StartRun) -> Option<Arc<Definition>> {
+    match &start.source {
+        WorkflowSource::Stored { name, version } => {
+            context.app.with_state(|state| state.version_definition(name, *version))
+        }
+        WorkflowSource::Executed { definition, .. }
+        | WorkflowSource::Inline { definition, .. }
+        | WorkflowSource::Unsaved { definition, .. } => Some(Arc::new(definition.clone())),
+    }
+}
+
 /// Returns `None` for a file of the caller that reads a workflow which the caller cannot read. The
 /// result of the check would reveal the state of that workflow.
 fn definition_of(context: &RequestContext, start: &StartRun) -> Option<Arc<Definition>> {
@@ -290,7 +315,8 @@ pub(crate) fn off_schedule(
     if scheduled(at..UnixMs(at.0.saturating_add(1)), 1)?.is_some() {
         return Ok(None);
     }
-    let timezone = definition.timezone.as_deref();
+    let own = dates.frame((workflow, definition), at, None)?.timezone;
+    let timezone = own.as_deref().or(definition.timezone.as_deref());
     let day = window_ranges("same_day", at, at, timezone).pop().unwrap_or(at..at);
     let nearest = match scheduled(day, NEARBY_MAX)? {
         None => scheduled(UnixMs(0)..at, NEARBY_MAX)?,

@@ -23,8 +23,8 @@ pub(crate) struct Link {
 pub(crate) enum LinkKind {
     /// The position of the waiting task, and the upstream task that it names.
     Wait(usize, Option<Name>),
-    /// The position of the trigger.
-    Trigger(usize),
+    /// The position of the trigger, and the upstream task that it names.
+    Trigger(usize, Option<Name>),
     /// The upstream task whose code starts the run.
     Start(Option<Name>),
 }
@@ -33,8 +33,13 @@ impl Link {
     /// Lists the links to the workflows that `definition` reads. A trigger on failures reads no
     /// results, so it is left out.
     pub(crate) fn all(definition: &Definition) -> Vec<Self> {
+        Self::in_zone(definition, definition.timezone.as_deref())
+    }
+
+    /// Like [`all`](Self::all), for a workflow that takes its zone from others.
+    pub(crate) fn in_zone(definition: &Definition, zone: Option<&str>) -> Vec<Self> {
         let link = |upstream: &Name, window: &str, kind| {
-            let (window, timezone) = (window.to_owned(), definition.timezone.clone());
+            let (window, timezone) = (window.to_owned(), zone.map(str::to_owned));
             Self { upstream: upstream.clone(), window, timezone, kind }
         };
         let mut links = Vec::new();
@@ -61,13 +66,16 @@ impl Link {
                 EventSource::AllRuns { window, .. } => window.as_str(),
             };
             let upstreams = trigger.source.upstreams().iter();
-            links.extend(upstreams.map(|name| link(name, window, LinkKind::Trigger(at))));
+            links.extend(
+                upstreams
+                    .map(|name| link(name, window, LinkKind::Trigger(at, trigger.task.0.clone()))),
+            );
         }
         links
     }
 
     pub(crate) fn is_trigger(&self) -> bool {
-        matches!(self.kind, LinkKind::Trigger(_))
+        matches!(self.kind, LinkKind::Trigger(..))
     }
 
     /// Returns the upstream times that the date `at` reads. Its data interval starts at `since`.

@@ -5,6 +5,7 @@
 
 pub(crate) mod approver;
 pub(crate) mod backfill_check;
+pub(crate) mod backfill_dates;
 pub(crate) mod backfill_times;
 pub(crate) mod bypass;
 pub(crate) mod calls;
@@ -12,6 +13,7 @@ pub(crate) mod date_check;
 pub(crate) mod deletion;
 pub(crate) mod document;
 pub(crate) mod event_body;
+pub(crate) mod followers;
 pub(crate) mod guard;
 pub(crate) mod issue;
 pub(crate) mod latest;
@@ -27,4 +29,4 @@ pub(crate) mod rerun;
 pub(crate) mod safeguard;
 pub(crate) mod settings;
 pub(crate) mod start;
-pub(crate) mod zone;
+pub(crate) mod timeline;

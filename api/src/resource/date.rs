@@ -71,7 +71,7 @@ impl Cursor {
             let created_at = stored.versions.values().next()?.created_at;
             Some(Self {
                 workflow: workflow.clone(),
-                zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+                zone: schedule::zone_named(state.zone_of(definition)),
                 range: UnixMs(0)..UnixMs(u64::MAX),
                 expected: created_at..now(),
                 batch_max: (BATCH_TASKS_MAX / definition.tasks.len().max(1))

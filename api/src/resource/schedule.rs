@@ -6,6 +6,7 @@ use quorate_model::{MAIN, ScheduleId, State, UnixMs};
 use quorate_wire::error::Code;
 
 use crate::server::body::invalid;
+use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
 pub(crate) fn no_such_schedule(id: &ScheduleId) -> ApiError {
@@ -34,7 +35,16 @@ pub(crate) fn missing_schedule(state: &State, id: &ScheduleId) -> ApiError {
 }
 
 pub(crate) fn workflow_zone(definition: &Definition) -> Zone {
-    definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default()
+    zone_named(definition.timezone.as_deref())
+}
+
+/// Like [`workflow_zone`], with the zone that a workflow takes from those that trigger it.
+pub(crate) fn dates_zone(app: &AppState, definition: &Definition) -> Zone {
+    app.with_state(|state| zone_named(state.zone_of(definition)))
+}
+
+pub(crate) fn zone_named(name: Option<&str>) -> Zone {
+    name.and_then(Zone::named).unwrap_or_default()
 }
 
 pub(crate) fn point(name: &str, text: &str, found: Option<u64>) -> Result<UnixMs, ApiError> {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use quorate_model::workflow::Definition;
 use quorate_model::{Name, State};
 use quorate_wire::error::Code;
+use quorate_wire::view::OverdueView;
 
+use crate::server::caller::Caller;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::WriteRequest;
 
@@ -23,4 +25,11 @@ pub(crate) fn find(
         })?;
         Ok((number, found))
     })
+}
+
+/// Describes the overdue dates of a workflow, if it has any.
+pub(crate) fn overdue(state: &State, caller: &Caller, name: &Name) -> Option<OverdueView> {
+    // The file of the workflow, or of one upstream, names a source in another namespace.
+    let may_read = |source: &Name| caller.may_read(source) || !source.is_in(&name.namespace());
+    state.overdue(name).map(|overdue| OverdueView::of(overdue, may_read))
 }

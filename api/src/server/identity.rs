@@ -91,6 +91,7 @@ macro_rules! plain_command {
             | Command::CheckGate(_)
             | Command::RecordSettings(_)
             | Command::RecordRollback(_)
+            | Command::RecordOverdue(_)
             | Command::SetWorkerProfile(_)
             | Command::PutBundle(_)
             | Command::PutSetting(_)

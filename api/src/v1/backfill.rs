@@ -11,32 +11,34 @@ use quorate_model::command::{
     BackfillSegment, SetBackfillStatus, StartBackfill, StartRun, WorkflowSource,
 };
 use quorate_model::format::Since;
-use quorate_model::plan::{DueSchedule, Variables, dependent_workflows, select_tasks};
-use quorate_model::workflow::Definition;
+use quorate_model::plan::{Dates, DueSchedule, Variables, dependent_workflows, select_tasks};
+use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{
-    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, MAIN, Name, Reply,
-    RunId, ScheduleId, SettingKind, State, UnixMs,
+    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, Name, Reply, RunId,
+    ScheduleId, SettingKind, State, UnixMs, Variant,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
     Attribution, BackfillTimes, CreateBackfillRequest, DependentValues, Order, RunSettings,
 };
-use quorate_wire::time::now;
+use quorate_wire::time::{Time, now};
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduledTimeView, zone_of};
 use serde_json::{Map, Value};
 
-use crate::planning::backfill_times::{
-    TimeRange, at_most, check_count, parse_dates, parse_times, selectable,
-};
+use crate::planning::backfill_dates::{Request, Scheduled, Selection, resolve_shared};
+use crate::planning::backfill_times::{TimeRange, at_most, selectable};
+use crate::planning::document::blocking;
+use crate::planning::followers::{self, Planned};
 use crate::planning::issue::drop_accepted;
 use crate::planning::issue::refused;
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::{backfill_check, date_check};
+use crate::resource::date::BackendDates;
 use crate::resource::run::check_priority;
-use crate::resource::schedule::{missing_schedule, no_such_schedule, resolve, workflow_zone};
+use crate::resource::schedule::{dates_zone, zone_named};
 use crate::server::body::{invalid, read_three};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -87,18 +89,22 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
     let has_dependents = body.dependents;
-    let planned = match plan(&write.context, body, &times, &settings) {
-        Ok(start) => backfill_check::zones(&write.context, &start.first).await.map(|()| start),
-        refused @ Err(_) => refused,
-    };
+    let context = write.context.clone();
+    let mut planned = blocking(move || plan(&context, body, &times, &settings)).await?;
+    let mut empty = None;
+    if let Ok(start) = &planned {
+        match backfill_check::interval(&write.context, &start.first).await {
+            Ok(warning) => empty = warning,
+            Err(refusal) => planned = Err(refusal),
+        }
+    }
     if is_dry {
-        return Ok(
-            Json(Page::whole(scheduled_times(&write.context.app, &planned?))).into_response()
-        );
+        return Ok(Json(Page::whole(scheduled_times(&write.context, &planned?))).into_response());
     }
     let warnings = match &planned {
         Ok(start) => {
             let mut all = backfill_check::warnings(&write.context, &start.first).await;
+            all.extend(empty);
             if has_dependents {
                 all.extend(backfill_check::behind_triggers(&write.context, start));
             }
@@ -121,20 +127,30 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
 }
 
 /// Lists a backfill's scheduled times. Each names its schedule if there are several schedules.
-fn scheduled_times(app: &AppState, start: &StartBackfill) -> Vec<ScheduledTimeView> {
+fn scheduled_times(context: &RequestContext, start: &StartBackfill) -> Vec<ScheduledTimeView> {
+    let app = &context.app;
     let portions = std::iter::once(&start.first).chain(&start.dependents);
     let times = portions.flat_map(|portion| {
         let id = &portion.schedule;
         let found = app.with_state(|state| DueSchedule::find(state, id));
-        let zone = found.and_then(|found| found.definition().map(zone_of)).or_else(|| {
-            app.with_state(|state| {
-                let (_, latest) = state.workflows().get(&id.workflow)?.latest();
-                Some(workflow_zone(state.definition(latest.definition)))
-            })
-        });
-        let zone = zone.unwrap_or_default();
+        let latest = app.with_state(|state| state.latest_definition(&id.workflow).cloned());
+        let latest = latest.unwrap_or_default();
+        let zone = found.and_then(|found| found.definition().map(zone_of));
+        let zone = zone.unwrap_or_else(|| dates_zone(app, &latest));
+        let executes = |task: &Name| {
+            let at = latest.position(task.as_str()).and_then(|at| u32::try_from(at).ok());
+            at.is_some_and(|at| !portion.runs.excluded.contains(&at))
+        };
+        let has_overrides = !portion.vars.is_empty();
+        let run = Planned { workflow: &id.workflow, executes: &executes, has_overrides };
+        let is_saved = portion.runs.variant != Some(Variant::Simulated);
+        let triggers = if is_saved { followers::of(context, &run) } else { Vec::new() };
         let schedule = Some(id).filter(|_| !start.dependents.is_empty());
-        let view = |at: &BackfillTime| ScheduledTimeView::of(at.at, &zone).of_schedule(schedule);
+        let view = |&BackfillTime { at, since }: &BackfillTime| ScheduledTimeView {
+            data_since: (since < at).then_some(Time(since)),
+            triggers: triggers.clone(),
+            ..ScheduledTimeView::of(at, &zone).of_schedule(schedule)
+        };
         portion.instants.iter().map(view).collect::<Vec<_>>()
     });
     times.collect()
@@ -166,7 +182,7 @@ fn plan(
             let id = body.schedule.as_ref();
             let id =
                 id.ok_or_else(|| invalid("schedule", "is required unless failed_of is set"))?;
-            app.with_state(|state| resolve(state, id))
+            app.with_state(|state| resolve_shared(state, id))
         }
     };
     let failed = earlier.as_ref().map(|earlier| {
@@ -175,11 +191,10 @@ fn plan(
         failed.sort_unstable_by_key(|time| time.at);
         failed
     });
-    let Selection { version, definition, params, mut instants } =
-        match app.with_state(|state| DueSchedule::find(state, &schedule)) {
-            Some(found) => Selection::scheduled(&found, &body, times, failed)?,
-            None => Selection::unscheduled(app, &schedule, &body, times, failed)?,
-        };
+    let source = BackendDates(&*app.backend);
+    let dates = Dates::new(&source);
+    let Selection { version, definition, params, mut instants, timezones } =
+        Request { app, dates: &dates, body: &body, times }.select(&schedule, failed)?;
     let is_descending = body.order == Order::Descending;
     if is_descending {
         instants.reverse();
@@ -197,103 +212,17 @@ fn plan(
     let first =
         BackfillSegment::new(schedule, version, instants, quorate_model::Json::new(&params));
     let options = Since(date_check::options(times.replace, times.ignore_upstream));
-    let first = BackfillSegment { vars: Since(vars), options, ..first };
+    let mut first = BackfillSegment { vars: Since(vars), options, ..first };
+    first.runs.0.timezones = Since(timezones);
     let first = checked(guard, first, &definition, (settings, times.priority))?;
     let dependents = if body.dependents {
         caller.check_dependents(app, &first.schedule.workflow)?;
-        dependents(guard, &first, (settings, times), is_descending)?
+        dependents((guard, &dates), &first, (settings, times), is_descending)?
     } else {
         Vec::new()
     };
     let word = quorate_model::Attribution { by: body.by, reason: body.reason };
     Ok(StartBackfill { first, dependents, parallel: body.parallel.unwrap_or(1), word })
-}
-
-/// The runs that a request selects.
-struct Selection {
-    version: u32,
-    definition: Arc<Definition>,
-    /// The parameters that apply unless the request overrides them.
-    params: Value,
-    instants: Vec<BackfillTime>,
-}
-
-impl Selection {
-    /// Selects times of a schedule. `failed` holds the failed times of an earlier backfill.
-    fn scheduled(
-        found: &DueSchedule,
-        body: &CreateBackfillRequest,
-        times: &BackfillTimes,
-        failed: Option<Vec<BackfillTime>>,
-    ) -> Result<Self, ApiError> {
-        if times.every.is_some() || !times.dates.is_empty() {
-            let why = format!(
-                "applies only to a workflow without a schedule; select times of the schedule {} \
-                 by a range or by instants",
-                found.id
-            );
-            return Err(invalid(if times.every.is_some() { "every" } else { "dates" }, why));
-        }
-        let schedule = found.definition().ok_or_else(|| no_such_schedule(&found.id))?;
-        let timing = selectable(found, times);
-        let ticks = timing.ticks().map_err(|reason| ApiError::new(Code::Conflict, reason))?;
-        let zone = zone_of(schedule);
-        let instants = if let Some(failed) = failed {
-            failed
-        } else if body.instants.is_empty() {
-            TimeRange::read(body, &zone, horizon(times))?.instants(&ticks)?
-        } else {
-            check_count("instants", &body.instants)?;
-            parse_times(&body.instants, &ticks, &zone, horizon(times))?
-        };
-        let (version, definition) = (found.version, Arc::clone(&found.definition));
-        Ok(Self { version, definition, params: schedule.params.value(), instants })
-    }
-
-    /// Selects logical dates for a workflow that has no schedule.
-    fn unscheduled(
-        app: &AppState,
-        id: &ScheduleId,
-        body: &CreateBackfillRequest,
-        times: &BackfillTimes,
-        failed: Option<Vec<BackfillTime>>,
-    ) -> Result<Self, ApiError> {
-        let (version, definition) = app.with_state(|state| {
-            let found = state.workflows().get(&id.workflow);
-            let found =
-                found.filter(|found| found.schedules.is_empty() && id.name.as_str() == MAIN);
-            let (number, version) = found.ok_or_else(|| missing_schedule(state, id))?.latest();
-            Ok::<_, ApiError>((number, Arc::clone(state.definition(version.definition))))
-        })?;
-        let zone = workflow_zone(&definition);
-        // Without a schedule, `instants` means the same as `dates`.
-        let dates = [&times.dates[..], &body.instants[..]].concat();
-        let has_range = body.from.is_some() || body.to.is_some();
-        let instants = match (failed, &times.every, dates.is_empty()) {
-            (Some(failed), None, true) => failed,
-            (None, Some(every), true) => {
-                TimeRange::read(body, &zone, horizon(times))?.every(every, &zone)?
-            }
-            (None, None, false) if !has_range => parse_dates(&dates, &zone, horizon(times))?,
-            (None, None, true) => {
-                let detail = format!(
-                    "workflow {id} has no schedule; give an interval, as in `quorate backfill {id} \
-                     --from 2026-11-01 --every 1d`, or a list of dates"
-                );
-                return Err(ApiError::new(Code::NoSuchSchedule, detail));
-            }
-            _ => {
-                let why = "set only one of dates, failed_of, and a range with every";
-                return Err(invalid(if dates.is_empty() { "every" } else { "dates" }, why));
-            }
-        };
-        Ok(Self { version, definition, params: Value::Object(Map::new()), instants })
-    }
-}
-
-/// Returns the latest time that a request may select.
-fn horizon(times: &BackfillTimes) -> UnixMs {
-    if times.future { UnixMs(u64::MAX) } else { now() }
 }
 
 /// Overrides the default parameters with the requested ones.
@@ -321,7 +250,7 @@ fn merge_params(
 /// Lists the scheduled times of other workflows in the namespace that wait for those of `first`,
 /// directly or indirectly.
 fn dependents(
-    guard: Safeguard<'_>,
+    (guard, dates): (Safeguard<'_>, &Dates<'_>),
     first: &BackfillSegment,
     (settings, request): (&RunSettings, &BackfillTimes),
     is_descending: bool,
@@ -349,16 +278,19 @@ fn dependents(
     }
     let mut portions = Vec::new();
     for one in &found {
+        // The first of the schedules that share their intervals has the times of all.
+        let is_head = |it: &&ScheduleDefinition| it.head(&one.definition.schedules).name == it.name;
+        let Some(schedule) = one.definition().filter(is_head) else { continue };
         let timing = selectable(one, request);
-        let Some((schedule, ticks)) = one.definition().zip(timing.ticks().ok()) else { continue };
+        let Ok(ticks) = timing.ticks() else { continue };
+        let own = Scheduled { dates, found: &timing, ticks: &ticks, is_alone: false };
         let (mut instants, mut waits) = (Vec::new(), BTreeSet::new());
         for link in Link::all(&one.definition) {
             let LinkKind::Wait(task, _) = link.kind else { continue };
             let times = backfilled.get(&link.upstream).filter(|_| link.upstream != one.id.workflow);
             let Some(times) = times else { continue };
             let range = link.readers(times);
-            let mut near =
-                TimeRange { from: range.start, to: range.end.min(now()) }.instants(&ticks)?;
+            let mut near = own.within(TimeRange { from: range.start, to: range.end.min(now()) })?;
             near.retain(|time| link.reads(time.at, time.since, times));
             waits.extend(u32::try_from(task).ok().filter(|_| !near.is_empty()));
             instants.extend(near);
@@ -427,7 +359,7 @@ fn checked(
 ) -> Result<BackfillSegment, ApiError> {
     let Adjusted { runs, changed } =
         settings::apply(guard, &segment.schedule.workflow, stored, settings)?;
-    segment.runs.0 = BackfillRuns { priority, ..runs };
+    segment.runs.0 = BackfillRuns { priority, timezones: segment.runs.timezones.clone(), ..runs };
     segment.changed.0 = changed.map(Box::new);
     check(guard, &segment, segment.changed.as_deref().unwrap_or(stored))?;
     Ok(segment)
@@ -455,7 +387,7 @@ fn check(
         trigger: "backfill".to_owned(),
         logical_time_ms: first.at.0,
         data_since_ms: first.since.0,
-        zone: workflow_zone(definition),
+        zone: zone_named(segment.runs.timezone(first.at).or(definition.timezone.as_deref())),
     };
     let given = params.value().as_object().cloned().unwrap_or_default();
     let of_all = guard.app.with_state(|state| state.settings(SettingKind::Variable));

@@ -1,5 +1,7 @@
 //! Records the result that a date had in another scheduler.
 
+use std::sync::Arc;
+
 use axum::Json as Body;
 use axum::http::StatusCode;
 use quorate_model::command::{StartRun, WorkflowSource};
@@ -42,23 +44,24 @@ async fn plan_run(
         return Err(invalid("logical_time", format!("{time} is in the future; check the zone")));
     }
     let workflow = name.clone();
-    let known = date::read(app, move |dates| dates.get(&workflow, at)).await?;
+    let spec = Arc::clone(&definition);
+    let (known, frame) = date::read(app, move |dates| {
+        Ok((dates.get(&workflow, at)?, dates.frame((&workflow, &spec), at, None)?))
+    })
+    .await?;
     if let Some(own) = known.runs.iter().find(|run| !run.is_imported) {
         let detail = format!("{name} has already run here for {time}, so that result stays");
         return Err(ApiError::new(Code::Conflict, detail).of_run(own.run));
     }
     let calendars =
         app.with_state(|state| state.calendars_for(&definition.namespace, &definition.schedules));
-    let (spec, since) = definition
-        .schedules
-        .iter()
-        .find_map(|spec| Some((spec, plan::scheduled_interval_start([spec], &calendars, at)?)))
-        .unzip();
+    let mut schedules = definition.schedules.iter();
+    let spec = schedules.find(|&it| plan::scheduled_interval_start([it], &calendars, at).is_some());
     let source = WorkflowSource::Stored { name: name.clone(), version };
     let mut start = StartRun::new(RunId(Uuid::now_v7()), source);
     start.logical_time = at;
     start.trigger = Trigger::Import {
-        since: since.unwrap_or(at),
+        since: frame.since,
         schedule: spec.map(|spec| spec.name.clone()),
         succeeded: body.succeeded,
     };

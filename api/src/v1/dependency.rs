@@ -16,6 +16,7 @@ use quorate_wire::view::{
 };
 
 use crate::backend::FinishedQuery;
+use crate::resource::workflow;
 use crate::server::caller::Caller;
 use crate::server::context::AppState;
 use crate::server::error::{ApiError, bad_query, no_such_workflow};
@@ -260,6 +261,7 @@ fn view(
             name: name.clone(),
             exists: (found.is_some() || caller.may_learn_of(name)).then_some(found.is_some()),
             paused: found.is_some_and(|found| found.is_paused),
+            overdue: found.and_then(|_| app.with_state(|it| workflow::overdue(it, caller, name))),
             latest_run: if found.is_some() { latest_run(app, name)? } else { None },
             omitted: omitted.count(),
         })
@@ -277,8 +279,7 @@ fn view(
 fn latest_run(app: &AppState, name: &Name) -> Result<Option<LatestRunView>, ApiError> {
     let counted = |id: RunId, run: &Run| {
         let (state, created_at) = (RunState::from(run), Time(run.created.at));
-        let counts = !run.is_unsaved() && run.items().is_none();
-        counts.then_some(LatestRunView { id, state, created_at })
+        run.standing().has_date().then_some(LatestRunView { id, state, created_at })
     };
     let order = |run: &LatestRunView| (run.created_at, run.id);
     let workflows = Some([name.clone()].into());

@@ -21,7 +21,7 @@ use quorate_wire::view::{DeployedWorkflow, Put};
 
 use crate::planning::document::{Document, blocking, open_bundle};
 use crate::planning::issue::refused;
-use crate::planning::references;
+use crate::planning::{references, timeline};
 use crate::server::body::invalid;
 use crate::server::bundle::OpenBundle;
 use crate::server::commit::Applied;
@@ -213,9 +213,10 @@ fn compile(
 /// Runs the checks of a single `PUT`, even for a kept definition: new project files are new code
 /// that gets the workflow's secrets.
 async fn check(write: &WriteRequest, compiled: Compiled) -> Result<Checked, ApiError> {
-    let Compiled { document: Document { name, mut definition, warnings }, latest, commit } =
+    let Compiled { document: Document { name, mut definition, mut warnings }, latest, commit } =
         compiled;
     let (app, bundle) = (&write.context.app, definition.bundle.0);
+    warnings.extend(timeline::moved_days(app, &name, &definition).await);
     references::check(app, &definition).await?;
     let expected = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
     let stored_bundle = latest.as_ref().and_then(|latest| latest.definition.bundle.0);

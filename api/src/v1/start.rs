@@ -2,19 +2,15 @@
 
 use std::sync::Arc;
 
-use quorate_expression::Zone;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::format::Since;
-use quorate_model::plan::{self, Dates};
+use quorate_model::plan;
 use quorate_model::workflow::Definition;
-use quorate_model::{
-    Attribution, Feature, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger, UnixMs,
-};
+use quorate_model::{Attribution, Feature, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger};
 use quorate_wire::error::Code;
 use quorate_wire::request::{
     InlineWorkflow, RunSettings, StartOptions, StartRunRequest, VersionSelector,
 };
-use quorate_wire::time::now;
 use uuid::Uuid;
 
 use crate::planning::document::Document;
@@ -23,8 +19,8 @@ use crate::planning::params::{position, with_params};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::start::begin;
-use crate::planning::{date_check, references, zone};
-use crate::resource::date::BackendDates;
+use crate::planning::timeline::{Placed, place};
+use crate::planning::{date_check, references};
 use crate::resource::run::{check_labels, check_priority};
 use crate::resource::schedule::{missing_schedule, resolve};
 use crate::resource::workflow::find;
@@ -54,7 +50,7 @@ pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 }
 
 async fn plan_stored(
-    (mut body, options): (StartRunRequest, StartOptions),
+    (body, options): (StartRunRequest, StartOptions),
     write: &WriteRequest,
     name: Name,
     (version, stored): (u32, Arc<Definition>),
@@ -66,23 +62,17 @@ async fn plan_stored(
     }
     let Adjusted { runs, changed } =
         settings::apply(Safeguard::of(&write.context), &name, &stored, settings)?;
-    let at = body.logical_time.as_deref().and_then(|text| Zone::default().unix_ms(text));
-    let times = at.map(UnixMs).into_iter().collect();
-    let taken = zone::first_taken(&write.context.app, (&name, &stored), times).await?;
-    let changed = match taken {
-        Some((at, zone)) => {
-            body.logical_time = Some(Zone::default().date_time(at.0));
-            changed.as_ref().unwrap_or(&stored).in_zone(Some(&zone))
-        }
-        None => changed,
-    };
+    let placed =
+        place(&write.context.app, (&name, &stored), None, body.logical_time.as_deref()).await?;
+    let in_zone = changed.as_ref().unwrap_or(&stored).in_zone(placed.timezone.as_deref());
+    let changed = in_zone.or(changed);
     let source = match changed.clone() {
         None => WorkflowSource::Stored { name, version },
         Some(definition) if settings.simulate => WorkflowSource::Unsaved { name, definition },
         Some(definition) => WorkflowSource::Executed { name, version, definition },
     };
     let request = (body, options, has_tasks.then(|| runs.head_start()));
-    plan_run(request, write, source, changed.as_ref().unwrap_or(&stored), None).await
+    plan_run(request, write, source, changed.as_ref().unwrap_or(&stored), placed).await
 }
 
 pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
@@ -103,7 +93,13 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
                 params.append(&mut body.params);
                 body.params = params;
                 let source = WorkflowSource::Stored { name: name.clone(), version };
-                plan_run((body, options, None), &write, source, &definition, Some(&id.name)).await
+                let (app, text) = (&write.context.app, body.logical_time.as_deref());
+                match place(app, (&name, &definition), Some(&id.name), text).await {
+                    Ok(at) => {
+                        plan_run((body, options, None), &write, source, &definition, at).await
+                    }
+                    Err(failure) => Err(failure),
+                }
             }
             None => Err(write.context.app.with_state(|state| missing_schedule(state, &id))),
         },
@@ -149,7 +145,11 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
         WorkflowSource::Unsaved { name: name.clone(), definition: spec }
     };
     let is_dry = body.dry_run;
-    let start = plan_run((body, options, None), &write, source, &definition, None).await;
+    let text = body.logical_time.as_deref();
+    let start = match place(&write.context.app, (&name, &definition), None, text).await {
+        Ok(at) => plan_run((body, options, None), &write, source, &definition, at).await,
+        Err(failure) => Err(failure),
+    };
     begin(&write, start, is_dry, name, warnings).await
 }
 
@@ -168,7 +168,7 @@ async fn plan_run(
     write: &WriteRequest,
     source: WorkflowSource,
     definition: &Definition,
-    schedule: Option<&Name>,
+    placed: Placed,
 ) -> Result<StartRun, ApiError> {
     let StartRunRequest { params, vars, labels, priority, note, by, logical_time, .. } = body;
     let app = &write.context.app;
@@ -188,19 +188,10 @@ async fn plan_run(
     all.extend(labels);
     let run = body.run_id.unwrap_or_else(|| RunId(Uuid::now_v7()));
     let has_date = logical_time.is_some();
-    let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-    let logical_time = match logical_time {
-        Some(text) => zone.unix_ms(&text).map(UnixMs).ok_or_else(|| {
-            let wanted = "use a format like 2026-11-20, 2026-11-20T09:30 or 2026-11-20T09:30:00Z";
-            invalid("logical_time", format!("invalid time {text:?}; {wanted}"))
-        })?,
-        None => now(),
-    };
-    let trigger = if has_date {
-        trigger_at(app, source.name(), definition, schedule, logical_time).await?
-    } else {
-        Trigger::Manual
-    };
+    let Placed { at: logical_time, since, .. } = placed;
+    let has_interval =
+        since < logical_time && app.backend.cluster_version().has(Feature::CompleteDates);
+    let trigger = if has_interval { Trigger::ManualAt { since } } else { Trigger::Manual };
     if options.replace && !has_date {
         let why = "needs a logical time; without one, the run has a date of its own";
         return Err(invalid("replace", why));
@@ -223,36 +214,6 @@ async fn plan_run(
         Err(more) => found.extend(more),
     }
     Err(refused(found))
-}
-
-/// Returns the trigger of a manual run for a logical date, with its data interval. A date that has
-/// run before keeps its interval, even if the schedule has changed since.
-async fn trigger_at(
-    app: &Arc<AppState>,
-    workflow: &Name,
-    definition: &Definition,
-    schedule: Option<&Name>,
-    at: UnixMs,
-) -> Result<Trigger, ApiError> {
-    let calendars =
-        app.with_state(|state| state.calendars_for(&definition.namespace, &definition.schedules));
-    if !app.backend.cluster_version().has(Feature::CompleteDates)
-        || (definition.schedules.is_empty() && definition.triggers.is_empty())
-    {
-        return Ok(Trigger::Manual);
-    }
-    let (app, workflow) = (Arc::clone(app), workflow.clone());
-    let read = move || Dates::new(&BackendDates(&*app.backend)).get(&workflow, at);
-    let date = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string()).flatten();
-    let date = date.map_err(crate::backend::StoreError)?;
-    // Two schedules may fire at the same time, each with its own interval.
-    let chosen = schedule.filter(|_| definition.schedules.len() > 1);
-    let recorded = date.runs.iter().map(|run| run.since).find(|since| *since < at);
-    let specs =
-        definition.schedules.iter().filter(|spec| chosen.is_none_or(|name| spec.name == *name));
-    let since = recorded.filter(|_| chosen.is_none());
-    let since = since.or_else(|| plan::scheduled_interval_start(specs, &calendars, at));
-    Ok(since.map_or(Trigger::Manual, |since| Trigger::ManualAt { since }))
 }
 
 /// Computes the tasks that a partial run skips.

@@ -23,6 +23,7 @@ use quorate_wire::view::{
 
 use crate::planning::document::{Document, validity};
 use crate::planning::references::check;
+use crate::planning::timeline::moved_days;
 use crate::resource::listing::{Labels, labels, labels_match};
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::resource::{recent, workflow};
@@ -43,18 +44,20 @@ struct Filter<'a> {
     /// Lower-case substring of the name or description.
     piece: String,
     labels: Labels,
+    only_overdue: bool,
 }
 
 impl<'a> Filter<'a> {
     fn of(caller: &'a Caller, query: Query<'_>) -> Result<Self, ApiError> {
         let piece = query.one("q")?.unwrap_or_default().trim().to_lowercase();
-        Ok(Self { caller, piece, labels: labels(query)? })
+        Ok(Self { caller, piece, labels: labels(query)?, only_overdue: query.flag("overdue")? })
     }
 
     fn matches(&self, state: &State, name: &Name, workflow: &Workflow) -> bool {
         let spec = state.definition(workflow.latest().1.definition);
         let has = |text: &str| text.to_lowercase().contains(&self.piece);
-        self.caller.lists(name)
+        (!self.only_overdue || state.overdue(name).is_some())
+            && self.caller.lists(name)
             && (has(name.as_str()) || has(&spec.description))
             && labels_match(&spec.labels, &self.labels)
     }
@@ -64,6 +67,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     let query = context.query(&[
         "q",
         "label",
+        "overdue",
         "recent_runs",
         "limit",
         "page_token",
@@ -102,15 +106,16 @@ fn summaries(
     let rest = state.workflows().range::<str, _>((after, Bound::Unbounded));
     let mut rest = rest.filter(|(name, found)| filter.matches(state, name, found));
     let items: Vec<_> =
-        rest.by_ref().take(limit).map(|(name, w)| summary(state, name, w)).collect();
+        rest.by_ref().take(limit).map(|(name, w)| summary(state, filter.caller, name, w)).collect();
     let last = items.last().filter(|_| rest.next().is_some());
     let end = last.map(|last| last.name.to_string());
     query.page(items, end.as_deref().map(str::as_bytes))
 }
 
-fn summary(state: &State, name: &Name, workflow: &Workflow) -> WorkflowSummary {
+fn summary(state: &State, caller: &Caller, name: &Name, workflow: &Workflow) -> WorkflowSummary {
     let (_, version) = workflow.latest();
-    WorkflowSummary::of(name, workflow, state.definition(version.definition))
+    let view = WorkflowSummary::of(name, workflow, state.definition(version.definition));
+    WorkflowSummary { overdue: workflow::overdue(state, caller, name), ..view }
 }
 
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
@@ -157,7 +162,8 @@ async fn commit(
     git_commit: Option<GitCommit>,
     expected: Result<Option<VersionTag>, ApiError>,
 ) -> ApiResult {
-    let Document { name, definition, warnings } = document;
+    let Document { name, definition, mut warnings } = document;
+    warnings.extend(moved_days(&write.context.app, &name, &definition).await);
     let command = check(&write.context.app, &definition).await.and(expected).map(|expected| {
         let name = name.clone();
         Command::PutWorkflow(PutWorkflow { name, definition, expected, commit: Since(git_commit) })
@@ -207,7 +213,12 @@ pub(super) async fn validate(write: WriteRequest) -> ApiResult {
     let query = write.context.query(&["name", "graph", "bundle"])?;
     let name = query.one("name")?.map(str::to_owned);
     let is_drawn = query.flag("graph")?;
-    let read = Document::parse(&write, name, query.parsed("bundle")?).await?;
+    let mut read = Document::parse(&write, name, query.parsed("bundle")?).await?;
+    if let Ok(Document { name, definition, warnings }) = &mut read
+        && write.context.caller.may_read(name)
+    {
+        warnings.extend(moved_days(&write.context.app, name, definition).await);
+    }
     let graph = match &read {
         Ok(Document { name, definition, .. }) if is_drawn => {
             let (name, definition) = (name.clone(), definition.clone());
@@ -254,12 +265,17 @@ async fn one(context: &RequestContext, name: Name, version: Option<u32>) -> ApiR
     };
     // The view can change without a new version, for example when the workflow is paused.
     let changed = || context.app.feed.changed(Topic::Workflows);
-    let fetch = || context.app.with_state(|state| Ok((changed(), view(state, &name, version)?)));
+    let fetch = || {
+        context
+            .app
+            .with_state(|state| Ok((changed(), view(state, &context.caller, &name, version)?)))
+    };
     let (index, view) = context.read(query, Topic::Workflows, fetch).await?;
     let tag = VersionTag::new(view.version, LogIndex(view.index));
     let pause = view.pause.as_ref();
     let tag = pause.map_or_else(|| etag(tag), |pause| etag_as_of(tag, pause.index));
-    if context.headers.get(header::IF_NONE_MATCH) == Some(&tag) {
+    // The tag does not cover overdue dates.
+    if context.headers.get(header::IF_NONE_MATCH) == Some(&tag) && view.fresh_within.is_none() {
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
     }
     let mut response = if yaml {
@@ -272,7 +288,12 @@ async fn one(context: &RequestContext, name: Name, version: Option<u32>) -> ApiR
     Ok(response)
 }
 
-fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView, ApiError> {
+fn view(
+    state: &State,
+    caller: &Caller,
+    name: &Name,
+    version: Option<u32>,
+) -> Result<WorkflowView, ApiError> {
     let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
     let number = version.unwrap_or_else(|| workflow.latest().0);
     let found = workflow.versions.get(&number).zip(state.version_definition(name, number));
@@ -280,7 +301,10 @@ fn view(state: &State, name: &Name, version: Option<u32>) -> Result<WorkflowView
         let detail = format!("workflow {name} has no version {number}");
         ApiError::new(Code::NoSuchVersion, detail)
     })?;
-    Ok(WorkflowView::of(name.clone(), workflow, (number, found), &spec))
+    let mut view = WorkflowView::of(name.clone(), workflow, (number, found), &spec);
+    view.overdue = workflow::overdue(state, caller, name).filter(|_| version.is_none());
+    view.timezone = state.zone_of(&spec).map_or(view.timezone, str::to_owned);
+    Ok(view)
 }
 
 pub(super) async fn restore(
@@ -305,7 +329,7 @@ pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> Ap
     let is_json = context.accepts("application/json");
     let format = query.one("format")?.unwrap_or(if is_json { "json" } else { "svg" });
     context.refresh(query).await?;
-    let view = context.app.with_state(|state| view(state, &name, None))?;
+    let view = context.app.with_state(|state| view(state, &context.caller, &name, None))?;
     let graph = Graph::of(&view.tasks);
     let (media, text) = match format {
         "json" => return Ok(Json(place(graph).await?).into_response()),

@@ -125,6 +125,21 @@ impl Context {
         self.insert(ZONE, Item::from_object(zone.clone()));
     }
 
+    /// Makes the start of the data interval undefined, for a run that has no interval.
+    pub fn hide_interval_start(&mut self) {
+        let run = self.names.0.get("run").and_then(|run| serde_json::to_value(run).ok());
+        let mut run = run.unwrap_or_else(|| json!({}));
+        run["data_interval"] = json!({"end": run["logical_time"]});
+        self.set("run", &run);
+        Arc::make_mut(&mut self.names).0.remove("data_interval_start");
+    }
+
+    /// Whether there is a run, and the start of its data interval is hidden.
+    pub(crate) fn lacks_interval(&self) -> bool {
+        self.names.0.contains_key("data_interval_end")
+            && !self.names.0.contains_key("data_interval_start")
+    }
+
     /// Sets the workflow's time zone where there is no run. An unknown name changes nothing.
     #[must_use]
     pub fn in_zone(mut self, name: Option<&str>) -> Self {

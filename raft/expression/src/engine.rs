@@ -301,6 +301,7 @@ fn failed(
     if error.kind() == ErrorKind::UndefinedError {
         let names = names();
         let why = names.iter().find_map(|name| missing_outputs_hint(name, context));
+        let why = why.or_else(|| names.iter().find_map(|name| interval_hint(name, context)));
         let names: Vec<&str> = names.iter().map(String::as_str).take(NAMES_SHOWN_MAX).collect();
         reason = format!("{reason} in {}{}", names.join(", "), why.unwrap_or_default());
     }
@@ -316,6 +317,16 @@ fn failed_at(mut reason: String, line: usize) -> ExpressionError {
         reason = format!("{reason} (line {line})");
     }
     ExpressionError::Failed { reason }
+}
+
+/// A hint for a reference to the data interval of a run that has none.
+fn interval_hint(name: &str, context: &Context) -> Option<String> {
+    let is_start =
+        ["data_interval_start", "run.data_interval"].iter().any(|it| name.starts_with(it));
+    (is_start && context.lacks_interval()).then(|| {
+        "; this run has no data interval, so run a scheduled date, as with `--logical-time last`"
+            .to_owned()
+    })
 }
 
 /// A hint for a reference to the outputs of a task that did not succeed.

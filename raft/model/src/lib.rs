@@ -95,6 +95,7 @@ pub use types::date_record::{DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Outline
 pub use types::effect::{Dispatch, Effect, Event};
 pub use types::exit::{ExitCodes, Reschedule, SAVED_STATE_BYTES_MAX};
 pub use types::failure::FailedTask;
+pub use types::freshness::{Freshness, OVERDUE_DATES_KEPT_MAX, Overdue, Watchlist};
 pub use types::gate::{Gap, Gate, WatchedDates};
 pub use types::id::{
     Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
@@ -135,6 +136,7 @@ pub use types::serial::Serial;
 pub use types::setting::{
     SETTING_BYTES_MAX, SETTINGS_MAX, Setting, SettingKind, SettingValue, Settings,
 };
+pub use types::standing::Standing;
 pub use types::task::{
     ATTEMPTS_KEPT_MAX, AttemptRecord, Decision, ForcedResult, LOSSES_MAX, LogStamp, ManualAction,
     OUTPUT_BYTES_MAX, Outcome, Rendered, RunningAttempt, StopReason, Task, TaskEnd, TaskStatus,

@@ -33,7 +33,8 @@ pub struct ParamArgs {
     /// Set a variable for this run only, available as vars.NAME (repeatable)
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = key_value)]
     pub(crate) vars: Vec<(String, String)>,
-    /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30 [default: now]
+    /// Logical date of the run, such as 2026-11-20 or 2026-11-20T09:30, or `last` for the newest
+    /// scheduled date [default: now]
     #[arg(long, value_name = "TIME")]
     pub logical_time: Option<String>,
 }

@@ -10,6 +10,7 @@ mod child_cap;
 mod children;
 mod clock;
 mod drift;
+mod freshness;
 mod leases;
 mod planner;
 mod purge;
@@ -104,6 +105,7 @@ fn begin(
             .boxed(),
         schedules::run(node.clone(), Arc::clone(caps), term, stop.clone()).boxed(),
         resolutions::run(node.clone(), term, stop.clone()).boxed(),
+        freshness::run(node.clone(), term, stop.clone()).boxed(),
         alerts::run(node.clone(), Arc::clone(notifier), term, stop.clone()).boxed(),
         certificates::run(node.clone(), Arc::clone(notifier), term, stop.clone()).boxed(),
         purge::run(node.clone(), term, stop.clone()).boxed(),

@@ -57,6 +57,7 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
         let planner = node.clone();
         let plan = move || {
             schedules.retain_mut(|due| !due.is_paced() || skip_backfilled(&planner, due, now));
+            schedules.retain_mut(|due| !due.follows_change() || follow_change(&planner, due));
             let mut commands = turns(&schedules, now, &|fire| match &refusal {
                 Some(reason) => Err(reason.clone()),
                 None => complete(&fire.into(), &vars),
@@ -107,6 +108,12 @@ fn skip_backfilled(node: &Node, due: &mut DueSchedule, now: UnixMs) -> bool {
     let source = NodeDates(node);
     let read = node.history().decide(|| due.skip_backfilled(&Dates::new(&source), now));
     matches!(read, Some(Ok(())))
+}
+
+/// Returns whether the history could be read.
+fn follow_change(node: &Node, due: &mut DueSchedule) -> bool {
+    let source = NodeDates(node);
+    matches!(node.history().decide(|| due.follow_change(&Dates::new(&source))), Some(Ok(())))
 }
 
 fn advance_repairs(node: &Node, due: &[DueBackfill], vars: &Settings) -> Vec<Command> {

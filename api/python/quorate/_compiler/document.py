@@ -7,7 +7,7 @@ import os
 from typing import Any
 
 from ..context import _prefix
-from . import Mistake, at_line
+from . import Mistake, at_line, intervals
 from .emit import Keys
 from .graph import Graph
 from .imports import Imports
@@ -188,6 +188,6 @@ class Document:
         loop = {key: keys.pop(key) for key in MAP_KEYS if key in keys}
         if node.is_map:
             keys["for_each"] = {"items": script.items, **loop}
-        keys["env"] = as_dict(keys, "env") | script.env
+        keys["env"] = as_dict(keys, "env") | script.env | intervals.variables(node, self.edition)
         keys.setdefault("shell", "python")
         self.scripts.append((keys, script))

@@ -1,6 +1,7 @@
-"""Finds the subtraction of two times of a run, which ignores a clock change between them.
+"""Finds how the code of a task uses the times of its run.
 
-Both have the workflow's zone, and Python subtracts the wall times within one zone.
+Two such times have the workflow's zone, and Python subtracts the wall times within one zone. That
+ignores a clock change between them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Any
 from .. import context
 from . import Finding, refs
 from .node import Node
+from .templates import template
 
 ADVICE = "for the elapsed time, as in release 0.3.0, use `end.timestamp() - start.timestamp()`"
 
@@ -34,6 +36,45 @@ def check(zone: Any, nodes: list[Node]) -> Iterator[Finding]:
             yield Finding("wall-time-difference", message, ADVICE, node.line)
 
 
+def variables(node: Node, edition: int) -> dict[str, str]:
+    """Let a task start without an interval, and tell the cluster if it is sure to ask for one."""
+    start = context._TIMES["RUN_INTERVAL_START"]
+    env = {"RUN_INTERVAL_START": template(f'{start} | default("")')} if edition >= 3 else {}
+    if _always_reads_interval(node):
+        env["RUN_NEEDS_INTERVAL"] = template(start)
+    return env
+
+
+def _always_reads_interval(node: Node) -> bool:
+    function, tree = _parse(node)
+    for statement in getattr(tree, "body", []):
+        if not isinstance(statement, (ast.Assign, ast.AnnAssign, ast.Expr, ast.Return)):
+            if any(isinstance(it, (ast.Return, ast.Raise)) for it in ast.walk(statement)):
+                return False
+            continue
+        parts = list(ast.walk(statement))
+        is_plain = not any(isinstance(it, (ast.IfExp, ast.BoolOp, ast.Lambda)) for it in parts)
+        called = [_resolve(function, it.func) for it in parts if isinstance(it, ast.Call)]
+        if is_plain and any(it is context.data_interval for it in called):
+            return True
+    return False
+
+
+def _parse(node: Node) -> tuple[Any, ast.AST | None]:
+    try:
+        function = inspect.unwrap(node.inner)
+        return function, ast.parse(textwrap.dedent(inspect.getsource(function))).body[0]
+    except (OSError, SyntaxError, TypeError):
+        return None, None
+
+
+def _resolve(function: Any, part: ast.AST) -> Any:
+    if isinstance(part, ast.Attribute):
+        owner = _resolve(function, part.value)
+        return vars(owner).get(part.attr) if type(owner) is type(context) else None
+    return getattr(function, "__globals__", {}).get(getattr(part, "id", ""))
+
+
 def _changes_clocks(name: Any) -> bool:
     try:
         zone = zoneinfo.ZoneInfo(name)
@@ -47,22 +88,13 @@ def _is_run_time(value: Any) -> bool:
 
 
 def _in_function(node: Node) -> Iterator[str]:
-    try:
-        function = inspect.unwrap(node.inner)
-        parts = list(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(function)))))
-    except (OSError, SyntaxError, TypeError):
-        return
+    function, tree = _parse(node)
+    parts = list(ast.walk(tree)) if tree else []
     times = {it.name for it in node.arguments if _is_run_time(it.value)}
-
-    def resolve(part: ast.AST) -> Any:
-        if isinstance(part, ast.Attribute):
-            owner = resolve(part.value)
-            return vars(owner).get(part.attr) if type(owner) is type(context) else None
-        return getattr(function, "__globals__", {}).get(getattr(part, "id", ""))
 
     def is_time(part: ast.AST) -> bool:
         if isinstance(part, ast.Call):
-            called = resolve(part.func)
+            called = _resolve(function, part.func)
             return called is context.data_interval or called is context.logical_time
         if isinstance(part, ast.Subscript):
             return is_time(part.value)

@@ -70,8 +70,11 @@ fn declared_edition(text: &str) -> Option<std::ops::Range<usize>> {
     entries.iter().find(|(key, _)| key.text == "edition").map(|(_, it)| it.place.from..it.place.to)
 }
 
-/// The definition without what the move changes by design: its text, and the filters that it adds.
+/// The definition without what the move changes by design: its text, the filters that it adds, and
+/// the rules for intervals, which get a key wherever they can affect the file as it is.
 fn meaning(mut definition: Definition) -> String {
     (definition.source, definition.conventions.0.checks_types) = (String::new(), false);
+    definition.conventions.0.hides_empty_interval = false;
+    definition.schedules.iter_mut().for_each(|schedule| schedule.shares_intervals.0 = false);
     format!("{definition:?}").replace(" | string", "").replace(" | bool", "")
 }

@@ -174,7 +174,7 @@ pub(crate) static ENVIRONMENT: Schema = Schema {
 pub(crate) static CHANNEL: Schema = Schema {
     what: "a channel",
     pointer: "/$defs/channel",
-    rules: shape!({"required": ["kind"], "$defs": {"event": {"enum": AlertKind::ALL.map(AlertKind::text)}}}),
+    rules: shape!({"required": ["kind"], "$defs": {"event": {"enum": Vec::from_iter(AlertKind::subscribable().map(AlertKind::text))}}}),
     keys: keys! {
         /// Channel kind, as in `quorate channel set`.
         "kind": {"type": "string", "examples": ["slack", "email", "webhook"]},
@@ -474,7 +474,7 @@ fn options<'n>(
 }
 
 fn events<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> BTreeSet<AlertKind> {
-    let known = AlertKind::ALL.map(|kind| (kind.text(), Some(kind)));
+    let known = Vec::from_iter(AlertKind::subscribable().map(|kind| (kind.text(), Some(kind))));
     let mut events = BTreeSet::new();
     reader.one_or_more(item, "an event such as failure, or a list of events", |reader, item| {
         events.extend(reader.one_of(item, &known, "alert event"));

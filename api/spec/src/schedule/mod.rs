@@ -208,6 +208,7 @@ fn one<'n>(
         catch_up: around.catch_up,
         calendar: None,
         paused: Since(false),
+        shares_intervals: Since(false),
     };
     if let Value::Scalar(_) = item.node.value {
         declared.timezone = zone_prefix(reader, item, None).or(declared.timezone);

@@ -1,4 +1,4 @@
-//! The home page: active runs, recent failures and pending approvals.
+//! The home page: active runs, recent failures, overdue dates and pending approvals.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,9 @@ const REASON_CHARS_MAX: usize = 160;
 /// Maximum blocked tasks shown.
 const BLOCKED_LIMIT: &str = "5";
 
+/// Maximum overdue workflows shown.
+const OVERDUE: &str = "20";
+
 /// Maximum active runs shown.
 const RUNNING: &str = "8";
 
@@ -59,6 +62,8 @@ struct HomePage<'a> {
     asking: Vec<(RunView, Option<PendingDecision<'a>>)>,
     /// Total number of runs awaiting approval.
     asked: u64,
+    /// The workflows that have overdue dates.
+    overdue: Page<WorkflowSummary>,
     /// Tasks that no worker can currently run, one per missing requirement.
     stuck: Vec<QueuedView>,
     /// The next scheduled runs.
@@ -85,12 +90,18 @@ impl HomePage<'_> {
                 t!("More than {count} run{s} failed recently", failed)
             }
             (0, _) if !self.failed.is_empty() => t!("{count} run{s} failed recently", failed),
+            (0, _) if self.late() > 0 => t!("{count} workflow{s} overdue", self.late()),
             (0, 0) if self.is_empty => t!("No runs yet"),
             (0, 0) => t!("No active runs"),
             (0, runs) => t!("{count} run{s} active", runs),
             (1, _) => t!("1 run needs a decision"),
             (asked, _) => t!("{count} runs need a decision", asked),
         }
+    }
+
+    /// Returns the number of overdue workflows.
+    fn late(&self) -> u64 {
+        self.overdue.total.unwrap_or(self.overdue.items.len() as u64)
     }
 
     /// Returns the number of active runs, excluding sub-workflow runs that a parent waits for.
@@ -142,6 +153,9 @@ pub(crate) async fn page(context: PageContext) -> PageResult {
         has_more_failed,
         asking,
         asked: asking_total,
+        overdue: context
+            .get("/v1/workflows", &[("overdue", "true"), ("limit", OVERDUE), ("count", "true")])
+            .await?,
         stuck: stuck.items,
         coming: upcoming,
         latest: (!latest.items.is_empty()).then(|| Bars::of(latest.items)),

@@ -60,6 +60,7 @@ pub(crate) fn status(workflow: &MappedWorkflowView) -> (&'static str, String) {
     match (workflow.exists, workflow.latest_run) {
         (None, _) => ("restricted", t!("no access")),
         (Some(false), _) => ("missing", t!("not found")),
+        (Some(true), _) if workflow.overdue.is_some() => ("timed_out", t!("overdue")),
         (Some(true), None) => ("waiting", t!("no runs")),
         (Some(true), Some(run)) => {
             (run.state.text(), term(&run.state.text().replace('_', " ")).to_owned())

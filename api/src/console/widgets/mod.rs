@@ -245,6 +245,26 @@ pub(crate) fn logical_date(run: &RunView, now: &Clock) -> Markup {
     ))
 }
 
+/// Renders the start of a run's data interval, like its logical date.
+pub(crate) fn data_since(run: &RunView, now: &Clock) -> Option<Markup> {
+    let at = run.data_since?;
+    let wall = now.for_dates(run.timezone.as_deref()).wall(&at).to_string();
+    Some(Markup(format!("<time datetime=\"{at}\">{wall}</time>")))
+}
+
+/// Lists the workflows that a planned run triggers.
+pub(crate) fn triggered(all: &[quorate_wire::view::TriggeredView]) -> String {
+    quorate_wire::view::TriggeredView::describe(all, &t!("maybe"))
+}
+
+/// Returns the cause of overdue dates, in the reader's language.
+pub(crate) fn overdue_cause(overdue: &quorate_wire::view::OverdueView) -> String {
+    crate::language::reason(
+        overdue.cause.as_deref().unwrap_or_default(),
+        overdue.cause_code.as_ref(),
+    )
+}
+
 /// Renders the link to the repair of a run's logical date. A name needs no escaping.
 pub(crate) fn repair_link(run: &RunView) -> Markup {
     let href = format!("/workflows/{}/repair?cell={}", run.workflow, run.logical_time);
@@ -409,8 +429,13 @@ mod tests {
     #[test]
     fn scheduled_time_is_shown_in_local_time() {
         let formatted = |local: &str| {
-            let instant =
-                ScheduledTimeView { at: Time(UnixMs(0)), local: local.to_owned(), schedule: None };
+            let instant = ScheduledTimeView {
+                at: Time(UnixMs(0)),
+                local: local.to_owned(),
+                schedule: None,
+                data_since: None,
+                triggers: Vec::new(),
+            };
             let shown = super::local(&instant).0;
             shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()
         };

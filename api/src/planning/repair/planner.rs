@@ -19,9 +19,10 @@ use serde_json::{Map, Value};
 use super::Remark;
 use super::artifacts::Artifacts;
 use super::scope::{Target, Workflow};
-use super::tasks::Selection;
+use super::tasks::{Selection, reused_items};
 use super::upstream::{Release, Upstream};
 use crate::planning::calls::repeated_work;
+use crate::planning::followers::{self, Planned};
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::{latest, params};
@@ -47,6 +48,7 @@ pub(super) struct Step {
 }
 
 pub(super) struct Planner<'a> {
+    context: &'a RequestContext,
     guard: Safeguard<'a>,
     pub(super) upstream: Upstream<'a>,
     artifacts: Artifacts<'a>,
@@ -59,6 +61,7 @@ pub(super) struct Planner<'a> {
 impl<'a> Planner<'a> {
     pub(super) fn new(context: &'a RequestContext, dates: &'a Dates<'a>) -> Self {
         Self {
+            context,
             guard: Safeguard::of(context),
             upstream: Upstream {
                 app: &context.app,
@@ -88,13 +91,14 @@ impl<'a> Planner<'a> {
     /// Plans a date. The dates that it reads must have been added before.
     pub(super) fn add(&mut self, workflow: &Workflow, target: &Target) -> Result<(), ApiError> {
         let (date, is_requested) = (&target.date, !target.requested.is_empty());
-        let in_zone = workflow.in_zone_of(self.guard.app, self.upstream.dates, date)?;
+        let in_zone = workflow.in_zone_of(self.upstream.dates, date)?;
         let workflow = in_zone.as_ref().unwrap_or(workflow);
         let changed = workflow.links.iter().filter(|link| self.upstream.changes(link, date));
         let changed: Vec<&Link> = changed.collect();
         let trigger = changed.iter().find_map(|link| match link.kind {
-            LinkKind::Trigger(at) => {
-                Some((&link.upstream, workflow.definition.triggers[at].when.is_some()))
+            LinkKind::Trigger(at, _) => {
+                let spec = &workflow.definition.triggers[at];
+                Some((&link.upstream, spec.when.is_some() || spec.task.is_some()))
             }
             LinkKind::Start(_) => Some((&link.upstream, true)),
             LinkKind::Wait(..) => None,
@@ -212,11 +216,15 @@ impl<'a> Planner<'a> {
             );
         }
         let tasks = selection.tasks();
-        let ids = tasks.iter().map(|task| task.id.clone()).collect();
+        let ids: BTreeSet<_> = tasks.iter().map(|task| task.id.clone()).collect();
+        let (executes, has_overrides) = (|id: &Name| ids.contains(id), !values.vars.is_empty());
+        let planned = Planned { workflow: &workflow.name, executes: &executes, has_overrides };
         let reused = kept.reused.values().flatten();
         self.views.push(RepairDateView {
             tasks,
             reused: reused.map(|&at| definition.tasks[at as usize].id.clone()).collect(),
+            reused_items: reused_items(app, definition, &kept)?,
+            triggers: followers::of(self.context, &planned),
             params: values.params.value().as_object().cloned().unwrap_or_default(),
             vars: values.vars.iter().map(|(name, value)| (name.clone(), value.value())).collect(),
             ..view(workflow, date, RepairAction::Run)
@@ -255,11 +263,11 @@ impl<'a> Planner<'a> {
         } else {
             self.upstream.release(workflow, date)?
         };
-        let (mut fixed, since) = match release {
-            Release::Fired(params, since) if date.runs.is_empty() => (params, since),
-            Release::Fired(params, _) => (params, date.since),
+        let since = self.upstream.since(workflow, date)?;
+        let mut fixed = match release {
+            Release::Fired(params) => params,
             Release::Filtered if date.runs.is_empty() => return Ok(None),
-            Release::Untriggered | Release::Filtered => (Map::new(), date.since),
+            Release::Untriggered | Release::Filtered => Map::new(),
             Release::Blocked(reason) => {
                 self.block(workflow, date, &reason);
                 return Ok(None);
@@ -457,6 +465,8 @@ fn view(workflow: &Workflow, date: &Date, action: RepairAction) -> RepairDateVie
         detail: None,
         tasks: Vec::new(),
         reused: Vec::new(),
+        reused_items: Vec::new(),
+        triggers: Vec::new(),
         params: Map::new(),
         vars: BTreeMap::new(),
     }

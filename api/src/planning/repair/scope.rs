@@ -18,7 +18,7 @@ use super::unreadable;
 use super::upstream::Recomputed;
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::{latest, params};
-use crate::resource::schedule::{point, workflow_zone};
+use crate::resource::schedule::{point, zone_named};
 use crate::server::body::invalid;
 use crate::server::caller::Caller;
 use crate::server::context::AppState;
@@ -36,30 +36,34 @@ pub(super) struct Workflow {
     pub(super) links: Vec<Link>,
     /// The zone of `definition`, if it comes from a run.
     pub(super) taken_zone: Option<String>,
+    /// The zone in which its dates are read and shown.
+    zone: Option<String>,
 }
 
 impl Workflow {
-    fn new(name: Name, version: u32, definition: Arc<Definition>) -> Self {
-        Self { name, version, links: Link::all(&definition), definition, taken_zone: None }
+    fn new(name: Name, version: u32, definition: Arc<Definition>, zone: Option<String>) -> Self {
+        let links = Link::in_zone(&definition, zone.as_deref());
+        Self { name, version, links, definition, taken_zone: None, zone }
     }
 
     /// Returns the workflow in the zone that a date has taken, if there is one.
     pub(super) fn in_zone_of(
         &self,
-        app: &AppState,
         dates: &Dates<'_>,
         date: &Date,
     ) -> Result<Option<Self>, ApiError> {
-        let taken =
-            crate::planning::zone::of_date((app, dates), (&self.name, &self.definition), date.at);
-        let taken_zone = taken.map_err(unreadable)?;
+        if !self.definition.takes_zone() {
+            return Ok(None);
+        }
+        let frame = dates.frame((&self.name, &self.definition), date.at, None);
+        let taken_zone = frame.map_err(unreadable)?.timezone;
         let found = self.definition.in_zone(taken_zone.as_deref()).map(Arc::new);
-        Ok(found
-            .map(|found| Self { taken_zone, ..Self::new(self.name.clone(), self.version, found) }))
+        let (name, zone) = (self.name.clone(), taken_zone.clone());
+        Ok(found.map(|found| Self { taken_zone, ..Self::new(name, self.version, found, zone) }))
     }
 
     pub(super) fn zone(&self) -> Zone {
-        workflow_zone(&self.definition)
+        zone_named(self.zone.as_deref())
     }
 
     /// Returns one link for each distinct window, because many tasks may have the same one.
@@ -98,11 +102,15 @@ impl Target {
                 && let Ok(ticks) = found.ticks()
                 && ticks.next_included(UnixMs(at.0.saturating_sub(1))) == Some(at)
             {
-                let mut date = self.date.of_schedule(&spec.name);
+                let head = &spec.head(schedules).name;
+                let mut date = self.date.of_schedule(head);
                 if date.since == at {
-                    date.since = ticks.previous(at).unwrap_or(at);
+                    let frame = dates.frame((&workflow.name, &workflow.definition), at, Some(head));
+                    date.since = frame.map_err(unreadable)?.since;
                 }
-                parts.push((&spec.params, date));
+                if parts.iter().all(|(_, known)| known.schedule != date.schedule) {
+                    parts.push((&spec.params, date));
+                }
             }
         }
         if parts.iter().all(|(params, _)| *params == parts[0].0) {
@@ -140,10 +148,11 @@ impl Scope {
             // Another namespace repairs its own dates.
             let owner = name.namespace();
             let names = owner.entries(state.workflows()).map(|(name, _)| name);
-            names.filter_map(|name| Some((name.clone(), latest::find(state, name)?))).collect()
+            let found = names.filter_map(|name| Some((name.clone(), latest::find(state, name)?)));
+            found.map(|(name, it)| (state.zone_of(&it.1).map(str::to_owned), name, it)).collect()
         });
-        let workflows = all.into_iter().map(|(name, (version, definition))| {
-            (name.clone(), Workflow::new(name, version, definition))
+        let workflows = all.into_iter().map(|(zone, name, (version, definition))| {
+            (name.clone(), Workflow::new(name, version, definition, zone))
         });
         let workflows: BTreeMap<Name, Workflow> = workflows.collect();
         let root = workflows.get(name).ok_or_else(|| no_such_workflow(name))?;

@@ -9,7 +9,7 @@ use quorate_model::command::StartRun;
 use quorate_model::plan::{Dates, NewValues, Reads, carry_over};
 use quorate_model::workflow::{Action, Definition, Graph, TaskDefinition};
 use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, Name, RunId, TaskEnd};
-use quorate_wire::view::{RepairCause, RepairTask};
+use quorate_wire::view::{RepairCause, RepairTask, ReusedItemsView};
 
 use super::artifacts::Artifacts;
 use super::unreadable;
@@ -318,4 +318,28 @@ impl<'a> Selection<'a> {
             && !self.follows_chosen(at)
             && self.upstream_of([at].into_iter()).into_iter().all(is_older)
     }
+}
+
+/// Lists the items that the resumed `for_each` tasks have finished.
+pub(super) fn reused_items(
+    app: &AppState,
+    definition: &Definition,
+    kept: &KeptTasks,
+) -> Result<Vec<ReusedItemsView>, ApiError> {
+    let mut found = Vec::new();
+    for (&run, tasks) in &kept.resumed {
+        let Some(old) = app.run(run)? else { continue };
+        for id in tasks.iter().map(|&at| &definition.tasks[at as usize].id) {
+            let child = old.definition.position(id.as_str());
+            let child = child.and_then(|at| old.run.tasks[at].children.last());
+            let Some(child) = child.map(|it| app.run(it.run)).transpose()?.flatten() else {
+                continue;
+            };
+            let values = child.run.items().into_iter().flat_map(|items| items.values.iter());
+            let done =
+                values.zip(&child.run.tasks).filter(|(_, it)| it.end() == Some(TaskEnd::Succeeded));
+            found.extend(ReusedItemsView::of(id.clone(), done.map(|(item, _)| item.value())));
+        }
+    }
+    Ok(found)
 }

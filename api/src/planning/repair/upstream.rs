@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::plan::{
-    Dates, PlannedDates, Reader, ResolvedTrigger, event_seen_from, missing_outputs,
+    Dates, PlannedDates, Reader, ResolvedTrigger, event_for, missing_outputs,
 };
 use quorate_model::workflow::EventSource;
 use quorate_model::{BACKFILL_TIMES_MAX, Date, Gap, Name, RunId, SettingKind, UnixMs};
@@ -33,8 +33,8 @@ pub(super) struct Upstream<'a> {
 pub(super) enum Release {
     /// The date does not belong to a trigger.
     Untriggered,
-    /// A trigger would start the run, with these parameters and this start of the data interval.
-    Fired(Map<String, Value>, UnixMs),
+    /// A trigger would start the run, with these parameters.
+    Fired(Map<String, Value>),
     /// The `when` condition is false.
     Filtered,
     /// The reason why no trigger would start the run.
@@ -46,8 +46,10 @@ impl Upstream<'_> {
     pub(super) fn changes(&self, link: &Link, date: &Date) -> bool {
         let Some(dates) = self.recomputed.get(&link.upstream) else { return false };
         dates.range(link.span(date.at, date.since)).any(|(_, tasks)| match &link.kind {
-            LinkKind::Wait(_, Some(task)) | LinkKind::Start(Some(task)) => tasks.contains(task),
-            LinkKind::Wait(_, None) | LinkKind::Start(None) | LinkKind::Trigger(_) => true,
+            LinkKind::Wait(_, Some(task))
+            | LinkKind::Start(Some(task))
+            | LinkKind::Trigger(_, Some(task)) => tasks.contains(task),
+            LinkKind::Wait(_, None) | LinkKind::Start(None) | LinkKind::Trigger(_, None) => true,
         })
     }
 
@@ -71,7 +73,7 @@ impl Upstream<'_> {
         for trigger in 0..workflow.definition.triggers.len() {
             match self.release_by(workflow, trigger, date)? {
                 Release::Untriggered => {}
-                fired @ Release::Fired(..) => return Ok(fired),
+                fired @ Release::Fired(_) => return Ok(fired),
                 other @ (Release::Filtered | Release::Blocked(_)) => found = other,
             }
         }
@@ -84,35 +86,41 @@ impl Upstream<'_> {
         trigger: usize,
         date: &Date,
     ) -> Result<Release, ApiError> {
-        let (mut runs, mut since) = (Vec::new(), date.at);
+        let (mut runs, spec) = (Vec::new(), &workflow.definition.triggers[trigger]);
         let (mut blocker, mut is_triggered) = (None, false);
         let is_own = |link: &&Link| {
-            matches!(link.kind, LinkKind::Trigger(at) if at == trigger)
+            matches!(link.kind, LinkKind::Trigger(at, _) if at == trigger)
                 && link.span(date.at, date.since).start == date.at
         };
         for link in workflow.links.iter().filter(is_own) {
             let read = self.read(link, date)?;
             let last = read.iter().find(|read| read.schedule.is_some()).or_else(|| read.first());
-            let newest = last.and_then(Date::newest).map(|record| record.run);
+            let holder = spec.task.as_ref().and_then(|id| last?.task(id.as_str())?.run);
+            let newest = holder.or(last.and_then(Date::newest).map(|record| record.run));
             if newest.is_none() {
                 blocker = Some(link.upstream.clone());
             }
-            // An hour or a day follows the one before it, even without an upstream interval.
-            let before = UnixMs(date.at.0.saturating_sub(u64::from(link.window != "same")));
-            let earliest = read.iter().map(|read| read.since).fold(before, UnixMs::min);
-            since = since.min(link.span(earliest, earliest).start);
             runs.extend(newest);
             is_triggered |= !read.is_empty();
         }
-        let (reader, spec) = (self.reader(workflow, date), &workflow.definition.triggers[trigger]);
+        let reader = self.reader(workflow, date);
         let gap = self.dates.trigger_gap(&reader, spec).map_err(unreadable)?;
         match gap.map(|gap| gap.workflow).or(blocker) {
             _ if !is_triggered => Ok(Release::Untriggered),
             Some(name) => Ok(Release::Blocked(format!(
                 "{name} is not complete for this date; repair it first"
             ))),
-            None => self.fire(workflow, trigger, &runs, (date.at, since)),
+            None => self.fire(workflow, trigger, &runs, (date.at, self.since(workflow, date)?)),
         }
+    }
+
+    /// Returns the start of a date's data interval.
+    pub(super) fn since(&self, workflow: &Workflow, date: &Date) -> Result<UnixMs, ApiError> {
+        if date.since < date.at {
+            return Ok(date.since);
+        }
+        let frame = self.dates.frame((&workflow.name, &workflow.definition), date.at, None);
+        Ok(frame.map_err(unreadable)?.since)
     }
 
     /// Evaluates a trigger for the newest run of each of its upstream workflows.
@@ -130,12 +138,13 @@ impl Upstream<'_> {
         }
         let mut params = spec.params.value().as_object().cloned().unwrap_or_default();
         if params.is_empty() && spec.when.is_none() {
-            return Ok(Release::Fired(params, since));
+            return Ok(Release::Fired(params));
         }
         let mut events = Map::new();
         for &run in runs {
             let ended = self.app.run(run)?.filter(|ended| {
-                !ended.run.leaves_out_tasks(&ended.definition)
+                spec.task.is_some()
+                    || !ended.run.leaves_out_tasks(&ended.definition)
                     || missing_outputs(&ended.definition, ended.id, &ended.run).is_empty()
             });
             let Some(ended) = ended else {
@@ -143,7 +152,7 @@ impl Upstream<'_> {
                     "its trigger reads run {run}, which has expired or lacks outputs; rerun that date"
                 )));
             };
-            events.extend([event_seen_from(namespace, &ended)]);
+            events.extend([event_for((namespace, spec), &ended)]);
         }
         let found = ResolvedTrigger {
             workflow: workflow.name.clone(),
@@ -168,6 +177,6 @@ impl Upstream<'_> {
         for (name, value) in &mut params {
             value.clone_from(&all[name]);
         }
-        Ok(Release::Fired(params, since))
+        Ok(Release::Fired(params))
     }
 }

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod tables;
+mod timeline;
 
 use std::collections::BTreeSet;
 

@@ -21,6 +21,9 @@ pub struct DateView {
     pub logical_time: Time,
     /// The same time in the workflow's time zone.
     pub local: String,
+    /// Start of the data interval, which ends at the logical date. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_since: Option<Time>,
     /// Overall state.
     pub state: DateState,
     /// Whether an input has changed since a task read it. Absent if the search of upstream dates
@@ -154,6 +157,7 @@ impl DateView {
         Self {
             logical_time: Time(date.at),
             local,
+            data_since: (date.since < date.at).then_some(Time(date.since)),
             state: date.state,
             stale: Some(date.is_stale()),
             schedule: date.schedule.clone(),

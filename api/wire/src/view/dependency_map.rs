@@ -4,6 +4,7 @@ use quorate_model::{Name, RunId};
 use serde::{Deserialize, Serialize};
 
 use super::run::RunState;
+use super::timeline::OverdueView;
 use crate::time::Time;
 
 /// Workflows, and the calls, waits and triggers between their latest versions.
@@ -32,6 +33,9 @@ pub struct MappedWorkflowView {
     pub exists: Option<bool>,
     /// Whether the workflow is paused. False if the caller may not read it.
     pub paused: bool,
+    /// Set while a date is overdue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<OverdueView>,
     /// The most recently created run. Sub-workflow runs count, and unsaved runs do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest_run: Option<LatestRunView>,

@@ -43,6 +43,7 @@ mod serial;
 mod setting;
 mod tally;
 mod task;
+mod timeline;
 mod token;
 mod transition;
 mod trend;
@@ -105,6 +106,7 @@ pub use tally::TaskTally;
 pub use task::{
     ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
 };
+pub use timeline::{OverdueView, ReusedItemsView, TriggeredView};
 pub use token::{CallerView, NewToken, TokenView};
 pub use transition::{Transition, TransitionKey, TransitionView};
 pub use trend::{DayView, TrendBucketView, TrendView, decile};

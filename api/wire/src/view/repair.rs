@@ -6,6 +6,7 @@ use quorate_model::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::timeline::{ReusedItemsView, TriggeredView};
 use crate::error::ValidationIssue;
 use crate::time::Time;
 
@@ -55,6 +56,12 @@ pub struct RepairDateView {
     pub tasks: Vec<RepairTask>,
     /// The tasks whose earlier results the run uses.
     pub reused: Vec<Name>,
+    /// The items of `for_each` tasks whose earlier results the run uses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reused_items: Vec<ReusedItemsView>,
+    /// The workflows that the run triggers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<TriggeredView>,
     /// The parameters that do not take their defaults.
     pub params: Map<String, Value>,
     /// The variables that the run overrides.
@@ -72,6 +79,12 @@ impl RepairDateView {
             return "none; a new run completes the date".to_owned();
         }
         self.tasks.iter().map(|task| task.describe(str::to_owned)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Names the reused items, such as `load[eu, us]`.
+    #[must_use]
+    pub fn items(&self) -> String {
+        self.reused_items.iter().map(ReusedItemsView::describe).collect::<Vec<_>>().join(", ")
     }
 
     /// Describes the parameters and variables, such as `vars.stage="dev"`.

@@ -17,6 +17,7 @@ use serde_json::Value;
 use super::backfill::BackfilledView;
 use super::intervention::PauseView;
 use super::reason::{ReasonView, text_and_code};
+use super::timeline::TriggeredView;
 use crate::time::{Span, Time};
 
 /// The outcome of a scheduled time that is not yet processed and will start a run.
@@ -134,6 +135,7 @@ pub struct ScheduleDefinitionView {
 impl ScheduleDefinitionView {
     pub(super) fn of(spec: &ScheduleDefinition) -> Self {
         let ScheduleDefinition {
+            shares_intervals: _,
             name,
             timing,
             timezone,
@@ -204,12 +206,24 @@ pub struct ScheduledTimeView {
     /// Schedule ID. Present only if the list covers several schedules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleId>,
+    /// In the plan of a backfill, the start of the data interval if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_since: Option<Time>,
+    /// In the plan of a backfill, the workflows that the run triggers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<TriggeredView>,
 }
 
 impl ScheduledTimeView {
     /// Builds the view from the stored state.
     pub fn of(at: UnixMs, zone: &Zone) -> Self {
-        Self { at: Time(at), local: zone.date_time(at.0), schedule: None }
+        Self {
+            at: Time(at),
+            local: zone.date_time(at.0),
+            schedule: None,
+            data_since: None,
+            triggers: Vec::new(),
+        }
     }
 
     /// Sets the schedule that this time belongs to.

@@ -43,7 +43,10 @@ impl TriggerView {
         let (text, refusal_code) = text_and_code(refusal.map(Refusal::reason));
         Self {
             name: name.clone(),
-            when: when(source) + &condition.unwrap_or_default(),
+            when: match (&*spec.task, source.upstreams()) {
+                (Some(task), [upstream]) => format!("the success of task {task} of {upstream}"),
+                _ => when(source),
+            } + &condition.unwrap_or_default(),
             params: params.value(),
             since: state.map(|state| Time(state.since.at)),
             refusal: text,

@@ -19,6 +19,7 @@ use super::retention::RetentionSpecView;
 use super::retry_policy::RetryView;
 use super::schedule::{Forecast, ScheduleDefinitionView};
 use super::text_and_ms;
+use super::timeline::OverdueView;
 use super::trigger::TriggerView;
 use super::wait::PollView;
 use super::workspace::WorkspaceView;
@@ -81,6 +82,12 @@ pub struct WorkflowView {
     /// `deadline` in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
+    /// How long a date may be incomplete or stale before it is overdue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fresh_within: Option<String>,
+    /// Set while a date is overdue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<OverdueView>,
     /// What happens to unrelated tasks when a task fails.
     #[serde(default)]
     pub on_failure: OnFailure,
@@ -213,6 +220,7 @@ impl WorkflowView {
             folder,
             namespace: _,
             conventions: _,
+            fresh_within,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -231,6 +239,8 @@ impl WorkflowView {
             timeout_ms,
             deadline,
             deadline_ms,
+            fresh_within: text_and_ms(fresh_within.0).0,
+            overdue: None,
             on_failure: *on_failure,
             concurrency: concurrency.as_ref().map(ConcurrencyView::of),
             priority: *priority,

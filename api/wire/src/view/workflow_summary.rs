@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::intervention::PauseView;
 use super::run::RunState;
+use super::timeline::OverdueView;
 use super::trigger::TriggerView;
 use crate::time::Time;
 
@@ -31,6 +32,9 @@ pub struct WorkflowSummary {
     /// Who paused the workflow, when and why. Its runs start no tasks until it is resumed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseView>,
+    /// Set while a date is overdue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<OverdueView>,
     /// When the latest version was created.
     pub updated_at: Time,
     /// Log index at which the latest version was created.
@@ -82,6 +86,7 @@ impl WorkflowSummary {
             updated_at: Time(version.created_at),
             index: version.created_index.0,
             recent_runs: Vec::new(),
+            overdue: None,
             origin: spec.origin.as_deref().map(|origin| WorkflowOrigin {
                 project: origin.project.clone(),
                 name: origin.name.clone(),

@@ -15,6 +15,7 @@ use crate::types::alert::{
     ALERTS_KEPT_MAX, AlertFacts, AlertKind, AlertRule, Notification, Subject,
 };
 use crate::types::failure::FailedTask;
+use crate::types::freshness::Overdue;
 use crate::types::id::{Name, RunId, TaskId, UnixMs};
 use crate::types::namespace::Namespace;
 use crate::types::reason::Reason;
@@ -107,7 +108,10 @@ fn resolve_by_run(state: &mut State, id: RunId, end: RunEnd) {
         if notice.kind == AlertKind::Approval {
             return is_own;
         }
-        let is_earlier = notice.workflow() == Some(&workflow) && notice.at <= started;
+        // A later date does not complete an overdue one.
+        let is_earlier = notice.workflow() == Some(&workflow)
+            && notice.at <= started
+            && notice.kind != AlertKind::Overdue;
         end == RunEnd::Succeeded && (is_own || is_earlier && is_whole)
     });
 }
@@ -201,8 +205,14 @@ fn for_run(
         .map(|(name, it)| FailedTask::of(id, name, it));
     let Some((id, run, about)) = outermost(state, id, task) else { return };
     let definition = state.definition(run.definition);
-    let to = state.recipients(&definition.namespace, definition.alerts.as_deref(), kind, &about);
-    if to.is_empty() {
+    let rules = definition.alerts.as_deref();
+    let to = state.recipients(&definition.namespace, rules, kind, &about);
+    let is_trouble =
+        matches!(kind, AlertKind::Failure | AlertKind::Timeout) && run.standing().counts();
+    let recovery = is_trouble
+        .then(|| state.recipients(&definition.namespace, rules, AlertKind::Recovery, &about));
+    let recovery = recovery.unwrap_or_default();
+    if to.is_empty() && recovery.is_empty() {
         return;
     }
     let detail = detail(state, inner);
@@ -213,6 +223,7 @@ fn for_run(
             .or_else(|| child::failure_cause(state, id, run))
             .filter(|_| kind == AlertKind::Failure),
     };
+    state.await_recovery(&recovery, kind, &about, &facts);
     let queued = state.notify(&to, kind, about, &detail, Some(facts));
     let alerts = &mut state.run_mut(id).alerts;
     alerts.extend(queued);
@@ -237,6 +248,20 @@ pub(crate) fn for_schedule(
 pub(crate) fn for_trigger(state: &mut State, workflow: &Name, trigger: Name, detail: &Reason) {
     let about = Subject::Trigger { workflow: workflow.clone(), trigger };
     for_workflow(state, workflow, AlertKind::Missed, about, detail);
+}
+
+/// Raises the alert that begins an overdue period.
+pub(crate) fn overdue(state: &mut State, name: &Name, Overdue { dates, cause, .. }: &Overdue) {
+    let Some((latest, &logical_time)) = state.latest_definition(name).zip(dates.first()) else {
+        return;
+    };
+    let (kind, about) = (AlertKind::Overdue, Subject::Workflow(name.clone()));
+    let [to, recovery] = [kind, AlertKind::Recovery]
+        .map(|kind| state.recipients(&latest.namespace, latest.alerts.as_deref(), kind, &about));
+    let timezone = state.zone_of(latest).map(str::to_owned);
+    let facts = AlertFacts { logical_time, timezone, cause: None };
+    state.await_recovery(&recovery, kind, &about, &facts);
+    state.notify(&to, kind, about, cause, Some(facts));
 }
 
 /// Raises an alert using the rules of the workflow's latest version.
@@ -268,6 +293,7 @@ fn other_audience<'s>(state: &'s State, kind: AlertKind, about: &Subject) -> Vec
         Subject::Run { .. }
         | Subject::Schedule { .. }
         | Subject::Trigger { .. }
+        | Subject::Workflow(_)
         | Subject::Channel(_) => false,
     };
     let all = state.namespaces.keys().filter(|_| state.has(Feature::NamespaceAlerts));

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::format::Feature;
 use crate::state::State;
-use crate::types::alert::{AlertKind, Notification, Subject};
-use crate::types::alert_outbox::{AlertOutbox, OPEN_PROBLEMS_MAX, Problem};
+use crate::types::alert::{AlertFacts, AlertKind, Notification, Subject};
+use crate::types::alert_outbox::{AlertOutbox, Channel, OPEN_PROBLEMS_MAX, Problem};
 use crate::types::id::{Name, WorkerId};
 
 impl AlertOutbox {
@@ -72,6 +73,42 @@ fn task_of(notice: &Notification) -> Option<&Name> {
 }
 
 impl State {
+    /// Makes channels for people remember a problem, so that they report its end.
+    pub(crate) fn await_recovery(
+        &mut self,
+        channels: &BTreeSet<Name>,
+        kind: AlertKind,
+        about: &Subject,
+        facts: &AlertFacts,
+    ) {
+        for channel in channels {
+            let mut notice = Notification::new(kind, self.now(), about.clone(), String::new());
+            notice.facts.0 = Some(Box::new(AlertFacts { cause: None, ..facts.clone() }));
+            if notice.has_recovery() && !self.tracks_problems(channel) {
+                self.outboxes.entry(channel.clone()).or_default().track(&notice);
+            }
+        }
+    }
+
+    /// Makes those channels forget a problem that ends without a recovery.
+    pub(crate) fn forget_recoveries(&mut self, workflow: &Name, kind: AlertKind) {
+        if !self.has(Feature::Recoveries) {
+            return;
+        }
+        let channels = self.outboxes.keys().filter(|channel| !self.tracks_problems(channel));
+        for channel in channels.cloned().collect::<Vec<_>>() {
+            let open = &mut self.outboxes.entry(channel).or_default().open.0;
+            open.retain(|it| {
+                it.resolved_at.is_some()
+                    || (it.notice.kind, it.notice.workflow()) != (kind, Some(workflow))
+            });
+        }
+    }
+
+    fn tracks_problems(&self, channel: &Name) -> bool {
+        self.channel(channel.as_str()).is_some_and(Channel::tracks_problems)
+    }
+
     /// Resolves the open problems that `is_over` selects, on every channel.
     pub(crate) fn resolve_problems(&mut self, is_over: impl Fn(&Notification) -> bool) {
         let (now, mut waiting) = (self.now(), Vec::new());

@@ -85,6 +85,7 @@ impl Command {
             | Self::CheckGate(_)
             | Self::RecordSettings(_)
             | Self::RecordRollback(_)
+            | Self::RecordOverdue(_)
             | Self::SetWorkerProfile(_)
             | Self::MintNodeId(_)
             | Self::WithdrawWorker(_)

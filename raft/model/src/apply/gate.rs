@@ -35,7 +35,7 @@ pub(crate) fn install(state: &mut State, id: RunId, is_waived: bool) {
 }
 
 fn is_guarded(state: &State, run: &Run) -> bool {
-    state.has(Feature::DateGate) && run.items().is_none() && !run.is_unsaved()
+    state.has(Feature::DateGate) && run.standing().has_date()
 }
 
 /// Watches the dates that have just satisfied the wait of a task.
@@ -122,7 +122,7 @@ pub(crate) fn on_ended(
 }
 
 fn readers(state: &State, writer: RunId, task: Option<&Name>) -> Vec<(RunId, GateStatus)> {
-    let Some(run) = state.runs.get(&writer).filter(|run| run.counts_for_dependents()) else {
+    let Some(run) = state.runs.get(&writer).filter(|run| run.standing().is_seen()) else {
         return Vec::new();
     };
     let all = state.gates.readers.get(&run.workflow).into_iter().flatten();

@@ -27,6 +27,7 @@ mod child;
 pub(crate) mod command;
 mod concurrency;
 pub(crate) mod entry;
+mod freshness;
 mod gate;
 mod import;
 mod intervention;

@@ -314,6 +314,9 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     if was_asking {
         alert::approval_ended(state, task);
     }
+    if end == TaskEnd::Succeeded {
+        state.queue_task_triggers(task);
+    }
     if end == TaskEnd::TimedOut {
         alert::task_timed_out(state, task);
     }

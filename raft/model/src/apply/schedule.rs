@@ -21,6 +21,7 @@ impl State {
             return;
         }
         super::wait::on_schedules_changed(self);
+        self.note_due_dates_changed();
         let workflows = self.workflows.iter().filter(|(_, found)| !found.schedules.is_empty());
         let ids = workflows.flat_map(|(workflow, found)| {
             let spec = &self.definition(found.latest().1.definition).schedules;

@@ -28,6 +28,7 @@ pub(super) fn on_switched(state: &mut State, namespace: &Namespace) {
     let names: Vec<_> = namespace.entries(&state.workflows).map(|(name, _)| name.clone()).collect();
     for name in &names {
         state.sync_schedule_pauses(name);
+        state.restart_freshness(name);
     }
     // As for a new trigger, the files that are already there start no run.
     let watching = state.file_triggers.iter().filter(|(workflow, _)| workflow.is_in(namespace));

@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 
 use crate::state::State;
-use crate::types::id::{Name, RunId};
+use crate::types::id::{Name, RunId, TaskId};
 use crate::types::run::RunEnd;
-use crate::types::trigger::{TriggerName, TriggerState};
+use crate::types::trigger::TriggerState;
 use crate::types::workflow::{EventSource, TriggerDefinition};
 
 impl State {
@@ -53,7 +53,7 @@ impl State {
         let is_unchanged = |new: &TriggerDefinition| {
             earlier.iter().any(|old| {
                 old.name == new.name
-                    && old.when == new.when
+                    && (&old.when, &old.task) == (&new.when, &new.task)
                     && old.source.watches_same_events(&new.source)
             })
         };
@@ -85,33 +85,33 @@ impl State {
 
     /// Marks the triggers that a finished run fires as pending.
     pub(crate) fn queue_run_triggers(&mut self, run: RunId, end: RunEnd) {
-        let Some(found) = self.runs.get(&run) else { return };
-        if !found.counts_for_dependents() || self.ran_early(found) {
+        self.queue_triggers(run, |spec| match &spec.source {
+            EventSource::Runs { wanted, .. } => {
+                spec.task.is_none() && wanted.is_met(end == RunEnd::Succeeded)
+            }
+            // Even a cancelled rerun can leave its date complete.
+            EventSource::AllRuns { .. } => true,
+            EventSource::Webhook { .. } | EventSource::File { .. } => false,
+        });
+    }
+
+    /// Marks the triggers that name a task as pending, when that task has succeeded.
+    pub(crate) fn queue_task_triggers(&mut self, task: TaskId) {
+        if self.run_triggers.is_empty() {
             return;
         }
-        let Some(listeners) = self.run_triggers.get(&found.workflow) else { return };
-        let matches_result = |(workflow, name): &&TriggerName| {
-            self.triggers(workflow).iter().any(|spec| match &spec.source {
-                EventSource::Runs { wanted, .. } => {
-                    spec.name == *name
-                        && wanted.is_met(end == RunEnd::Succeeded)
-                        && !(*spec.ignores_overrides && found.vars_hash().is_some())
-                }
-                // Even a cancelled rerun can leave its date complete.
-                EventSource::AllRuns { .. } => spec.name == *name,
-                EventSource::Webhook { .. } | EventSource::File { .. } => false,
-            })
+        let Ok(id) = self.task_definition(task).map(|spec| spec.id.clone()) else { return };
+        self.queue_triggers(task.run, |spec| spec.task.as_ref() == Some(&id));
+    }
+
+    fn queue_triggers(&mut self, run: RunId, fires: impl Fn(&TriggerDefinition) -> bool) {
+        let Some(found) = self.runs.get(&run) else { return };
+        let standing = self.standing(found);
+        let sees = |spec: &TriggerDefinition| {
+            standing.counts() || standing.is_seen() && !*spec.ignores_overrides
         };
-        let is_on = |(workflow, _): &&TriggerName| {
-            workflow.namespace_str() == found.workflow.namespace_str()
-                || self.schedules_off(workflow).is_none()
-        };
-        let due: Vec<_> = listeners
-            .iter()
-            .filter(is_on)
-            .filter(matches_result)
-            .map(|id| (run, id.clone()))
-            .collect();
+        let fired = self.triggers_on(&found.workflow).filter(|(_, spec)| sees(spec) && fires(spec));
+        let due: Vec<_> = fired.map(|(of, spec)| (run, (of.clone(), spec.name.clone()))).collect();
         self.due_triggers.extend(due);
     }
 }

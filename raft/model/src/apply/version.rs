@@ -76,6 +76,7 @@ pub(super) fn add_version(
     }
     state.sync_schedules(name);
     state.register_triggers(name);
+    state.sync_freshness(name);
     concurrency::raise_limits(state, output, name);
     output.events.push(Event::Workflows);
     VersionTag::new(number, stamp.index)

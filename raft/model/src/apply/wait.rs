@@ -80,7 +80,7 @@ fn observe(
 ) -> bool {
     if state.has(Feature::CompleteDates) {
         let may_overlap = state.has(Feature::OverlappingRuns);
-        return !state.ran_early(upstream.1)
+        return state.standing(upstream.1).is_seen()
             && progress.observe_date(wanted, upstream, (since, state.applied()), may_overlap);
     }
     let (id, run, definition) = upstream;

@@ -25,7 +25,7 @@ pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) -> bool {
     set_waiting(state, output, id, before);
     // The runs ahead of one that is not preemptible have been raised already.
     let is_preemptible = |id: &RunId| state.runs.get(id).is_some_and(|run| run.is_preemptible());
-    if !is_preemptible(&id) && state.runs[&id].counts_for_dependents() {
+    if !is_preemptible(&id) && state.runs[&id].standing().is_seen() {
         for run in state.writers_ahead(id).take_while(is_preemptible).collect::<Vec<_>>() {
             intervention::prioritize(state, output, run, priority);
         }
@@ -52,7 +52,7 @@ pub(crate) fn leave(state: &mut State, output: &mut Output, id: RunId) {
     for (_, &next) in state.writers.range((Bound::Excluded(&own), Bound::Included(&last))) {
         let run = &state.runs[&next];
         followers.extend(run.turn.as_ref().filter(|it| *it.behind == Some(id)).map(|_| next));
-        if run.counts_for_dependents() {
+        if run.standing().is_seen() {
             break;
         }
     }

@@ -119,5 +119,6 @@ features! {
         StalledWorkers: "A worker with a stalled disk returns the tasks that it has not begun",
         WorkerLifeCycle: "Ephemeral workers, and new settings for a worker that keeps its tasks",
         ChosenTargets: "A switch counts as a success for the task that it chose, under every rule",
+        Recoveries: "The `recovery` event",
     }
 }

@@ -38,12 +38,9 @@ impl ResolvedTrigger {
         else {
             return Ok(None);
         };
-        let period_of =
-            |at| window_ranges(window, at, at, self.definition.timezone.as_deref()).pop();
-        let Some(period) = period_of(ended.run.logical_time) else { return Ok(None) };
+        let (at, zone) = (ended.run.logical_time, self.definition.timezone.as_deref());
+        let Some(period) = window_ranges(window, at, at, zone).pop() else { return Ok(None) };
         let logical_time = period.start;
-        // An hour or a day follows the one before it, even without an upstream interval.
-        let mut since = UnixMs(logical_time.0.saturating_sub(u64::from(window != "same")));
         let (mut runs, mut last) = (BTreeMap::new(), None);
         for workflow in workflows {
             let required = dates.required(workflow, period.clone(), |date| date.seen_by(None))?;
@@ -51,7 +48,6 @@ impl ResolvedTrigger {
             {
                 return Ok(None);
             }
-            since = required.iter().map(|date| date.since).fold(since, UnixMs::min);
             let records = || required.iter().flat_map(|date| date.runs.iter().rev());
             last = last.max(records().filter_map(|run| Some((run.ended?.1.index, run.run))).max());
             let newest = records().find(|run| matches!(run.ended, Some((RunEnd::Succeeded, _))));
@@ -60,7 +56,7 @@ impl ResolvedTrigger {
         if last.is_none_or(|(_, run)| run != ended.id) {
             return Ok(None);
         }
-        let since = period_of(since).map_or(since, |earlier| earlier.start);
+        let since = dates.period_since(workflows, (window, zone), &period)?;
         // A manual run that came too early does not replace the triggered run.
         let own = dates.get(&self.workflow, logical_time)?;
         let has_run = own.runs.iter().any(|run| run.is_triggered);

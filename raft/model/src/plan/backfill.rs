@@ -97,8 +97,15 @@ pub fn steps(
             let run = one.backfill.run(one.id, position);
             let gone = || format!("version {} is no longer kept", one.backfill.version);
             let definition = one.definition.as_deref().ok_or_else(gone);
-            let given = definition
-                .and_then(|definition| complete(&Step { due: one, definition, run, instant }));
+            let given = definition.and_then(|stored| {
+                let in_zone = stored.in_zone(one.backfill.runs.timezone(instant.at));
+                complete(&Step {
+                    due: one,
+                    definition: in_zone.as_ref().unwrap_or(stored),
+                    run,
+                    instant,
+                })
+            });
             AdvanceBackfill { backfill: one.id, position, given, repair: Since(None) }
         })
     });

@@ -357,6 +357,9 @@ impl Renderer {
             data_since_ms: run.data_since().0,
             zone,
         });
+        if definition.conventions.hides_empty_interval && run.data_since() == run.logical_time {
+            context.hide_interval_start();
+        }
         let labels = &definition.labels;
         let version = run.version;
         let (name, namespace) = (run.workflow.local_str(), run.workflow.namespace_str());

@@ -23,6 +23,7 @@ mod forecast;
 mod free_capacity;
 mod heads;
 mod interval;
+mod interval_reads;
 mod keep;
 mod pacing;
 mod parse_cache;
@@ -54,8 +55,8 @@ pub use connection::{
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
 pub use dates::{
-    DateSource, Dates, MemoryDates, PREVIOUS, PlannedDates, Reader, SKIPPED_DATES_MAX,
-    window_ranges,
+    DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PlannedDates,
+    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
@@ -69,7 +70,9 @@ pub use draft::Draft;
 pub use event_params::{authored_params, claim_date, event_params, newer_event_params};
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use forecast::Forecast;
-pub use interval::scheduled_interval_start;
+pub use interval::{ScheduleChange, scheduled_interval_start};
+#[doc(hidden)]
+pub use interval_reads::{interval_reader, mentions_interval, needs_interval};
 pub use keep::{Resumption, keep_results, passes_run_id, resumed_results, unselected_work};
 pub use parse_cache::ParseCache;
 pub use placement::ASSIGNMENTS_MAX;
@@ -87,7 +90,7 @@ pub use secret::{
     SECRET_VARIABLE_PREFIX, check_secret, find_secret, secrets_named_by, stored_secret,
 };
 pub use ticks::Ticks;
-pub use trigger::{ResolvedTrigger, due_triggers, event_of_run, event_seen_from};
+pub use trigger::{ResolvedTrigger, due_triggers, event_for, event_of_run, event_seen_from};
 pub use variable::{Variables, run_overrides};
 
 #[doc(hidden)]

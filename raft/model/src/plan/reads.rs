@@ -107,6 +107,16 @@ impl Reads {
         self
     }
 
+    /// Whether the start of the data interval is read, alone or with its end.
+    pub(super) fn has_interval_start(&self) -> bool {
+        let is_start = |path: &[String]| match path {
+            [field] => field == "data_interval",
+            [field, part, ..] => field == "data_interval" && part == "start",
+            [] => false,
+        };
+        self.has_any("data_interval_start") || self.under("run").any(is_start)
+    }
+
     pub(super) fn has_any(&self, root: &str) -> bool {
         self.under(root).next().is_some()
     }

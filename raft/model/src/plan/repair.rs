@@ -179,7 +179,7 @@ impl NextDate<'_> {
             }
             return Ok(RepairStep::Run(values.clone(), results));
         }
-        let is_good = date.state == DateState::Succeeded && !date.is_stale();
+        let is_good = date.is_green();
         match mode {
             RepairMode::Triggered { is_conditional: false } if self.is_unchanged(date) => {
                 Err(NOT_TRIGGERED.to_owned())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::interval::{keeps_interval, last_interval_end};
+use super::interval::{ScheduleChange, keeps_interval, last_interval_end};
 use super::{BYTES_PER_PASS, Budget, Ticks, take_up_to};
 use crate::apply::command::{AdvanceSchedule, Command, ResolvedParams, TickDecision};
 use crate::state::State;
@@ -42,6 +42,8 @@ pub struct DueSchedule {
     pub interval_end: Option<UnixMs>,
     /// The most runs to start. Only a paced schedule has a limit.
     pub room: usize,
+    /// The effect of changed schedules on the next interval.
+    pub change: ScheduleChange,
 }
 
 /// A run that a scheduled time will start, before its parameters are resolved.
@@ -105,6 +107,7 @@ impl DueSchedule {
         let versions = before.iter().map(|(earlier, _)| earlier).chain([&definition]);
         let calendars =
             state.calendars_for(&definition.namespace, versions.flat_map(|it| &it.schedules));
+        let interval_end = last_interval_end(state, id);
         Some(Self {
             id: id.clone(),
             schedule,
@@ -112,7 +115,8 @@ impl DueSchedule {
             definition,
             calendars,
             before,
-            interval_end: last_interval_end(state, id),
+            interval_end,
+            change: ScheduleChange::since(state, id, interval_end),
             room: state.paced_room(id).unwrap_or(usize::MAX),
         })
     }
@@ -138,7 +142,7 @@ impl DueSchedule {
         (schedule.cursor, schedule.rests_since, schedule.rested) = (to, None, None);
         schedule.next = Next::Unknown;
         self.before.clear();
-        self.interval_end = None;
+        (self.interval_end, self.change) = (None, ScheduleChange::default());
     }
 
     /// The schedule's definition in the latest version.
@@ -310,7 +314,7 @@ impl DueSchedule {
         (at, interval_end): (UnixMs, Option<UnixMs>),
         complete: &dyn Fn(&Fire<'_>) -> Result<ResolvedParams, String>,
     ) -> TickDecision {
-        let since = interval_end.or_else(|| ticks.previous(at)).unwrap_or(at);
+        let since = self.interval_start((spec, ticks), at, interval_end);
         let run = self.schedule.run(&self.id, self.version, at);
         match complete(&Fire { due: self, said: spec, run, at, since }) {
             Ok(given) => TickDecision::Fire { at, since, given },

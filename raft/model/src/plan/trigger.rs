@@ -96,6 +96,24 @@ pub fn event_seen_from(namespace: &Namespace, ended: &ArchivedRun) -> (String, V
     (name.into(), event)
 }
 
+/// Like [`event_seen_from`], for one trigger. A trigger on a task gets that task's outputs, because
+/// those of the run depend on tasks that may not have ended. Another namespace gets none.
+#[must_use]
+pub fn event_for(
+    (namespace, spec): (&Namespace, &TriggerDefinition),
+    ended: &ArchivedRun,
+) -> (String, Value) {
+    let (name, mut event) = event_seen_from(namespace, ended);
+    if let Some(id) = &*spec.task {
+        let position = ended.definition.position(id.as_str());
+        let task = position.filter(|_| ended.run.workflow.is_in(namespace));
+        let outputs = task.and_then(|at| ended.run.tasks.get(at)?.outputs.as_ref());
+        event["outputs"] = outputs.map_or_else(|| json!({}), Json::value);
+        event["state"] = "succeeded".into();
+    }
+    (name, event)
+}
+
 /// The `event` value that describes a finished run to the triggers it fires.
 #[must_use]
 pub fn event_of_run(ArchivedRun { id, run, definition }: &ArchivedRun) -> Value {

@@ -20,7 +20,7 @@ impl RunRecord {
     /// which belong to no date.
     #[must_use]
     pub fn of(id: RunId, run: &Run, definition: &Definition) -> Option<Self> {
-        if run.items().is_some() || run.is_unsaved() {
+        if !run.standing().has_date() {
             return None;
         }
         let ended = if let RunStatus::Ended { end, mark, .. } = run.status {
@@ -157,7 +157,7 @@ fn triggers_read(run: &Run, definition: &Definition) -> Vec<DateInput> {
             let window = window.to_owned();
             inputs.push(DateInput {
                 workflow,
-                task: None,
+                task: spec.task.0.clone(),
                 window,
                 is_optional: true,
                 is_call: false,

@@ -107,7 +107,7 @@ fn awaited_runs(state: &State, id: RunId) -> Vec<RunId> {
             *other != id
                 && dates.contains(&run.logical_time)
                 && !run.has_ended()
-                && run.counts_for_dependents()
+                && run.standing().is_seen()
         });
         found.extend(runs.map(|(other, run)| (run.created.index, other)));
     }

@@ -50,6 +50,7 @@ impl State {
         self.check_runs_of()?;
         self.runs.check()?;
         self.check_triggers()?;
+        self.check_watchlist()?;
         for (&id, run) in self.runs.iter() {
             self.check_run(id, run)?;
         }

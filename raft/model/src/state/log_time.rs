@@ -10,6 +10,7 @@ use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{DurationMs, LogIndex, UnixMs};
 use crate::types::run::{Run, Trigger};
+use crate::types::standing::Standing;
 use crate::types::task::LogStamp;
 
 /// The longest time for which a leader leaves the log without an entry.
@@ -135,9 +136,16 @@ impl State {
     }
 
     /// Whether a run started early under a wrong clock. Such a run counts for no date.
-    pub(crate) fn ran_early(&self, run: &Run) -> bool {
+    fn ran_early(&self, run: &Run) -> bool {
         let is_triggered = matches!(run.trigger, Trigger::Event { .. });
         self.resets.iter().any(|reset| reset.voids(run.logical_time, run.created, is_triggered))
+    }
+
+    /// Like [`Run::standing`], but also knows the runs that a wrong clock has started.
+    #[must_use]
+    pub fn standing(&self, run: &Run) -> Standing {
+        let own = run.standing();
+        if own.has_date() && self.ran_early(run) { Standing::Early } else { own }
     }
 
     /// Returns the time up to which retention measures ages: `now`, less the recent jumps.

@@ -18,6 +18,7 @@ pub(crate) mod deadlock;
 mod delta;
 mod ephemeral;
 pub(crate) mod fence;
+mod freshness;
 mod gate;
 mod grace;
 pub(crate) mod handover;
@@ -64,6 +65,7 @@ use crate::types::alert_outbox::{AlertOutbox, NotificationBatch};
 use crate::types::backfill::Backfill;
 use crate::types::bundle::{Bundle, BundleId};
 use crate::types::effect::{Dispatch, Effect};
+use crate::types::freshness::Watchlist;
 use crate::types::id::{BackfillId, Epoch, LogIndex, Name, RunId, TaskId, UnixMs, WorkerId};
 use crate::types::namespace::Namespace;
 use crate::types::namespace_record::NamespaceRecord;
@@ -199,6 +201,8 @@ pub struct State {
     pub(crate) gates: Since<4, gate::GateIndex>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) rollback: Since<5, Option<Rollback>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) watchlist: Since<5, Watchlist>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -1,10 +1,12 @@
 //! Queries about event triggers, and the check of their indexes.
 
+use std::collections::BTreeSet;
+
 use crate::state::State;
 use crate::types::id::Name;
 use crate::types::intervention::Pause;
 use crate::types::trigger::TriggerName;
-use crate::types::workflow::{EventSource, TriggerDefinition};
+use crate::types::workflow::{Definition, EventSource, TriggerDefinition};
 
 impl State {
     /// Whether the trigger recently recorded a refusal with this reason.
@@ -12,6 +14,39 @@ impl State {
     pub fn has_recent_refusal(&self, workflow: &Name, trigger: &Name, reason: &str) -> bool {
         let found = self.workflows.get(workflow).and_then(|found| found.triggers.get(trigger));
         found.is_some_and(|found| found.has_recent_refusal(reason, self.now()))
+    }
+
+    /// Returns the zone of a workflow's dates: its own, or else that of the first workflow upstream
+    /// of its triggers that has one. `None` means UTC.
+    #[must_use]
+    pub fn zone_of<'a>(&'a self, definition: &'a Definition) -> Option<&'a str> {
+        let (mut open, mut seen) = (vec![definition], BTreeSet::new());
+        while let Some(next) = open.pop() {
+            if next.timezone.is_some() {
+                return next.timezone.as_deref();
+            }
+            let triggers = next.triggers.iter().filter(|_| next.takes_zone());
+            let names = triggers.flat_map(|spec| spec.source.upstreams()).rev();
+            let new = names.filter(|&name| seen.insert(name));
+            open.extend(new.filter_map(|name| self.latest_definition(name)).map(|it| &**it));
+        }
+        None
+    }
+
+    /// Returns the triggers that the runs of a workflow can fire, each with its own workflow.
+    pub fn triggers_on<'a>(
+        &'a self,
+        upstream: &Name,
+    ) -> impl Iterator<Item = (&'a Name, &'a TriggerDefinition)> + use<'a> {
+        let listeners = self.run_triggers.get(upstream).into_iter().flatten();
+        let namespace = upstream.namespace();
+        let is_on = move |(workflow, _): &&TriggerName| {
+            workflow.is_in(&namespace) || self.schedules_off(workflow).is_none()
+        };
+        listeners.filter(is_on).filter_map(|(workflow, name)| {
+            let mut specs = self.latest_definition(workflow)?.triggers.iter();
+            Some((workflow, specs.find(|spec| spec.name == *name)?))
+        })
     }
 
     /// Returns the triggers of the workflow's latest version.

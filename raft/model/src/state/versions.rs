@@ -64,6 +64,12 @@ impl<'a> VersionOutline<'a> {
 }
 
 impl State {
+    /// Returns the definition of a workflow's latest version.
+    #[must_use]
+    pub fn latest_definition(&self, workflow: &Name) -> Option<&Arc<Definition>> {
+        Some(self.definition(self.workflows.get(workflow)?.latest().1.definition))
+    }
+
     /// Returns the definition of a version. An old version that no live run uses is unpacked at
     /// every call, so use [`version_outlines`](Self::version_outlines) to scan versions.
     #[must_use]

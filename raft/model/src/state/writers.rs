@@ -51,12 +51,12 @@ impl State {
         keys: impl RangeBounds<WriterKey>,
     ) -> impl Iterator<Item = RunId> {
         let all = self.writers.range(keys).rev().map(|(_, &id)| id);
-        all.filter(move |id| is_guest || self.runs[id].counts_for_dependents())
+        all.filter(move |id| is_guest || self.runs[id].standing().is_seen())
     }
 
     /// Returns the runs for which a live run must wait, the nearest first.
     pub(crate) fn writers_ahead(&self, id: RunId) -> impl Iterator<Item = RunId> {
-        let own = self.runs.get(&id).and_then(|run| Some((key(run)?, run.counts_for_dependents())));
+        let own = self.runs.get(&id).and_then(|run| Some((key(run)?, run.standing().is_seen())));
         own.into_iter().flat_map(|(own, counts)| {
             let first = line(&own.0, own.1, own.2).into_inner().0;
             self.writers_for(!counts, first..own)
@@ -72,7 +72,7 @@ impl State {
             let is_alike = move |id: &RunId| {
                 self.runs
                     .get(id)
-                    .is_some_and(|run| run.vars_hash() == vars_hash && run.counts_for_dependents())
+                    .is_some_and(|run| run.vars_hash() == vars_hash && run.standing().is_seen())
             };
             others.map(|(_, &id)| id).filter(is_alike)
         })
@@ -80,12 +80,12 @@ impl State {
 
     /// Returns the started runs with a run's date and values that it does not wait for.
     pub fn guest_writers(&self, id: RunId) -> impl Iterator<Item = RunId> {
-        let own = self.runs.get(&id).filter(|run| run.counts_for_dependents());
+        let own = self.runs.get(&id).filter(|run| run.standing().is_seen());
         let lines =
             own.and_then(|run| key(run)).map(|(name, at, values, _)| line(&name, at, values));
         let all = lines.into_iter().flat_map(|line| self.writers.range(line).map(|(_, &id)| id));
         all.filter(|id| {
-            !self.runs[id].counts_for_dependents() && self.runs[id].waits_for_writer().is_none()
+            !self.runs[id].standing().is_seen() && self.runs[id].waits_for_writer().is_none()
         })
     }
 

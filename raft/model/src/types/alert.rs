@@ -71,6 +71,11 @@ pub enum AlertKind {
     StatesDiffer,
     /// Logs or artifacts are lost or have too few copies. Subscribing to `disk` includes this.
     Copies,
+    /// A date has not been complete for longer than `fresh_within`. Subscribing to `failure` includes
+    /// this.
+    Overdue,
+    /// A workflow that failed or was overdue has recovered.
+    Recovery,
 }
 
 /// Not derived, because a format marker would change the JSON form of a unit variant.
@@ -84,6 +89,8 @@ impl Serialize for AlertKind {
         }
         if *self == Self::Copies {
             since::<3, _, _>(&Variant(*self), serializer)
+        } else if matches!(self, Self::Overdue | Self::Recovery) {
+            since::<5, _, _>(&Variant(*self), serializer)
         } else {
             Variant(*self).serialize(serializer)
         }
@@ -91,7 +98,8 @@ impl Serialize for AlertKind {
 }
 
 impl AlertKind {
-    /// The kinds that can be subscribed to. Subscribing to a problem includes its recovery alert.
+    /// The kinds from which a channel's default subscriptions are taken; see
+    /// [`subscribable`](Self::subscribable). Subscribing to a problem includes its recovery alert.
     pub const ALL: [Self; 17] = [
         Self::Start,
         Self::Success,
@@ -111,6 +119,11 @@ impl AlertKind {
         Self::NodeLost,
         Self::StatesDiffer,
     ];
+
+    /// Returns the kinds that can be subscribed to.
+    pub fn subscribable() -> impl Iterator<Item = Self> + Clone {
+        Self::ALL.into_iter().chain([Self::Overdue, Self::Recovery])
+    }
 
     /// Returns the name used in files and in the API.
     #[must_use]
@@ -140,6 +153,8 @@ impl AlertKind {
             Self::NodeBack => "node_back",
             Self::StatesDiffer => "states_differ",
             Self::Copies => "copies",
+            Self::Overdue => "overdue",
+            Self::Recovery => "recovery",
         }
     }
 
@@ -170,6 +185,8 @@ impl AlertKind {
             | Self::Clock
             | Self::NodeLost
             | Self::StatesDiffer
+            | Self::Overdue
+            | Self::Recovery
             | Self::Copies => None,
         }
     }
@@ -196,7 +213,8 @@ impl AlertKind {
     /// Whether the alert reports a problem that needs attention.
     #[must_use]
     pub fn is_problem(self) -> bool {
-        !matches!(self, Self::Start | Self::Success | Self::Test) && self.ended().is_none()
+        !matches!(self, Self::Start | Self::Success | Self::Test | Self::Recovery)
+            && self.ended().is_none()
     }
 
     /// Whether a subscription to `asked` includes this kind.
@@ -204,7 +222,7 @@ impl AlertKind {
     pub fn is_included_in(self, asked: &BTreeSet<Self>) -> bool {
         let trouble = self.ended().unwrap_or(self);
         asked.contains(&trouble)
-            || (self == Self::Timeout && asked.contains(&Self::Failure))
+            || (matches!(self, Self::Timeout | Self::Overdue) && asked.contains(&Self::Failure))
             || (self == Self::Copies && asked.contains(&Self::Disk))
     }
 }
@@ -250,6 +268,13 @@ pub struct AlertFacts {
 }
 
 impl Notification {
+    /// Whether the end of this problem is a `recovery`.
+    #[must_use]
+    pub fn has_recovery(&self) -> bool {
+        matches!(self.kind, AlertKind::Failure | AlertKind::Timeout | AlertKind::Overdue)
+            && matches!(self.about, Subject::Run { task: None, .. } | Subject::Workflow(_))
+    }
+
     /// Creates a notification without a reason code.
     #[must_use]
     pub fn new(kind: AlertKind, at: UnixMs, about: Subject, detail: String) -> Self {
@@ -304,6 +329,9 @@ pub enum Subject {
     /// The cluster's object store.
     #[serde(serialize_with = "since::<4, _, _>")]
     ObjectStore(()),
+    /// The dates of a workflow.
+    #[serde(serialize_with = "since::<5, _, _>")]
+    Workflow(Name),
 }
 
 /// Records that an alert about a run was queued on a channel.

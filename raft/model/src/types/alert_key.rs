@@ -35,7 +35,9 @@ impl Notification {
     pub fn alert_key(&self) -> AlertKey<'_> {
         let kind = self.kind.ended().unwrap_or(self.kind);
         let about = match &self.about {
-            Subject::Run { workflow, .. } => KeySubject::Workflow(workflow),
+            Subject::Run { workflow, .. } | Subject::Workflow(workflow) => {
+                KeySubject::Workflow(workflow)
+            }
             Subject::Schedule { schedule, .. } => KeySubject::Schedule(schedule),
             Subject::Trigger { workflow, trigger } => KeySubject::Trigger(workflow, trigger),
             Subject::Worker { worker, .. } => KeySubject::Worker(*worker),
@@ -52,7 +54,9 @@ impl Notification {
     #[must_use]
     pub fn workflow(&self) -> Option<&Name> {
         match &self.about {
-            Subject::Run { workflow, .. } | Subject::Trigger { workflow, .. } => Some(workflow),
+            Subject::Run { workflow, .. }
+            | Subject::Trigger { workflow, .. }
+            | Subject::Workflow(workflow) => Some(workflow),
             Subject::Schedule { schedule, .. } => Some(&schedule.workflow),
             Subject::Worker { .. }
             | Subject::Node(_)

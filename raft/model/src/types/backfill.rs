@@ -103,6 +103,9 @@ pub struct BackfillRuns {
     pub first: Option<u32>,
     /// Set if the runs execute a changed copy of the version.
     pub variant: Option<Variant>,
+    /// The zones that the dates take from other runs. Each holds from its date until the next entry.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub timezones: Since<5, Vec<(UnixMs, Option<String>)>>,
 }
 
 /// The kind of a changed copy of a stored definition.
@@ -115,6 +118,12 @@ pub enum Variant {
 }
 
 impl BackfillRuns {
+    /// Returns the zone that a date takes from other runs, if any.
+    #[must_use]
+    pub fn timezone(&self, at: UnixMs) -> Option<&str> {
+        self.timezones.iter().rfind(|(from, _)| *from <= at)?.1.as_deref()
+    }
+
     /// Returns the tasks that each run leaves out.
     #[must_use]
     pub fn head_start(&self) -> ReusedTasks {

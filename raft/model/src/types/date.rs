@@ -202,6 +202,12 @@ impl Date {
         self.cells.iter().any(|cell| cell.stale.is_some())
     }
 
+    /// Whether the date has succeeded, and is not stale.
+    #[must_use]
+    pub fn is_green(&self) -> bool {
+        self.state == DateState::Succeeded && !self.is_stale()
+    }
+
     /// Returns the newest run that counts.
     #[must_use]
     pub fn newest(&self) -> Option<&RunRecord> {
@@ -277,10 +283,9 @@ impl Date {
         let own = self.runs.iter().find(|found| found.run == run);
         let others = || self.runs.iter().filter(|found| found.run != run).cloned().collect();
         let without = || Self::fold_where((self.at, self.due.clone()), others(), |_| true);
-        let is_green = |date: &Self| date.state == DateState::Succeeded && !date.is_stale();
         own.is_some_and(|own| own.tasks.iter().any(TaskRecord::has_worked))
-            && !is_green(self)
-            && is_green(&without())
+            && !self.is_green()
+            && without().is_green()
     }
 
     pub(crate) fn has_run(&self, run: RunId) -> bool {

@@ -165,6 +165,6 @@ impl Definition {
         };
         let mut found = self.schedules.iter().zip(&set).filter(matches);
         let (first, _) = found.next()?;
-        found.next().is_none().then_some(&first.name)
+        found.all(|(other, _)| other.shares_with(first)).then_some(&first.name)
     }
 }

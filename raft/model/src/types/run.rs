@@ -326,12 +326,6 @@ impl Run {
         self.version == UNSAVED_VERSION
     }
 
-    /// Whether waits and triggers see this run. They do not see unsaved runs, calls from other
-    /// namespaces, nor `for_each` child runs, which are part of their parent.
-    pub(crate) fn counts_for_dependents(&self) -> bool {
-        self.items().is_none() && !self.is_unsaved() && !*self.is_foreign_call
-    }
-
     /// Whether the run or its child runs may reuse the results of earlier runs. A run of a repair
     /// is a backfill run, and a resumed task loses its origin when its child run starts.
     #[must_use]

@@ -133,7 +133,7 @@ impl Progress {
         (since, now): (LogIndex, LogIndex),
         may_overlap: bool,
     ) -> bool {
-        if run.workflow != expected.workflow || !run.counts_for_dependents() {
+        if run.workflow != expected.workflow || !run.standing().is_seen() {
             return false;
         }
         let about = |it: &&mut DependencyWindow| (it.from..it.to).contains(&run.logical_time);
@@ -171,7 +171,7 @@ impl Progress {
         definition: &Definition,
     ) -> bool {
         let Self::Runs(windows) = self else { return false };
-        if run.workflow != expected.workflow || !run.counts_for_dependents() {
+        if run.workflow != expected.workflow || !run.standing().is_seen() {
             return false;
         }
         let about =

@@ -71,9 +71,12 @@ pub struct TestArgs {
 }
 
 fn event(text: &str) -> Result<AlertKind, String> {
-    let found = AlertKind::ALL.into_iter().find(|kind| kind.text() == text);
+    let found = AlertKind::subscribable().find(|kind| kind.text() == text);
     found.ok_or_else(|| {
-        format!("expected one of {}", AlertKind::ALL.map(AlertKind::text).join(", "))
+        format!(
+            "expected one of {}",
+            Vec::from_iter(AlertKind::subscribable().map(AlertKind::text)).join(", ")
+        )
     })
 }
 

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use quorate_client::{CreateBackfillRequest, Order};
 use quorate_model::{BackfillId, Name, ScheduleId};
 use quorate_wire::request::BackfillTimes;
-use quorate_wire::view::{BackfillView, ScheduledTimeView};
+use quorate_wire::view::{BackfillView, ScheduledTimeView, TriggeredView};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -85,7 +85,7 @@ struct StartArgs {
     /// One scheduled time, or all scheduled times of a date (repeatable)
     #[arg(long, value_name = "TIME", conflicts_with = "from")]
     at: Vec<String>,
-    /// Step through the range at this interval, such as 1d, for a workflow without a schedule
+    /// Step through the range at this interval, such as 1d, instead of the workflow's own dates
     #[arg(long, value_name = "INTERVAL", requires = "from", conflicts_with = "at")]
     every: Option<String>,
     /// Logical dates to run, separated by commas, for a workflow without a schedule
@@ -214,6 +214,16 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         let rows: Vec<Planned<'_>> = page.items.iter().map(Planned).collect();
         print_list(&mut out, &widened(&args.output, &page), &rows, &page, connect::now_ms())?;
         out.flush()?;
+        let mut triggering: Vec<_> =
+            page.items.iter().map(|it| (&it.schedule, &it.triggers)).collect();
+        triggering.dedup();
+        for (of, triggers) in triggering.into_iter().filter(|(_, all)| !all.is_empty()) {
+            let of = of.as_ref().map(|id| format!(" of {id}")).unwrap_or_default();
+            eprint_line(format_args!(
+                "each date{of} triggers {}",
+                TriggeredView::describe(triggers, "maybe")
+            ));
+        }
         return Ok(Exit::Done);
     }
     let accepted = client.backfill_with(&request, &times).await?;

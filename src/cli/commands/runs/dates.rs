@@ -81,8 +81,8 @@ pub(crate) async fn dates(global: &Global, args: DatesArgs) -> anyhow::Result<Ex
 impl Item for DateView {
     const KIND: &'static str = "date";
     const HEADINGS: &'static [&'static str] =
-        &["DATE", "STATE", "TASKS", "RUNS", "DETAIL", "LATEST RUN", "VERSION"];
-    const WIDE: usize = 2;
+        &["DATE", "STATE", "TASKS", "RUNS", "DETAIL", "LATEST RUN", "VERSION", "DATA SINCE"];
+    const WIDE: usize = 3;
 
     fn id(&self) -> String {
         self.local.clone()
@@ -98,6 +98,7 @@ impl Item for DateView {
             Cell::maybe(detail(self)),
             Cell::maybe(latest.map(|run| run.id)),
             Cell::maybe(latest.map(|run| run.version)),
+            Cell::maybe(self.data_since.map(local_time::show)),
         ]
     }
 }

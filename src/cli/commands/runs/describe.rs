@@ -7,8 +7,8 @@ use quorate_model::{AlertRule, BackfillId, BundleId, Name, ScheduleId, UNSAVED_V
 use quorate_spec::Warning;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
-    AlertView, ArtifactView, BundleFileView, InterventionView, JobState, ParamView, ParentView,
-    RetryOfView, RunView, TaskView, WorkerView, WorkflowView,
+    AlertView, ArtifactView, BundleFileView, InterventionView, JobState, OverdueView, ParamView,
+    ParentView, RetryOfView, RunView, TaskView, WorkerView, WorkflowView,
 };
 use serde_json::Value;
 
@@ -179,6 +179,15 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
         let zone =
             if message.at.is_empty() { format!(" in {}", message.timezone) } else { String::new() };
         field("Schedule", format!("{}: {when}{zone}{}", message.name, days.unwrap_or_default()))?;
+    }
+    if let Some(within) = &view.fresh_within {
+        field("Fresh within", within.clone())?;
+    }
+    if let Some(OverdueView { logical_time, count, cause, .. }) = &view.overdue {
+        let (count, first) = (usize::try_from(*count).unwrap_or(usize::MAX), *logical_time);
+        let first = local_time::logical(first, Some(&view.timezone));
+        let cause = cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
+        field("Overdue", format!("{} from {first}{cause}", counted(count, "date")))?;
     }
     for trigger in &view.triggers {
         let refusal =
@@ -402,7 +411,9 @@ fn print_run(
     }
     field("Logical date", logical_date(run, version))?;
     if let Some(since) = run.data_since {
-        field("Data since", local_time::show(since))?;
+        let [from, to] =
+            [since, run.logical_time].map(|at| local_time::logical(at, run.timezone.as_deref()));
+        field("Interval", format!("{from} to {to}"))?;
     }
     let created = time_and_age(run.created_at, now_ms);
     field("Created", format!("{created}, log entry @{}", run.created_index))?;

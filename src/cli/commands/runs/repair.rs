@@ -6,7 +6,7 @@ use quorate_model::Name;
 use quorate_runtime::escape;
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::RepairRequest;
-use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan};
+use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan, TriggeredView};
 
 use super::backfill_wait;
 use super::control::ReasonArgs;
@@ -110,8 +110,10 @@ fn show(plan: &RepairPlan, output: &OutputArgs, is_result: bool) -> anyhow::Resu
 }
 
 fn work(date: &RepairDateView) -> String {
-    let (work, values) = (date.work(), date.values());
-    if values.is_empty() { work } else { format!("{work}; with {values}") }
+    let triggers = TriggeredView::describe(&date.triggers, "maybe");
+    let parts = [("with", date.values()), ("reuses", date.items()), ("triggers", triggers)];
+    let parts = parts.into_iter().filter(|(_, text)| !text.is_empty());
+    parts.fold(date.work(), |all, (word, text)| format!("{all}; {word} {text}"))
 }
 
 fn check_blocked(plan: &RepairPlan) -> anyhow::Result<Exit> {

@@ -239,6 +239,7 @@ impl Ready<'_> {
         } else {
             deploy::store(client, &steps, stored.takes_changes).await?
         };
+        deploy::warn_about_moved_days(client, &steps, &put, self.is_dry).await;
         missing::warn(client, workflows, declared).await?;
         Ok(put)
     }

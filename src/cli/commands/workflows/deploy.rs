@@ -11,7 +11,7 @@ use quorate_wire::view::{DeployedWorkflow, Put};
 
 use super::notices::warn_about_removals;
 use super::workflow::find;
-use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning};
 use crate::session::project::LocalWorkflow;
 use crate::session::{parallel, transfer};
 
@@ -145,6 +145,29 @@ pub(super) async fn store(
         }
     }
     Ok(done)
+}
+
+/// Prints the days to which the new versions give no run, or two. Only the cluster knows them, so a
+/// dry run asks it to validate each changed workflow that has a schedule.
+pub(super) async fn warn_about_moved_days(
+    client: &Client,
+    steps: &[Step<'_>],
+    results: &[Put],
+    is_dry: bool,
+) {
+    let is_about_day = |issue: &&ValidationIssue| {
+        matches!(issue.warning(), Some(Warning::DayWithoutRun | Warning::DayWithTwoRuns))
+    };
+    for (step, put) in steps.iter().zip(results).filter(|(_, put)| put.changed) {
+        let may_move =
+            step.before.is_some_and(|it| !it.schedules.is_empty() && !it.has_source(step.source()));
+        let mut foreseen = Vec::new();
+        if is_dry && may_move {
+            let validated = client.validate_named(put.name.as_str(), step.source()).await;
+            foreseen = validated.map(|it| it.warnings).unwrap_or_default();
+        }
+        put.warnings.iter().chain(&foreseen).filter(is_about_day).for_each(eprint_issue);
+    }
 }
 
 fn size(change: &NextVersion) -> usize {

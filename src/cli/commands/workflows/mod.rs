@@ -17,6 +17,7 @@ pub(crate) mod schema;
 pub mod settings;
 pub(crate) mod target;
 pub(crate) mod template;
+mod upstreams;
 pub(crate) mod validate;
 pub(crate) mod workflow;
 mod zones;

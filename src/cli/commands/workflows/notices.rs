@@ -64,6 +64,7 @@ pub(crate) async fn report(
     warn_missing_secrets(client, &all).await?;
     warn_missing_tasks(client, &all).await?;
     note_empty_windows(client, &all).await?;
+    super::upstreams::report(client, &all).await?;
     super::zones::note_other_days(client, &all).await;
     let has_starts =
         |it: &&Parsed| it.definition.schedules.len() + it.definition.triggers.len() > 0;

@@ -11,7 +11,7 @@ use crate::apply::reason;
 use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::backfill::{Backfill, Variant};
-use crate::types::id::BackfillId;
+use crate::types::id::{BackfillId, UnixMs};
 use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
 use crate::types::repair::{RepairStep, RunValues};
@@ -33,14 +33,14 @@ pub struct AdvanceBackfill {
     pub repair: Since<3, Option<Box<RepairStep>>>,
 }
 
-/// The values of every run of a plain backfill.
-fn values_of(backfill: &Backfill) -> RunValues {
+/// The values of a run of a plain backfill.
+fn values_of(backfill: &Backfill, at: UnixMs) -> RunValues {
     RunValues {
         schedule: backfill.schedule.name.clone(),
         params: backfill.params.clone(),
         vars: backfill.vars.0.clone(),
         labels: BTreeMap::new(),
-        timezone: Since(None),
+        timezone: Since(backfill.runs.timezone(at).map(str::to_owned)),
     }
 }
 
@@ -61,7 +61,7 @@ impl AdvanceBackfill {
                 return Ok(Reply::Done);
             }
             Some(RepairStep::Run(values, results)) => (values, results),
-            None => (values_of(found), found.runs.head_start()),
+            None => (values_of(found, instant.at), found.runs.head_start()),
         };
         let RunValues { schedule, params: chosen, vars, labels: own_labels, timezone } = values;
         let run = found.run(backfill, position);

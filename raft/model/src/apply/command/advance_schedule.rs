@@ -97,6 +97,9 @@ impl AdvanceSchedule {
 
         let tick = match turn {
             TickDecision::Wait => None,
+            TickDecision::Fire { at, .. } if has_sibling_fired(state, &schedule, at) => {
+                Some((at, at, 1, TickEnd::Passed(SkipReason::HasRun(())), ReasonCode::default()))
+            }
             TickDecision::Fire { at, since, given } => {
                 let must_queue =
                     queues_as_catch_up(state, &schedule, at, late) || at <= *found.owed_until;
@@ -132,6 +135,17 @@ impl AdvanceSchedule {
         output.schedules_advanced = true;
         Ok(Reply::Done)
     }
+}
+
+/// Whether a schedule that shares its intervals with this one has started the run for `at`.
+fn has_sibling_fired(state: &State, id: &ScheduleId, at: UnixMs) -> bool {
+    let Some(latest) = state.latest_definition(&id.workflow) else { return false };
+    let Some(own) = latest.schedules.iter().find(|it| it.name == id.name) else { return false };
+    let siblings = latest.schedules.iter().filter(|it| it.name != own.name && it.shares_with(own));
+    let states =
+        siblings.filter_map(|it| state.workflows.get(&id.workflow)?.schedules.get(&it.name));
+    let has_fired = |tick: &Tick| tick.last == at && matches!(tick.end, TickEnd::Fired { .. });
+    states.flat_map(|it| &it.ticks).any(has_fired)
 }
 
 /// Whether a scheduled time is caught up under a limit that queues such runs: it is late, fell into

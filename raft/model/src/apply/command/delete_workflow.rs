@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::apply::output::Output;
 use crate::apply::wait;
 use crate::state::State;
+use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
@@ -37,6 +38,10 @@ impl DeleteWorkflow {
         state.unregister_triggers(&name);
         state.trim_versions(&name, 0);
         state.workflows.remove(&name);
+        state.sync_freshness(&name);
+        for kind in [AlertKind::Failure, AlertKind::Timeout] {
+            state.forget_recoveries(&name, kind);
+        }
         state.resolve_problems(|notice| notice.workflow() == Some(&name));
         output.events.push(Event::Workflows);
         wait::on_workflow_deleted(state, output, &name);

@@ -47,6 +47,7 @@ mod raise_alert;
 mod record_audit;
 mod record_clock_drift;
 mod record_delivery;
+mod record_overdue;
 mod record_rollback;
 mod record_settings;
 mod refresh_wait;
@@ -143,6 +144,7 @@ pub use raise_alert::RaiseAlert;
 pub use record_audit::RecordAudit;
 pub use record_clock_drift::RecordClockDrift;
 pub use record_delivery::RecordDelivery;
+pub use record_overdue::RecordOverdue;
 pub use record_rollback::RecordRollback;
 pub use record_settings::RecordSettings;
 pub use refresh_wait::RefreshWait;
@@ -391,6 +393,9 @@ pub enum Command {
     /// See [`SetWorkerProfile`].
     #[serde(serialize_with = "crate::format::since::<5, _, _>")]
     SetWorkerProfile(SetWorkerProfile),
+    /// See [`RecordOverdue`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    RecordOverdue(RecordOverdue),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -506,6 +511,7 @@ impl Command {
             Self::CheckGate(c) => c.apply(state, output),
             Self::RecordSettings(c) => c.apply(state),
             Self::RecordRollback(c) => Ok(c.apply(state)),
+            Self::RecordOverdue(c) => Ok(c.apply(state, output)),
             Self::SetWorkerProfile(c) => c.apply(state, output),
             Self::ExpireRuns(c) => c.apply(output),
             Self::FireTrigger(c) => c.apply(state, output),

@@ -41,7 +41,8 @@ impl RaiseAlert {
             | AlertKind::Approval | AlertKind::WorkerLost | AlertKind::NoQuorum | AlertKind::Disk
             | AlertKind::Test | AlertKind::Channel | AlertKind::WorkerBack | AlertKind::QuorumBack
             | AlertKind::DiskFreed | AlertKind::ChannelBack | AlertKind::Certificate
-            | AlertKind::Clock | AlertKind::StatesDiffer | AlertKind::Copies => false,
+            | AlertKind::Clock | AlertKind::StatesDiffer | AlertKind::Copies | AlertKind::Overdue
+            | AlertKind::Recovery => false,
         };
         if is_known {
             return Ok(Reply::Done);

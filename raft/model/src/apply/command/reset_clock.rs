@@ -208,6 +208,8 @@ impl Shift {
             }
             workflow.triggers.values_mut().for_each(|trigger| self.past(&mut trigger.since.at));
         }
+        state.watchlist.0.workflows.values_mut().for_each(|watch| self.past(&mut watch.since));
+        state.note_due_dates_changed();
     }
 
     /// Makes the scheduled times after `to` due again. Their earlier runs came before their data.

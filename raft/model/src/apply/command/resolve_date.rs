@@ -26,7 +26,7 @@ impl ResolveDate {
     pub fn covers(&self, notice: &Notification) -> bool {
         notice.workflow() == Some(&self.workflow)
             && notice.facts.as_ref().is_some_and(|facts| facts.logical_time == self.logical_time)
-            && notice.kind != AlertKind::Approval
+            && !matches!(notice.kind, AlertKind::Approval | AlertKind::Overdue)
             && notice.at < self.succeeded_at
     }
 

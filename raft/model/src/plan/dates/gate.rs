@@ -391,7 +391,8 @@ impl Dates<'_> {
         let others = |name: &&Name| *name != reader.workflow && !reader.callers.contains(name);
         for workflow in spec.source.upstreams().iter().filter(others) {
             let (from, to) = (period.start, period.end);
-            watched.push(WatchedDates { workflow: workflow.clone(), task: None, from, to });
+            let task = spec.task.0.clone();
+            watched.push(WatchedDates { workflow: workflow.clone(), task, from, to });
             let required = self.required(workflow, period.clone(), view)?;
             applies = applies
                 || required.iter().any(|date| !date.runs.is_empty())
@@ -401,7 +402,7 @@ impl Dates<'_> {
                 gaps.push(Some(reader.gap(None, workflow, from, DateState::Missing)));
             }
             for date in required.iter().filter(|date| !reader.is_planned(workflow, date.at)) {
-                let state = date.settled_state();
+                let state = date.settled_state_of(spec.task.as_ref());
                 let has_ended = !matches!(state, DateState::Running | DateState::Missing);
                 if state != DateState::Succeeded && !(has_ended && wanted == ExpectedResult::Ended)
                 {
@@ -472,6 +473,20 @@ impl Dates<'_> {
 }
 
 impl Date {
+    /// Like [`settled_state`](Self::settled_state), for one task if a trigger names it.
+    fn settled_state_of(&self, task: Option<&Name>) -> DateState {
+        let Some(id) = task else { return self.settled_state() };
+        let state = |date: &Self| match date.task(id.as_str()) {
+            Some(cell) if cell.end == Some(TaskEnd::Succeeded) => DateState::Succeeded,
+            Some(cell) if cell.end.is_some_and(TaskEnd::is_failure) => DateState::Failed,
+            Some(cell) if cell.state == DateState::Running => DateState::Running,
+            _ if date.runs.is_empty() => DateState::Missing,
+            _ => DateState::Incomplete,
+        };
+        let settled = state(&self.without_idle_runs());
+        if settled == DateState::Succeeded { settled } else { state(self) }
+    }
+
     /// Returns the date as a trigger sees it when `run` ends. A trigger that reads the parameters
     /// of its event handles each set of values separately.
     fn for_event(self, spec: &TriggerDefinition, run: RunId) -> Self {

@@ -3,9 +3,15 @@
 //! No date is stored in the [`State`], so memory does not grow with past dates. Each query folds the
 //! [`RunRecord`]s of the dates that it needs, and gives the same answer on every node.
 
+mod cause;
+mod due;
+mod frame;
 mod gate;
 mod last_run;
+mod moves;
+mod overdue;
 mod previous;
+mod sequence;
 mod staleness;
 mod timetable;
 mod waits;
@@ -26,13 +32,22 @@ use crate::types::date_parts::originals;
 use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::run::{ArchivedRun, Run, RunEnd};
+use crate::types::standing::Standing;
+use crate::types::workflow::Definition;
+pub use frame::Frame;
 pub use gate::{PlannedDates, Reader};
+pub use moves::MovedDay;
+pub use overdue::{FreshnessCheck, WATCHED_DATES_MAX};
 pub use previous::SKIPPED_DATES_MAX;
-use timetable::Timetable;
+use sequence::ScheduledTime;
+pub(super) use timetable::Timetable;
 
 /// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
 /// to hold the last date that was due.
 pub const PREVIOUS: &str = "previous";
+
+/// The newest dates among which a run is sought that shows a version to have been in use.
+const USED_DATES_MAX: usize = 20;
 
 /// A scan holds this many dates in memory at a time.
 const PAGE_DATES: usize = 500;
@@ -125,6 +140,8 @@ struct Live {
     /// Sorted by logical date.
     runs: Vec<ArchivedRun>,
     timetable: Option<Timetable>,
+    /// The workflow that has the schedules of `timetable`.
+    owner: Option<Name>,
     exists: bool,
     resets: Vec<Reset>,
 }
@@ -166,7 +183,8 @@ impl<'a> Dates<'a> {
         self.list_expecting(workflow, range.clone(), range, limit)
     }
 
-    /// Like [`list`](Self::list), but includes scheduled times only within `expected`.
+    /// Like [`list`](Self::list), but includes scheduled times only within `expected`, or before it
+    /// if a changed schedule has lost them.
     ///
     /// # Errors
     ///
@@ -178,14 +196,10 @@ impl<'a> Dates<'a> {
         expected: Range<UnixMs>,
         limit: usize,
     ) -> Result<Vec<Date>, String> {
-        let (live, found) = (self.live(workflow), self.with_runs(workflow, range.clone(), limit)?);
-        let Some(timetable) = &live.timetable else { return Ok(found) };
+        let found = self.with_runs(workflow, range.clone(), limit)?;
         let start = found.last().filter(|_| found.len() == limit).map_or(range.start, |it| it.at);
-        let expected = expected.start.max(start)..expected.end.min(range.end);
-        let times = timetable.times(expected, limit, |day| {
-            let dates = self.with_runs(workflow, day, PAGE_DATES)?;
-            Ok(dates.into_iter().map(|date| date.since..date.at).collect())
-        })?;
+        let within = start..expected.end.min(range.end);
+        let times = self.scheduled(workflow, (within, expected.start), limit)?;
         let mut dates: BTreeMap<_, _> = found.into_iter().map(|date| (date.at, date)).collect();
         for time in times {
             let date = dates.entry(time.at).or_insert_with(|| Date::fold(time.at, Vec::new()));
@@ -195,6 +209,30 @@ impl<'a> Dates<'a> {
             date.schedule.get_or_insert(time.schedule);
         }
         Ok(dates.into_values().rev().take(limit).collect())
+    }
+
+    /// See [`Timetable::times`].
+    fn scheduled(
+        &self,
+        workflow: &Name,
+        within: (Range<UnixMs>, UnixMs),
+        limit: usize,
+    ) -> Result<Vec<ScheduledTime>, String> {
+        let live = self.live(workflow);
+        let Some(timetable) = &live.timetable else { return Ok(Vec::new()) };
+        let mut times = timetable.times(within, limit, |day| {
+            let dates = self.with_runs(workflow, day, PAGE_DATES)?;
+            Ok(dates.into_iter().map(|date| date.since..date.at).collect())
+        })?;
+        for time in &mut times {
+            // Without shared intervals, the next run takes over the interval of a lost time.
+            if let Some(next) = time.lost_before
+                && self.get(workflow, next)?.since < time.at
+            {
+                time.since = time.at;
+            }
+        }
+        Ok(times)
     }
 
     /// Returns up to `limit` dates that have a run, newest first.
@@ -246,14 +284,14 @@ impl<'a> Dates<'a> {
         let live = self.live(workflow);
         let counts = |it: &RunRecord| {
             let mut resets = live.resets.iter();
-            (with_calls || !*it.is_foreign_call)
+            (with_calls || it.standing().is_seen())
                 && !resets.any(|reset| reset.voids(it.logical_time, it.created, it.is_triggered))
         };
         let mut records = self.archived(workflow, &range, limit, counts)?;
         let position = |at| live.runs.partition_point(|found| found.run.logical_time < at);
         let within = &live.runs[position(range.start)..position(range.end)];
         let dates = within.chunk_by(|one, other| one.run.logical_time == other.run.logical_time);
-        let is_seen = |it: &&ArchivedRun| with_calls || !*it.run.is_foreign_call;
+        let is_seen = |it: &&ArchivedRun| with_calls || it.run.standing().is_seen();
         let dates = dates.rev().filter(|runs| runs.iter().any(|it| is_seen(&it)));
         let newest = dates.take(limit).flatten().filter(is_seen);
         records.extend(newest.filter_map(|it| RunRecord::of(it.id, &it.run, &it.definition)));
@@ -309,8 +347,9 @@ impl<'a> Dates<'a> {
     ///
     /// If the history cannot be read.
     pub fn releases(&self, ended: &ArchivedRun) -> Result<bool, String> {
-        if *ended.run.is_foreign_call || ended.run.decides_date(&ended.definition) {
-            return Ok(!*ended.run.is_foreign_call);
+        let is_guest = ended.run.standing() == Standing::Guest;
+        if is_guest || ended.run.decides_date(&ended.definition) {
+            return Ok(!is_guest);
         }
         let date = self.get(&ended.run.workflow, ended.run.logical_time)?;
         let date = date.seen_by(ended.run.vars_hash());
@@ -345,17 +384,49 @@ impl<'a> Dates<'a> {
             };
             let (runs, stored) =
                 (state.runs_of(workflow.as_str()), state.workflows().get(workflow));
-            let runs = runs.filter(|(_, run)| run.items().is_none() && !run.is_unsaved());
-            let runs = runs.filter(|(_, run)| !state.ran_early(run));
+            let runs = runs.filter(|(_, run)| {
+                let standing = state.standing(run);
+                standing.has_date() && standing != Standing::Early
+            });
+            let owner = Timetable::owner(state, workflow);
             Live {
                 runs: runs.map(share).collect(),
                 resets: state.resets.to_vec(),
-                timetable: Timetable::of(state, workflow),
+                timetable: owner.map(|owner| Timetable::of(state, owner)),
+                owner: owner.cloned(),
                 exists: stored.is_some(),
             }
         });
         live.runs.sort_by_key(|found| found.run.logical_time);
+        let found = live.timetable.take().zip(live.owner.as_ref());
+        live.timetable = found.map(|(it, owner)| it.without_unused(|end| self.had_run(owner, end)));
         Rc::clone(self.live.borrow_mut().entry(workflow.clone()).or_insert_with(|| Rc::new(live)))
+    }
+
+    /// Whether a run with an interval was created before `end`. If the history cannot be read, the
+    /// query that follows reports it.
+    fn had_run(&self, workflow: &Name, end: UnixMs) -> bool {
+        let is_live = self.read(|state| {
+            state.runs_of(workflow.as_str()).any(|(_, run)| {
+                run.standing().counts()
+                    && run.created.at < end
+                    && run.data_since() < run.logical_time
+            })
+        });
+        let is_earlier = |it: &RunRecord| {
+            it.standing().counts() && it.created.at < end && it.since < it.logical_time
+        };
+        let archived = || self.source.archived(workflow, UnixMs(0)..end, USED_DATES_MAX);
+        is_live || archived().map_or(true, |records| records.iter().any(is_earlier))
+    }
+
+    /// Returns the scheduled times of a workflow, or those that it follows.
+    pub(super) fn timetable(&self, workflow: &Name) -> Option<Timetable> {
+        self.live(workflow).timetable.clone()
+    }
+
+    fn latest(&self, workflow: &Name) -> Option<Arc<Definition>> {
+        self.read(|state| state.latest_definition(workflow).cloned())
     }
 
     fn read<T: Default>(&self, read: impl Fn(&State) -> T) -> T {

@@ -3,6 +3,7 @@
 use super::{Dates, PAGE_DATES, instant};
 use crate::types::date::Date;
 use crate::types::id::{Name, UnixMs};
+use crate::types::standing::Standing;
 use crate::types::task::TaskEnd;
 
 /// The search passes over at most this many dates on which the task did not run.
@@ -48,7 +49,7 @@ impl Dates<'_> {
             // An imported success has no results for its tasks, and lists them as skipped.
             let is_skipped = cell.is_some_and(|cell| {
                 matches!(cell.end, Some(TaskEnd::Skipped | TaskEnd::Disabled))
-                    && date.holder(cell).is_some_and(|run| !run.is_imported)
+                    && date.holder(cell).is_some_and(|run| run.standing() != Standing::Imported)
             });
             if !is_skipped {
                 return Ok(Some(date));

@@ -14,6 +14,7 @@ use crate::types::date::{Date, DateState, Staleness};
 use crate::types::date_record::{Part, RunRecord};
 use crate::types::id::{LogIndex, Name, UnixMs};
 use crate::types::run::RunEnd;
+use crate::types::standing::Standing;
 use crate::types::task::TaskEnd;
 
 /// One search reads at most about this many upstream records.
@@ -284,7 +285,9 @@ fn kept_outdated(date: &Date) -> bool {
 fn was_rerun_after(date: &Date, until: LogIndex) -> bool {
     let end = |run: &RunRecord| run.ended.map(|(_, mark)| mark.index);
     let ended = date.runs.iter().filter(|run| end(run).is_some_and(|end| end <= until));
-    let Some(call) = ended.max_by_key(|run| end(run)).filter(|run| !*run.is_foreign_call) else {
+    let Some(call) =
+        ended.max_by_key(|run| end(run)).filter(|run| run.standing() != Standing::Guest)
+    else {
         return false;
     };
     let sibling = |run: &RunRecord| run.sibling_call.map(|task| task.run);
@@ -303,7 +306,7 @@ fn was_rerun_after(date: &Date, until: LogIndex) -> bool {
         let has_worked =
             !run.is_idle && !run.was_withdrawn && end(run).is_none_or(|end| end > until);
         *run.is_requested
-            && !*run.is_foreign_call
+            && run.standing() != Standing::Guest
             && has_worked
             && repeats
             && called.contains(&run.params_hash)
@@ -350,7 +353,7 @@ fn results(date: &Date, task: Option<&Name>) -> (Option<LogIndex>, Option<LogInd
                 .filter(|(_, found)| found.part == Part::Executed)
                 .filter_map(move |(_, found)| {
                     Some((
-                        found.end? == TaskEnd::Succeeded && !run.is_imported,
+                        found.end? == TaskEnd::Succeeded && run.standing() != Standing::Imported,
                         run.end_index(found),
                     ))
                 })

@@ -1,118 +1,186 @@
 //! The scheduled times of a workflow, across changes of its schedules.
 //!
-//! A day normally has the times of the versions that were current on it. A backfill uses the newest
-//! schedules instead, so a day whose runs fit a later version better has that version's times.
+//! Each time comes from the version that was current then. If the schedules share their intervals,
+//! that is the whole rule. Otherwise a backfill uses the newest schedules, so a day whose runs fit a
+//! later version better has that version's times.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::ops::Range;
 
+use super::sequence::{Period, ScheduledTime, Sequence, newest, overlap};
 use super::{instant, window_ranges};
 use crate::plan::ticks::Ticks;
 use crate::state::State;
 use crate::types::calendar::calendar;
-use crate::types::id::{Name, UnixMs};
+use crate::types::id::{DurationMs, Name, UnixMs};
 use crate::types::setting::Settings;
 use crate::types::workflow::{Definition, EventSource, ExpectedResult, ScheduleDefinition};
 
 /// The longest chain of triggers through which a workflow inherits scheduled times.
-const INHERITED_DEPTH_MAX: usize = 16;
+pub(super) const INHERITED_DEPTH_MAX: usize = 16;
 
-pub(super) struct Timetable {
+#[derive(Clone, Debug)]
+pub(in crate::plan) struct Timetable {
     /// The versions that changed the schedules, oldest first, each with its creation time.
     versions: Vec<(UnixMs, Vec<ScheduleDefinition>)>,
     calendars: Settings,
-}
-
-pub(super) struct ScheduledTime {
-    pub(super) at: UnixMs,
-    pub(super) since: UnixMs,
-    pub(super) schedule: Name,
-}
-
-/// A period in which the schedules did not change.
-struct Period<'a> {
-    range: Range<UnixMs>,
-    schedules: Vec<(&'a ScheduleDefinition, Ticks<'a>)>,
+    /// The number of versions at the start that never led to a run, such as one with a typing error.
+    unused: usize,
 }
 
 /// A set of schedules for a day: periods, each with the range in which it applies.
 type Choice<'a> = Vec<(&'a Period<'a>, Range<UnixMs>)>;
 
 impl Timetable {
-    /// Returns `None` if the workflow has no schedule, and does not follow one through a trigger.
-    pub(super) fn of(state: &State, workflow: &Name) -> Option<Self> {
-        let latest = |name: &Name| {
-            Some(state.definition(state.workflows().get(name)?.latest().1.definition))
-        };
+    /// Returns the workflow whose schedules a workflow has, or follows through a trigger.
+    pub(super) fn owner<'s>(state: &'s State, workflow: &'s Name) -> Option<&'s Name> {
+        let latest = |name: &Name| state.latest_definition(name);
         let chain = std::iter::successors(Some(workflow), |name| followed(latest(name)?));
         let is_scheduled = |name: &&Name| latest(name).is_some_and(|it| !it.schedules.is_empty());
-        let owner = chain.take(INHERITED_DEPTH_MAX).find(is_scheduled)?;
+        chain.take(INHERITED_DEPTH_MAX).find(is_scheduled)
+    }
+
+    /// Reads the schedules of all versions of a workflow.
+    pub(in crate::plan) fn of(state: &State, owner: &Name) -> Self {
+        Self::with_next(state, owner, None)
+    }
+
+    /// Has one version, which has always applied.
+    pub(in crate::plan) fn of_schedules(all: Vec<ScheduleDefinition>, calendars: Settings) -> Self {
+        Self { versions: vec![(UnixMs(0), all)], calendars, unused: 0 }
+    }
+
+    /// Returns the timetable without and with a next version, if that changes the schedules.
+    pub(super) fn before_and_after(
+        state: &State,
+        workflow: &Name,
+        next: &Definition,
+        now: UnixMs,
+    ) -> Option<(Self, Self)> {
+        let stored = &state.latest_definition(workflow)?.schedules;
+        let is_changed =
+            !stored.is_empty() && !next.schedules.is_empty() && *stored != next.schedules;
+        let next = Some((now, &next.schedules[..]));
+        is_changed.then(|| (Self::of(state, workflow), Self::with_next(state, workflow, next)))
+    }
+
+    fn with_next(
+        state: &State,
+        owner: &Name,
+        next: Option<(UnixMs, &[ScheduleDefinition])>,
+    ) -> Self {
         // A version without schedules leaves a gap in the data, as a pause does.
         let scheduled = state.version_outlines(owner).filter(|it| !it.schedules.is_empty());
         let mut all: Vec<_> = scheduled.map(|it| (it.version.created_at, it.schedules)).collect();
         all.reverse();
+        all.extend(next);
         all.dedup_by_key(|(_, schedules)| *schedules);
         let calendars = state.calendars_for(&owner.namespace(), all.iter().flat_map(|it| it.1));
         let versions = all.into_iter().map(|(at, schedules)| (at, schedules.to_vec())).collect();
-        Some(Self { versions, calendars })
+        Self { versions, calendars, unused: 0 }
     }
 
-    /// Returns up to `limit` times, newest first. `intervals` reads the data intervals of the dates
-    /// in a day that have runs.
+    /// Leaves out the first versions if none of them has reached a scheduled time or had a run.
+    /// `has_run` tells whether a run with an interval was created before a time.
+    pub(super) fn without_unused(mut self, has_run: impl Fn(UnixMs) -> bool) -> Self {
+        if self.is_shared() && self.has_changed() {
+            let periods = self.periods();
+            let is_unused =
+                |it: &&Period<'_>| it.times(&it.range, 1).is_empty() && !has_run(it.range.end);
+            let unused = periods[..periods.len() - 1].iter().take_while(is_unused).count();
+            self.unused = unused;
+        }
+        self
+    }
+
+    /// Whether the past keeps its times, and each interval starts at the time before it.
+    pub(super) fn is_shared(&self) -> bool {
+        self.versions.last().is_some_and(|(_, all)| all.iter().all(|it| *it.shares_intervals))
+    }
+
+    pub(in crate::plan) fn has_changed(&self) -> bool {
+        self.versions.len() > 1
+    }
+
+    pub(super) fn has_version(&self, schedules: &[ScheduleDefinition]) -> bool {
+        self.versions.iter().any(|(_, known)| known == schedules)
+    }
+
+    /// Returns the start of the interval that ends at a time of the named schedule.
+    pub(in crate::plan) fn since(&self, schedule: &Name, at: UnixMs) -> Option<UnixMs> {
+        let sequence = self.sequence();
+        Some(sequence.since(sequence.lane_named(schedule)?, at))
+    }
+
+    /// Returns the lost times of a schedule, also those that a later version has made up for.
+    pub(in crate::plan) fn lost_times(&self, schedule: &Name) -> Vec<UnixMs> {
+        let sequence = self.sequence();
+        let Some(lane) = sequence.lane_named(schedule) else { return Vec::new() };
+        sequence.lost.iter().filter(|lost| lost.is_in(lane)).map(|lost| lost.at).collect()
+    }
+
+    /// Returns up to `limit` times in `range`, newest first. Only lost times precede `begin`.
+    /// `intervals` reads the data intervals of the dates in a day that have runs.
     pub(super) fn times(
         &self,
-        mut range: Range<UnixMs>,
+        (range, begin): (Range<UnixMs>, UnixMs),
         limit: usize,
         intervals: impl Fn(Range<UnixMs>) -> Result<Vec<Range<UnixMs>>, String>,
     ) -> Result<Vec<ScheduledTime>, String> {
-        let (periods, mut found) = (self.periods(), Vec::new());
-        let Some(newest) = periods.last() else { return Ok(found) };
-        if periods.len() == 1 {
-            return Ok(newest.times(&range, limit));
+        let (sequence, within) = (self.sequence(), range.start.max(begin)..range.end);
+        let mut times = sequence.lost_times(&range, None);
+        if self.is_shared() {
+            times.extend(sequence.times(&within, limit, None));
+        } else {
+            times.extend(fitted_times(&sequence, within, limit, intervals)?);
         }
-        let zone = newest.schedules.first().and_then(|(spec, _)| spec.timezone.as_deref());
-        while found.len() < limit {
-            let next = periods.iter().flat_map(|it| it.times(&range, 1)).map(|it| it.at).max();
-            let Some(at) = next else { break };
-            let day = window_ranges("same_day", at, at, zone).pop().unwrap_or_else(|| instant(at));
-            let mut choices = choices(&periods, &day);
-            if choices.len() > 1 {
-                let intervals = intervals(day.clone())?;
-                choices.sort_by_cached_key(|choice| Reverse(fit(choice, &intervals)));
-            }
-            for (period, part) in choices.first().into_iter().flatten() {
-                found.extend(period.times(&overlap(part, &range), limit - found.len()));
-            }
-            range.end = day.start.min(at);
-        }
-        Ok(found)
+        Ok(newest(times, limit))
     }
 
-    /// Returns the names of the schedules that have each of the `times`.
+    /// Returns the names of the schedules that have each of the `times`. The first schedule of those
+    /// that share their intervals stands for all of them.
     pub(super) fn schedules_at(&self, times: impl Iterator<Item = UnixMs>) -> Vec<Vec<Name>> {
-        let periods = LazyCell::new(|| self.periods());
+        let sequence = LazyCell::new(|| self.sequence());
         let names = |at: UnixMs| {
-            let period = periods.iter().find(|period| at < period.range.end);
-            let due = period.into_iter().flat_map(|it| &it.schedules).filter(|(spec, ticks)| {
+            let period = sequence.periods.iter().find(|period| at < period.range.end);
+            let all = period.map_or(&[][..], |it| &it.schedules);
+            let due = all.iter().filter(|(spec, ticks)| {
                 spec.start.is_none_or(|start| start <= at)
                     && ticks.previous(instant(at).end) == Some(at)
             });
-            due.map(|(spec, _)| spec.name.clone()).collect()
+            let heads = due.map(|(spec, _)| spec.head(all.iter().map(|it| it.0)).name.clone());
+            let lost = sequence.lost_times(&instant(at), None).into_iter();
+            heads.chain(lost.map(|time| time.schedule)).collect()
         };
         times.map(names).collect()
     }
 
+    pub(super) fn sequence(&self) -> Sequence<'_> {
+        if self.is_shared() {
+            self.as_stored().beginning_with(self.unused)
+        } else {
+            self.as_stored()
+        }
+    }
+
+    pub(super) fn as_stored(&self) -> Sequence<'_> {
+        Sequence::new(self.periods())
+    }
+
     fn periods(&self) -> Vec<Period<'_>> {
-        let ends = self.versions.iter().skip(1).map(|(at, _)| *at).chain([UnixMs(u64::MAX)]);
-        let all = self.versions.iter().zip(ends).map(|((start, schedules), end)| {
-            let schedules = schedules.iter().filter_map(|spec| {
-                let name = spec.calendar.as_ref();
-                let days = name.and_then(|name| calendar(&self.calendars, name.as_str()));
-                Some((spec, Ticks::of(spec, days).ok()?))
+        // A time that is due when a version is stored belongs to the version before it.
+        let starts = self.versions.iter().map(|(at, _)| at.after(DurationMs(1)));
+        let ends = starts.clone().skip(1).chain([UnixMs(u64::MAX)]);
+        let all =
+            self.versions.iter().zip(starts.zip(ends)).map(|((_, schedules), (start, end))| {
+                let schedules = schedules.iter().filter_map(|spec| {
+                    let name = spec.calendar.as_ref();
+                    let days = name.and_then(|name| calendar(&self.calendars, name.as_str()));
+                    Some((spec, Ticks::of(spec, days).ok()?))
+                });
+                Period { range: start..end, schedules: schedules.collect() }
             });
-            Period { range: *start..end, schedules: schedules.collect() }
-        });
         all.collect()
     }
 }
@@ -121,7 +189,41 @@ impl Timetable {
 fn followed(definition: &Definition) -> Option<&Name> {
     let [trigger] = &definition.triggers[..] else { return None };
     let EventSource::Runs { workflow, wanted } = &trigger.source else { return None };
-    (trigger.when.is_none() && *wanted != ExpectedResult::Failed).then_some(workflow)
+    let is_certain = trigger.when.is_none() && trigger.task.is_none();
+    (is_certain && *wanted != ExpectedResult::Failed).then_some(workflow)
+}
+
+/// Gives each day the times of the version that its runs fit best.
+fn fitted_times(
+    sequence: &Sequence<'_>,
+    mut range: Range<UnixMs>,
+    limit: usize,
+    intervals: impl Fn(Range<UnixMs>) -> Result<Vec<Range<UnixMs>>, String>,
+) -> Result<Vec<ScheduledTime>, String> {
+    let (periods, mut found) = (&sequence.periods, Vec::new());
+    let Some(newest) = periods.last() else { return Ok(found) };
+    if periods.len() == 1 {
+        return Ok(newest.times(&range, limit));
+    }
+    let zone = newest.schedules.first().and_then(|(spec, _)| spec.timezone.as_deref());
+    while found.len() < limit {
+        let next = periods.iter().flat_map(|it| it.times(&range, 1)).map(|it| it.at).max();
+        let Some(at) = next else { break };
+        let day = window_ranges("same_day", at, at, zone).pop().unwrap_or_else(|| instant(at));
+        let mut choices = choices(periods, &day);
+        if choices.len() > 1 {
+            let intervals = intervals(day.clone())?;
+            choices.sort_by_cached_key(|choice| Reverse(fit(choice, &intervals)));
+        }
+        for (period, part) in choices.first().into_iter().flatten() {
+            let mut times = period.times(&overlap(part, &range), limit - found.len());
+            let own = times.iter_mut().filter(|time| period.range.contains(&time.at));
+            own.for_each(|time| sequence.link(period, time));
+            found.extend(times);
+        }
+        range.end = day.start.min(at);
+    }
+    Ok(found)
 }
 
 /// Returns the schedules that may apply to a day, the most likely first.
@@ -150,31 +252,6 @@ fn fit(choice: &Choice<'_>, intervals: &[Range<UnixMs>]) -> (usize, usize) {
         Some(since == interval.start || period.range.contains(&interval.end))
     });
     matches.fold((0, 0), |(exact, all), is_exact| (exact + usize::from(is_exact), all + 1))
-}
-
-fn overlap(one: &Range<UnixMs>, other: &Range<UnixMs>) -> Range<UnixMs> {
-    one.start.max(other.start)..one.end.min(other.end)
-}
-
-impl Period<'_> {
-    /// Returns up to `limit` times of these schedules, newest first, even outside the period.
-    fn times(&self, range: &Range<UnixMs>, limit: usize) -> Vec<ScheduledTime> {
-        let mut found = Vec::new();
-        for (spec, ticks) in &self.schedules {
-            let start = range.start.max(spec.start.unwrap_or_default());
-            let mut next = ticks.previous(range.end);
-            let times = std::iter::from_fn(|| {
-                let at = next.filter(|&at| at >= start)?;
-                next = ticks.previous(at);
-                Some(ScheduledTime { at, since: next.unwrap_or(at), schedule: spec.name.clone() })
-            });
-            found.extend(times.take(limit));
-        }
-        found.sort_by_key(|time| Reverse(time.at));
-        found.dedup_by_key(|time| time.at);
-        found.truncate(limit);
-        found
-    }
 }
 
 #[cfg(test)]

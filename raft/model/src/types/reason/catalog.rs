@@ -276,6 +276,33 @@ reasons! {
     time_already_run() =>
         "it was shifted from a day that already had its run before the calendar excluded it";
 
+    // Why a date is overdue.
+    overdue_failed(workflow: Word, date: Word) =>
+        "{workflow} has failed for {date}; fix the cause, and run `quorate repair {workflow} --from \
+         {date} --downstream`";
+    overdue_missing(workflow: Word, date: Word) =>
+        "{workflow} has no run for {date}; run `quorate repair {workflow} --from {date} --downstream`";
+    overdue_incomplete(workflow: Word, date: Word) =>
+        "some tasks of {workflow} have not run for {date}; run `quorate repair {workflow} --from \
+         {date} --downstream`";
+    overdue_stale(workflow: Word, date: Word) =>
+        "{workflow} is stale for {date}; run `quorate repair {workflow} --from {date} --downstream`";
+    overdue_running(workflow: Word, date: Word, run: Word) =>
+        "{workflow} has not finished {date}; see `quorate why {run}`";
+    overdue_workflow_paused(workflow: Word, date: Word) =>
+        "{workflow} is paused; run `quorate resume workflow/{workflow}`, and then `quorate repair \
+         {workflow} --from {date} --downstream`";
+    overdue_schedule_paused(schedule: Word, workflow: Word, date: Word) =>
+        "schedule {schedule} is paused; run `quorate schedule resume {schedule}`, and then `quorate \
+         repair {workflow} --from {date} --downstream`";
+    overdue_not_started(workflow: Word, date: Word) =>
+        "nothing has started {workflow} for {date}; run `quorate backfill {workflow} --at {date}`";
+    overdue_too_soon(workflow: Word, date: Word) =>
+        "it reads {workflow}, which is not due until {date}; raise `fresh_within`";
+    overdue_no_workflow(workflow: Word) => "it reads {workflow}, which does not exist; apply that workflow";
+    overdue_elsewhere(workflow: Word, date: Word) =>
+        "{workflow} is not complete for {date}; ask the owners of that namespace";
+
     // Why a `for_each` or a wait is invalid.
     for_each_on_switch() => "a switch cannot use `for_each`",
         frozen Definition "a switch chooses once";

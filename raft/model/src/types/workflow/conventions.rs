@@ -16,6 +16,8 @@ pub struct Conventions {
     pub shares_timezone: bool,
     /// How long the tasks that [outlast a stop](Conduct::after_stop) may take together.
     pub teardown_timeout: Option<DurationMs>,
+    /// Whether the start of an empty data interval is undefined.
+    pub hides_empty_interval: bool,
 }
 
 /// Settings of one task.

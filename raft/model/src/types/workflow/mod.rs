@@ -199,6 +199,9 @@ pub struct Definition {
     /// The settings whose defaults edition 3 has changed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub conventions: Since<5, Conventions>,
+    /// How long a date may be incomplete or stale before it is overdue.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub fresh_within: Since<5, Option<DurationMs>>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.

@@ -35,6 +35,10 @@ pub struct ScheduleDefinition {
     /// it leave the pause alone, so a resume lasts.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub paused: Since<2, bool>,
+    /// Whether the schedules with the same parameters have one sequence of dates and intervals, in
+    /// which the past keeps its times. All schedules of a version have the same value.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub shares_intervals: Since<5, bool>,
 }
 
 impl ScheduleDefinition {
@@ -53,7 +57,19 @@ impl ScheduleDefinition {
             catch_up: CatchUp::default(),
             calendar: None,
             paused: Since(false),
+            shares_intervals: Since(false),
         }
+    }
+
+    /// Whether two schedules of one version have one sequence of dates.
+    #[must_use]
+    pub fn shares_with(&self, other: &Self) -> bool {
+        *self.shares_intervals && self.params == other.params
+    }
+
+    /// Returns the first of `all` that [shares](Self::shares_with) with this schedule.
+    pub fn head<'a>(&'a self, all: impl IntoIterator<Item = &'a Self>) -> &'a Self {
+        all.into_iter().find(|other| other.shares_with(self)).unwrap_or(self)
     }
 }
 

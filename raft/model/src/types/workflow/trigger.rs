@@ -29,6 +29,10 @@ pub struct TriggerDefinition {
     /// one reference to a secret.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub s3: Since<3, Option<Json>>,
+    /// For [`EventSource::Runs`]: the upstream task whose success fires the trigger, in the place of
+    /// the end of its run.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub task: Since<5, Option<Name>>,
 }
 
 impl TriggerDefinition {
@@ -44,6 +48,7 @@ impl TriggerDefinition {
             reads_headers: Since(false),
             ignores_overrides: Since(false),
             s3: Since(None),
+            task: Since(None),
         }
     }
 }

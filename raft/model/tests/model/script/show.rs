@@ -314,6 +314,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::CheckGate(_)
         | Command::RecordSettings(_)
         | Command::RecordRollback(_)
+        | Command::RecordOverdue(_)
         | Command::SetWorkerProfile(_)
         | Command::MintNodeId(_)
         | Command::ResetClock(_)

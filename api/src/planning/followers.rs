@@ -1,0 +1,57 @@
+//! Lists the runs that the triggers of other workflows would start for a planned run.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_model::workflow::{EventSource, ExpectedResult};
+use quorate_model::{Name, State};
+use quorate_wire::view::TriggeredView;
+
+use crate::server::request::RequestContext;
+
+/// The most workflows listed for one run.
+const FOLLOWERS_MAX: usize = 100;
+
+/// A run that is about to be started.
+pub(crate) struct Planned<'a> {
+    pub(crate) workflow: &'a Name,
+    /// Whether the run executes a task.
+    pub(crate) executes: &'a dyn Fn(&Name) -> bool,
+    pub(crate) has_overrides: bool,
+}
+
+/// Returns the readable workflows that a run's success triggers, directly or not, nearest first.
+pub(crate) fn of(context: &RequestContext, run: &Planned<'_>) -> Vec<TriggeredView> {
+    context.app.with_state(|state| walk(state, run, |name| context.caller.may_read(name)))
+}
+
+fn walk(state: &State, run: &Planned<'_>, may_read: impl Fn(&Name) -> bool) -> Vec<TriggeredView> {
+    let (mut found, mut positions) = (Vec::<TriggeredView>::new(), BTreeMap::new());
+    let mut open = VecDeque::from([(run.workflow, false)]);
+    while let Some((upstream, is_uncertain)) = open.pop_front() {
+        let is_first = upstream == run.workflow;
+        for (workflow, spec) in state.triggers_on(upstream) {
+            let is_all = matches!(spec.source, EventSource::AllRuns { .. });
+            let is_ignored = run.has_overrides && (*spec.ignores_overrides || is_all)
+                || spec.task.as_ref().is_some_and(|task| !(run.executes)(task));
+            let wants_failure =
+                matches!(spec.source, EventSource::Runs { wanted: ExpectedResult::Failed, .. });
+            if is_first && is_ignored
+                || wants_failure
+                || workflow == run.workflow
+                || !may_read(workflow)
+            {
+                continue;
+            }
+            let conditional = is_uncertain || is_all || spec.when.is_some();
+            if let Some(&at) = positions.get(workflow) {
+                let known: &mut TriggeredView = &mut found[at];
+                known.conditional &= conditional;
+            } else if found.len() < FOLLOWERS_MAX {
+                positions.insert(workflow, found.len());
+                found.push(TriggeredView::new(workflow.clone(), conditional));
+                open.push_back((workflow, conditional));
+            }
+        }
+    }
+    found
+}

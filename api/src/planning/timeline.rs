@@ -1,0 +1,189 @@
+//! The place of a new run or a new version on its workflow's timeline.
+
+use std::sync::Arc;
+
+use quorate_expression::Zone;
+use quorate_model::command::StartRun;
+use quorate_model::plan::{Dates, MovedDay, Ticks, interval_reader, needs_interval};
+use quorate_model::workflow::{Definition, Timing};
+use quorate_model::{DurationMs, Name, UnixMs, calendar};
+use quorate_spec::Warning;
+use quorate_wire::error::{Code, ValidationIssue};
+use quorate_wire::time::now;
+
+use super::issue::{drop_accepted, warning};
+use super::params::with_params;
+use crate::resource::date;
+use crate::resource::schedule::{dates_zone, point, zone_named};
+use crate::server::body::invalid;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+
+/// The value of `logical_time` that stands for the newest scheduled date.
+const LAST: &str = "last";
+
+/// The date of a manual run.
+pub(crate) struct Placed {
+    pub(crate) at: UnixMs,
+    pub(crate) since: UnixMs,
+    /// See [`Frame::timezone`](quorate_model::plan::Frame::timezone).
+    pub(crate) timezone: Option<String>,
+}
+
+/// Reads the `logical_time` of a request, and gives that date its interval and zone.
+pub(crate) async fn place(
+    app: &Arc<AppState>,
+    (name, definition): (&Name, &Arc<Definition>),
+    schedule: Option<&Name>,
+    text: Option<&str>,
+) -> Result<Placed, ApiError> {
+    let usual = app.with_state(|state| state.zone_of(definition).map(str::to_owned));
+    let usual = usual.filter(|_| definition.takes_zone());
+    let at = match text {
+        None => {
+            let at = now();
+            return Ok(Placed { at, since: at, timezone: usual });
+        }
+        Some(LAST) => last(app, (name, definition), schedule).await?.ok_or_else(|| {
+            invalid("logical_time", format!("{name} has no past scheduled time; give a date"))
+        })?,
+        Some(text) => point("logical_time", text, dates_zone(app, definition).unix_ms(text))?,
+    };
+    let is_plain = definition.schedules.is_empty() && definition.triggers.is_empty();
+    let (name, definition, schedule) = (name.clone(), Arc::clone(definition), schedule.cloned());
+    match date::read(app, move |it| it.frame((&name, &definition), at, schedule.as_ref())).await {
+        Ok(frame) => Ok(Placed { at, since: frame.since, timezone: frame.timezone }),
+        // Such a workflow can start while the history is under repair.
+        Err(_) if is_plain => Ok(Placed { at, since: at, timezone: usual }),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the newest time at which a workflow was due, or one of its schedules.
+async fn last(
+    app: &Arc<AppState>,
+    (name, definition): (&Name, &Arc<Definition>),
+    schedule: Option<&Name>,
+) -> Result<Option<UnixMs>, ApiError> {
+    let end = now().after(DurationMs(1));
+    let is_stored = app.with_state(|state| {
+        state.latest_definition(name).is_some_and(|it| it.schedules == definition.schedules)
+    });
+    if is_stored && (schedule.is_none() || definition.schedules.len() == 1) {
+        let name = name.clone();
+        return date::read(app, move |dates| Ok(dates.due(&name, UnixMs(0)..end, 1)?.pop())).await;
+    }
+    let all = &definition.schedules;
+    let calendars = app.with_state(|state| state.calendars_for(&definition.namespace, all));
+    let times = all.iter().filter(|it| schedule.is_none_or(|name| it.name == *name)).map(|spec| {
+        let days = spec.calendar.as_ref().and_then(|name| calendar(&calendars, name.as_str()));
+        Ticks::of(spec, days).ok()?.previous(end).filter(|&at| Some(at) >= spec.start)
+    });
+    Ok(times.max().flatten())
+}
+
+/// Names the part of a run that reads its data interval, if the run has none.
+fn reader(app: &AppState, start: &StartRun, definition: &Definition) -> Option<String> {
+    if start.trigger.since(start.logical_time) < start.logical_time {
+        return None;
+    }
+    let is_certain = definition.conventions.hides_empty_interval;
+    if let Some(task) = interval_reader(definition, &start.head_start, is_certain) {
+        return Some(format!("task {}", task.id));
+    }
+    let used = start.params.value().as_object().cloned()?;
+    let mut params = definition.params.iter().filter(|(_, param)| {
+        param.default.as_ref().is_some_and(|it| it.value().as_str().is_some_and(needs_interval))
+    });
+    let (name, _) = params.find(|(name, _)| {
+        let mut given = used.clone();
+        let value = given.remove(name.as_str());
+        let by_default = with_params(app, start.clone(), definition, &given);
+        by_default.is_ok_and(|it| it.params.value().get(name.as_str()) == value.as_ref())
+    })?;
+    Some(format!("parameter {name}"))
+}
+
+/// Refuses a run that must read a data interval and has none, or warns about it in older editions.
+pub(crate) async fn check_interval(
+    app: &Arc<AppState>,
+    start: &StartRun,
+    definition: &Arc<Definition>,
+    option: &str,
+) -> Result<Option<ValidationIssue>, ApiError> {
+    let is_strict = definition.conventions.hides_empty_interval;
+    // An author who has allowed it needs no warning.
+    if definition.conventions.checks_types && !is_strict {
+        return Ok(None);
+    }
+    let Some(reader) = reader(app, start, definition) else { return Ok(None) };
+    let (name, zone) = (start.source.name(), dates_zone(app, definition));
+    let help = match last(app, (name, definition), None).await.ok().flatten() {
+        Some(at) if option == "--at" => {
+            format!("give scheduled times, such as --at {}", zone.date_time(at.0))
+        }
+        Some(at) => format!(
+            "to run the newest scheduled date, {}, pass {option} last",
+            zone.date_time(at.0)
+        ),
+        None => format!("give it one with `quorate backfill {name} --every 1d --from DATE`"),
+    };
+    if is_strict {
+        let detail =
+            format!("{reader} reads the data interval, but this run would have none; {help}");
+        return Err(ApiError::new(Code::Validation, detail));
+    }
+    let message = format!("{reader} reads the data interval, which is empty in this run");
+    Ok(Some(warning(Warning::EmptyInterval, message, help)))
+}
+
+/// Warns about the days to which a new version gives no run, or two. Call this before it is stored.
+pub(crate) async fn moved_days(
+    app: &Arc<AppState>,
+    name: &Name,
+    definition: &Definition,
+) -> Vec<ValidationIssue> {
+    let is_moved = app.with_state(|state| {
+        state.latest_definition(name).is_some_and(|it| it.schedules != definition.schedules)
+    });
+    if !is_moved {
+        return Vec::new();
+    }
+    let (name, next) = (name.clone(), definition.clone());
+    let read = move |dates: &Dates<'_>| {
+        let days = dates.moved_days((&name, &next), now())?;
+        Ok(days.into_iter().map(|day| describe(&name, day)).collect())
+    };
+    // A deploy must work while the history is under repair.
+    let mut warnings: Vec<_> = date::read(app, read).await.unwrap_or_default();
+    drop_accepted(&mut warnings, &definition.source);
+    warnings
+}
+
+fn describe(name: &Name, MovedDay { day, at, schedule, doubled, .. }: MovedDay) -> ValidationIssue {
+    let zone: Zone = zone_named(schedule.timezone.as_deref());
+    let time = zone.date_time(at.0);
+    let Some((ran, after)) = doubled else {
+        let message = format!(
+            "the {day} gets no run of {name}, because its new time has passed; it is missing, and \
+             waits for it stay open"
+        );
+        return warning(
+            Warning::DayWithoutRun,
+            message,
+            format!("run `quorate repair {name} --from {time}`"),
+        );
+    };
+    let message =
+        format!("the {day} gets two runs of {name}: for {} and for {time}", zone.date_time(ran.0));
+    let help = match after.filter(|_| !matches!(schedule.timing, Timing::At { .. })) {
+        Some(after) => format!(
+            "to leave out the second, add `start: {}` to the schedule, and run `quorate apply` again",
+            zone.date_time(after.0)
+        ),
+        None => {
+            "to leave out the second, remove that time, and run `quorate apply` again".to_owned()
+        }
+    };
+    warning(Warning::DayWithTwoRuns, message, help)
+}

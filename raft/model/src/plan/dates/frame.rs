@@ -1,0 +1,202 @@
+//! Gives a date its data interval and its time zone, however its run is started.
+//!
+//! A date that has run keeps both. Any other date gets them from its schedule, or from the upstream
+//! date that would trigger it.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::timetable::{INHERITED_DEPTH_MAX, Timetable};
+use super::{Dates, instant, window_ranges};
+use crate::plan::interval::scheduled_interval_start;
+use crate::types::backfill::BackfillTime;
+use crate::types::date::Date;
+use crate::types::id::{Name, UnixMs};
+use crate::types::workflow::{Definition, EventSource, ScheduleDefinition};
+
+/// The data interval and the time zone of a date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Frame {
+    /// The start of the data interval. Equal to the date if it has none.
+    pub since: UnixMs,
+    /// The zone that the date takes from other runs, if its workflow has none of its own.
+    pub timezone: Option<String>,
+}
+
+impl Dates<'_> {
+    /// Returns the interval and the zone for a run of `definition`. Two schedules may have the same
+    /// time and different intervals, so `schedule` can name one.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn frame(
+        &self,
+        of: (&Name, &Definition),
+        at: UnixMs,
+        schedule: Option<&Name>,
+    ) -> Result<Frame, String> {
+        let frame = self.whole_frame(of, at, schedule, &mut Vec::new())?;
+        Ok(Frame { timezone: frame.timezone.filter(|_| of.1.takes_zone()), ..frame })
+    }
+
+    /// Like [`frame`](Self::frame), with the workflow's own zone too.
+    fn whole_frame(
+        &self,
+        (name, definition): (&Name, &Definition),
+        at: UnixMs,
+        schedule: Option<&Name>,
+        seen: &mut Vec<Name>,
+    ) -> Result<Frame, String> {
+        seen.push(name.clone());
+        let (date, all) = (self.get(name, at)?, &definition.schedules);
+        let chosen = all.iter().find(|it| Some(&it.name) == schedule).filter(|it| {
+            // A name makes no difference if all schedules share their intervals.
+            all.iter().any(|other| other.name != it.name && !other.shares_with(it))
+        });
+        let mut since = recorded_since(&date, chosen.map(|spec| &spec.head(all).name));
+        if since.is_none() {
+            since = self.scheduled_since((name, definition), at, chosen)?;
+        }
+        let recorded = date.runs.last().map(|run| run.outline.timezone.clone());
+        let usual = || self.read(|state| state.zone_of(definition).map(str::to_owned));
+        let upstream = if since.is_none() || recorded.is_none() && definition.takes_zone() {
+            let zone = recorded.clone().unwrap_or_else(usual);
+            self.triggered_frame(definition, (at, zone), seen)?
+        } else {
+            None
+        };
+        let (passed, zone) = upstream.map(|it| (it.since, it.timezone)).unzip();
+        let timezone = recorded.or(zone.filter(|_| definition.takes_zone())).unwrap_or_else(usual);
+        Ok(Frame { since: since.or(passed).unwrap_or(at), timezone })
+    }
+
+    fn scheduled_since(
+        &self,
+        (name, definition): (&Name, &Definition),
+        at: UnixMs,
+        chosen: Option<&ScheduleDefinition>,
+    ) -> Result<Option<UnixMs>, String> {
+        let all = &definition.schedules;
+        let Some(first) = chosen.or(all.first()) else { return Ok(None) };
+        let calendars = self.read(|state| state.calendars_for(&definition.namespace, all));
+        let wanted = |it: &&ScheduleDefinition| {
+            chosen.is_none_or(|chosen| it.name == chosen.name || it.shares_with(chosen))
+        };
+        let by_file = scheduled_interval_start(all.iter().filter(wanted), &calendars, at);
+        let live = self.live(name);
+        let Some(timetable) = live.timetable.as_ref().filter(|it| it.has_version(all)) else {
+            return Ok(by_file);
+        };
+        let sequence = timetable.sequence();
+        let lane = sequence.lane_named(&first.name).filter(|_| timetable.is_shared());
+        if let Some(lane) = lane.filter(|_| chosen.is_some())
+            && let Some(time) = sequence.times(&instant(at), 1, Some(lane)).pop()
+        {
+            return Ok(Some(time.since));
+        }
+        let listed = self.scheduled(name, (instant(at), at), 1)?.pop();
+        let listed = listed.filter(|time| chosen.is_none_or(|it| it.name == time.schedule));
+        // A time of a newer version would overlap the dates that the past has had.
+        let is_free = || lane.is_none_or(|lane| sequence.previous(lane, at).is_none());
+        Ok(listed.map(|time| time.since).or(by_file.filter(|_| is_free())))
+    }
+
+    /// Returns what the first trigger that knows the date would give it. `zone` is the date's own.
+    fn triggered_frame(
+        &self,
+        definition: &Definition,
+        (at, zone): (UnixMs, Option<String>),
+        seen: &mut Vec<Name>,
+    ) -> Result<Option<Frame>, String> {
+        let mut without_interval = None;
+        for spec in &definition.triggers {
+            match &spec.source {
+                EventSource::Runs { workflow, .. } => {
+                    let latest = self.latest(workflow).filter(|_| {
+                        !seen.contains(workflow) && seen.len() < 4 * INHERITED_DEPTH_MAX
+                    });
+                    let Some(latest) = latest else { continue };
+                    let frame = self.whole_frame((workflow, &latest), at, None, seen)?;
+                    if frame.since < at {
+                        return Ok(Some(frame));
+                    } else if !self.get(workflow, at)?.runs.is_empty() {
+                        without_interval.get_or_insert(frame);
+                    }
+                }
+                EventSource::AllRuns { workflows, window } => {
+                    let period = window_ranges(window, at, at, zone.as_deref()).pop();
+                    let Some(period) = period.filter(|it| it.start == at) else { continue };
+                    let since = self.period_since(workflows, (window, zone.as_deref()), &period)?;
+                    if since < at {
+                        return Ok(Some(Frame { since, timezone: zone }));
+                    }
+                }
+                EventSource::Webhook { .. } | EventSource::File { .. } => {}
+            }
+        }
+        Ok(without_interval)
+    }
+
+    /// Returns the start of the period that holds the earliest interval of an `all` trigger's dates.
+    pub(in crate::plan) fn period_since(
+        &self,
+        workflows: &[Name],
+        (window, zone): (&str, Option<&str>),
+        period: &Range<UnixMs>,
+    ) -> Result<UnixMs, String> {
+        // An hour or a day follows the one before it, even without an upstream interval.
+        let mut since = UnixMs(period.start.0.saturating_sub(u64::from(window != "same")));
+        for workflow in workflows {
+            let required = self.required(workflow, period.clone(), |date| date.seen_by(None))?;
+            since = required.iter().map(|date| date.since).fold(since, UnixMs::min);
+        }
+        Ok(window_ranges(window, since, since, zone).pop().map_or(since, |it| it.start))
+    }
+
+    /// Returns up to `limit` times in a range, oldest first, of the schedules that share their
+    /// intervals with the named one. With `is_alone`, only those of that schedule.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn shared_times(
+        &self,
+        (name, definition): (&Name, &Definition),
+        (schedule, is_alone): (&Name, bool),
+        range: Range<UnixMs>,
+        limit: usize,
+    ) -> Result<Vec<BackfillTime>, String> {
+        let (live, all) = (self.live(name), &definition.schedules);
+        let calendars = self.read(|state| state.calendars_for(&definition.namespace, all));
+        let by_file = Timetable::of_schedules(all.clone(), calendars);
+        let (mut times, mut rest) = (BTreeSet::new(), range);
+        // The newest version supplies the times before those that any version has had.
+        for sequence in live.timetable.iter().chain([&by_file]).map(Timetable::sequence) {
+            let Some(lane) = sequence.lane_named(schedule) else { continue };
+            let found = sequence.times(&rest, limit, Some(lane));
+            rest.end = found.last().map_or(rest.end, |time| time.at);
+            let is_own = |at: UnixMs| {
+                let alone = super::sequence::Lane { by_params: false, ..lane };
+                !sequence.times(&instant(at), 1, Some(alone)).is_empty()
+            };
+            times.extend(found.iter().map(|time| time.at).filter(|&at| !is_alone || is_own(at)));
+            if sequence.previous(lane, rest.end).is_some() {
+                break;
+            }
+        }
+        let time = |at| {
+            let since = self.frame((name, definition), at, Some(schedule))?.since;
+            Ok(BackfillTime { at, since })
+        };
+        times.into_iter().take(limit).map(time).collect()
+    }
+}
+
+/// Returns the interval of the date's newest run that has one.
+fn recorded_since(date: &Date, schedule: Option<&Name>) -> Option<UnixMs> {
+    let runs = date.runs.iter().rev();
+    let own = runs.filter(|run| schedule.is_none_or(|name| run.schedule.as_ref() == Some(name)));
+    own.map(|run| run.since).find(|&since| since < date.at)
+}

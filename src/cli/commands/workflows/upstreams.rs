@@ -1,0 +1,195 @@
+//! The notes of `apply` about the workflows that its files wait for or are triggered by.
+
+use std::collections::BTreeMap;
+
+use quorate_client::{Client, Error};
+use quorate_expression::Zone;
+use quorate_model::workflow::{Action, Definition};
+use quorate_model::{Name, Settings, UnixMs};
+use quorate_spec::{Parsed, Warning};
+use quorate_wire::view::forecast;
+
+use super::workflow;
+use crate::session::accepted::warn_about;
+use crate::session::connect::now_ms;
+
+/// The longest chain of triggers that is followed to a schedule.
+const CHAIN_MAX: usize = 16;
+
+/// How many scheduled times are compared. For a daily schedule, they cover both clock changes.
+const SAMPLE: usize = 366;
+
+/// The workflows of the client's namespace, as they are after the deploy.
+struct Known<'a> {
+    client: &'a Client,
+    local: BTreeMap<&'a Name, &'a Definition>,
+    stored: BTreeMap<Name, Found>,
+}
+
+#[derive(Clone)]
+enum Found {
+    Missing,
+    /// The workflow is private, or its file does not compile without its project.
+    Opaque,
+    Stored(Box<Definition>),
+}
+
+impl Known<'_> {
+    async fn fetch(&mut self, name: &Name) -> Result<(), Error> {
+        if self.local.contains_key(name) || self.stored.contains_key(name) {
+            return Ok(());
+        }
+        let is_own = name.is_in(self.client.namespace());
+        let found = if is_own { workflow::find(self.client, name).await } else { Ok(None) };
+        let found = match found {
+            Ok(Some(view)) => match quorate_spec::parse(&view.source, Some(name.local_str())) {
+                Ok(Parsed { mut definition, .. }) => {
+                    definition.place_in(&name.namespace());
+                    Found::Stored(Box::new(definition))
+                }
+                Err(_) => Found::Opaque,
+            },
+            Ok(None) if is_own => Found::Missing,
+            Ok(None) => Found::Opaque,
+            Err(error) if error.status() == Some(403) => Found::Opaque,
+            Err(error) => return Err(error),
+        };
+        self.stored.insert(name.clone(), found);
+        Ok(())
+    }
+
+    fn get(&self, name: &Name) -> Option<&Definition> {
+        match self.stored.get(name) {
+            Some(Found::Stored(definition)) => Some(definition),
+            Some(Found::Missing | Found::Opaque) => None,
+            None => self.local.get(name).copied(),
+        }
+    }
+
+    /// Returns the zone of a workflow's dates, and the workflow whose schedules give their times.
+    async fn source(&mut self, name: &Name) -> Result<Option<(Option<String>, Name)>, Error> {
+        let (mut name, mut zone) = (name.clone(), None);
+        for _ in 0..CHAIN_MAX {
+            self.fetch(&name).await?;
+            let Some(definition) = self.get(&name) else { break };
+            zone = zone.or((!definition.takes_zone()).then(|| definition.timezone.clone()));
+            if !definition.schedules.is_empty() {
+                return Ok(Some((zone.flatten(), name)));
+            }
+            let mut upstreams = definition.triggers.iter().flat_map(|it| it.source.upstreams());
+            let Some(next) = upstreams.next() else { break };
+            name = next.clone();
+        }
+        Ok(None)
+    }
+}
+
+/// Warns about triggers that can never fire, and notes the links that are likely to surprise.
+pub(super) async fn report(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
+    let local = files.iter().map(|it| (&it.name, &it.definition)).collect();
+    let mut known = Known { client, local, stored: BTreeMap::new() };
+    for Parsed { name, definition, .. } in files {
+        for spec in &definition.triggers {
+            for upstream in spec.source.upstreams() {
+                known.fetch(upstream).await?;
+                let lacks_task = |task: &&Name| {
+                    known.get(upstream).is_some_and(|it| it.position(task.as_str()).is_none())
+                };
+                let lacking = match spec.task.as_ref().filter(lacks_task) {
+                    Some(task) => Some(format!("task {task} of {upstream}")),
+                    None => matches!(known.stored.get(upstream), Some(Found::Missing))
+                        .then(|| format!("workflow {upstream}")),
+                };
+                if let Some(lacking) = lacking {
+                    let line = format!(
+                        "{name} is triggered by {lacking}, which does not exist; correct the name, \
+                         or apply it"
+                    );
+                    warn_about(name, Warning::MissingUpstream, line);
+                }
+                let inherits = definition.takes_zone() && spec.source.upstreams().len() == 1;
+                if !inherits {
+                    note_other_day(&mut known, (name, definition), upstream).await?;
+                }
+            }
+        }
+        let waits = definition.tasks.iter().filter_map(|task| task.action.wait());
+        let mut read =
+            Vec::from_iter(waits.flat_map(|it| it.dependencies()).map(|it| &it.workflow));
+        read.sort_unstable();
+        read.dedup();
+        for upstream in read.into_iter().filter(|&upstream| upstream != name) {
+            note_several_calls(&mut known, name, upstream).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn note_other_day(
+    known: &mut Known<'_>,
+    (name, definition): (&Name, &Definition),
+    upstream: &Name,
+) -> Result<(), Error> {
+    let Some((theirs, owner)) = known.source(upstream).await? else { return Ok(()) };
+    let mut ours = definition.timezone.clone();
+    let others = definition.triggers.iter().flat_map(|it| it.source.upstreams());
+    for other in others.filter(|_| definition.takes_zone()).collect::<Vec<_>>() {
+        if ours.is_none() {
+            ours = known.source(other).await?.and_then(|(zone, _)| zone);
+        }
+    }
+    let Some(scheduled) = known.get(&owner).filter(|_| ours != theirs) else { return Ok(()) };
+    let [ours, theirs] = [ours, theirs].map(|it| it.unwrap_or_else(|| "UTC".to_owned()));
+    let day = |zone: &str, at: UnixMs| {
+        let mut time = Zone::named(zone).unwrap_or_default().date_time(at.0);
+        time.truncate("2026-11-20".len());
+        time
+    };
+    let coming = forecast(scheduled, &Settings::default(), UnixMs(now_ms()), SAMPLE);
+    let times = coming.iter().flat_map(|it| &it.next).map(|it| it.at.0);
+    let mut days = times.map(|at| (day(&theirs, at), day(&ours, at)));
+    if let Some((there, here)) = days.find(|(there, here)| there != here) {
+        let line = format!(
+            "{name} is in {ours}, so the day {there} of {upstream} triggers its day {here}; set \
+             `timezone: {theirs}` in {name}"
+        );
+        warn_about(name, Warning::TriggerZoneDiffers, line);
+    }
+    Ok(())
+}
+
+/// A wait cannot know how many calls a date of a sub-workflow is going to get.
+async fn note_several_calls(
+    known: &mut Known<'_>,
+    name: &Name,
+    upstream: &Name,
+) -> Result<(), Error> {
+    known.fetch(upstream).await?;
+    if !known.get(upstream).is_some_and(|it| it.schedules.is_empty() && it.triggers.is_empty()) {
+        return Ok(());
+    }
+    let stored = known.client.workflow_dependents(upstream.as_str()).await.unwrap_or_default();
+    let mut callers = Vec::from_iter(stored.into_iter().map(|it| it.workflow));
+    callers.extend(known.local.keys().map(|&name| name.clone()));
+    callers.sort_unstable();
+    callers.dedup();
+    let (mut count, mut names) = (0, Vec::new());
+    for caller in &callers {
+        known.fetch(caller).await?;
+        let tasks = known.get(caller).into_iter().flat_map(|it| &it.tasks);
+        let calls = tasks
+            .filter(|it| matches!(&it.action, Action::Workflow(it) if it.workflow == *upstream));
+        let calls: usize = calls.map(|task| if task.for_each.is_some() { 2 } else { 1 }).sum();
+        count += calls;
+        names.extend((calls > 0).then_some(caller.as_str()));
+    }
+    if count > 1 {
+        let line = format!(
+            "{name} waits for {upstream}, which is called several times, so the first call ends the \
+             wait; wait for its caller instead: {}",
+            names.join(", ")
+        );
+        warn_about(name, Warning::WaitForSubWorkflow, line);
+    }
+    Ok(())
+}

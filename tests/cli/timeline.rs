@@ -1,0 +1,227 @@
+//! The interval and the zone of a date, moved schedules, triggers on tasks and overdue dates. Tasks
+//! write to a ledger, by which each test judges.
+
+use std::fs;
+
+use jiff::{Timestamp, ToSpan as _, tz::TimeZone};
+use serde_json::Value;
+
+use crate::user::{Ran, Server, User, until};
+
+const SHOW: &str =
+    "run: echo $QUORATE_WORKFLOW ${{ ds }} ${{ data_interval_start }} >> $DIR/ledger";
+
+/// Fires in 2025 only, so that no run starts by itself.
+const BERLIN: &str = "timezone: Europe/Berlin\nschedule: {cron: 30 0 * * *, end: 2025-12-31}";
+
+fn file(user: &User, edition: u32, name: &str, text: &str) -> String {
+    let env = format!("env: {{DIR: {}}}", user.home.path().display());
+    user.file(&format!("{name}.yaml"), &format!("edition: {edition}\n{env}\n{text}"))
+}
+
+fn apply(user: &User, edition: u32, name: &str, text: &str) -> Ran {
+    user.run(&format!("quorate apply {}", file(user, edition, name, text))).exits(0)
+}
+
+/// Waits until the ledger has `count` lines, and empties it. Returns them sorted.
+fn take(user: &User, count: usize) -> Vec<String> {
+    let path = user.home.path().join("ledger");
+    let mut lines = until(&format!("the ledger has {count} lines"), || {
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        Some(text.lines().map(str::to_owned).collect::<Vec<_>>()).filter(|all| all.len() >= count)
+    });
+    fs::write(path, "").unwrap();
+    lines.sort();
+    lines
+}
+
+fn json(user: &User, line: &str) -> Value {
+    serde_json::from_str(&user.run(&format!("quorate {line} -o json")).exits(0).out).unwrap()
+}
+
+#[test]
+fn triggered_date_has_one_interval_and_zone_however_it_starts() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    apply(&user, 3, "sales", &format!("{BERLIN}\nrun: 'true'"));
+    apply(&user, 3, "report", &format!("triggers: {{workflow: sales}}\n{SHOW}")).has_no_remark();
+    apply(&user, 3, "daily", &format!("triggers: {{all: [sales]}}\n{SHOW}")).has_no_remark();
+    let day = |name: &str, start: &str| format!("{name} 2025-03-31 2025-03-30T{start}:00+01:00");
+    let (report, daily) = (day("report", "00:30"), day("daily", "00:00"));
+    user.run("quorate backfill sales --at 2025-03-31 --dry-run")
+        .prints_stderr("daily (maybe), report");
+    user.run("quorate backfill report --at 2025-03-31 --wait").exits(0);
+    assert_eq!(take(&user, 1), [&*report]);
+    user.run("quorate backfill sales --at 2025-03-31 --wait").exits(0);
+    assert_eq!(take(&user, 2), [&*daily, &*report]);
+    for way in [
+        "backfill NAME --from 2025-03-31 --to 2025-03-31 --wait",
+        "repair NAME --from 2025-03-31 --to 2025-03-31 --task main --yes --wait",
+    ] {
+        for (name, line) in [("report", &report), ("daily", &daily)] {
+            let settled =
+                || json(&user, &format!("dates {name} --to 2025-12-01"))["items"][0].clone();
+            until("the date is idle", || (settled()["state"] == "succeeded").then_some(()));
+            user.run(&format!("quorate {}", way.replace("NAME", name))).exits(0);
+            assert_eq!(take(&user, 1), [&**line], "{way}");
+        }
+    }
+    user.run("quorate submit report --logical-time 2025-03-31T00:30 --wait").exits(0);
+    assert_eq!(take(&user, 1), [&*report]);
+    user.run("quorate describe @last").prints("2025-03-30 00:30:00");
+
+    let older = apply(
+        &user,
+        2,
+        "export",
+        &format!("triggers: [{{workflow: now}}, {{workflow: typo}}]\n{SHOW}"),
+    );
+    older.prints_stderr("workflow typo, which does not exist");
+    apply(
+        &user,
+        3,
+        "now",
+        "timezone: Europe/Berlin\nschedule: {cron: 30 0 * * *, start: 2090-01-01}\nrun: x",
+    );
+    apply(&user, 2, "export", &format!("triggers: {{workflow: now}}\n{SHOW}"))
+        .prints_stderr("[trigger-zone-differs]");
+}
+
+#[test]
+fn run_without_an_interval_cannot_read_one() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    apply(&user, 2, "old", &format!("{BERLIN}\n{SHOW}"));
+    let ran = user.run("quorate submit old --wait").exits(0);
+    ran.prints_stderr("[empty-interval]").prints_stderr("2025-12-31T00:30:00+01:00");
+    assert_eq!(take(&user, 1).len(), 1);
+
+    apply(&user, 3, "new", &format!("{BERLIN}\n{SHOW}"));
+    user.run("quorate submit new --wait").exits(1).prints_stderr("--logical-time last");
+    user.run("quorate backfill new --at 2025-06-01T12:00")
+        .exits(1)
+        .prints_stderr("would have none");
+    assert_eq!(json(&user, "ls --workflow new")["items"], serde_json::json!([]));
+    user.run("quorate submit new --logical-time last --wait").exits(0).has_no_remark();
+    assert_eq!(take(&user, 1), ["new 2025-12-31 2025-12-30T00:30:00+01:00"]);
+
+    let hidden =
+        format!("params: {{go: true}}\n{BERLIN}\ntasks:\n- id: a\n  when: params.go\n  {SHOW}");
+    apply(&user, 3, "hidden", &hidden);
+    user.run("quorate submit hidden -p go=false --wait").exits(0).has_no_remark();
+    user.run("quorate submit hidden --wait").exits(3);
+    user.run("quorate describe @last").prints("this run has no data interval");
+    let guarded = "run: echo ${{ data_interval_start | default('all') }} >> $DIR/ledger";
+    apply(&user, 3, "guarded", &format!("{BERLIN}\n{guarded}"));
+    user.run("quorate submit guarded --wait").exits(0).has_no_remark();
+    assert_eq!(take(&user, 1), ["all"]);
+}
+
+/// Returns a zone in which it is about noon, and the day there.
+fn noon() -> (String, String) {
+    let hour = i32::from(Timestamp::now().to_zoned(TimeZone::UTC).hour());
+    let zone = format!("Etc/GMT{:+}", hour - 12);
+    let local = Timestamp::now().checked_add((12 - hour).hours()).unwrap().to_zoned(TimeZone::UTC);
+    (zone, local.date().to_string())
+}
+
+#[test]
+fn moved_schedule_names_the_day_without_a_run_or_with_two() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let (zone, today) = noon();
+    let at = |hour: u32| {
+        format!(
+            "timezone: {zone}\nschedule: 0 {hour} * * *\nrun: echo ${{{{ ds }}}} >> $DIR/ledger"
+        )
+    };
+    for edition in [2, 3] {
+        let (name, reader) = (format!("moved{edition}"), format!("reader{edition}"));
+        apply(&user, edition, &name, &at(22));
+        assert!(!apply(&user, edition, &name, &at(21)).err.contains("[day-"));
+        let lost = format!("the day {today} gets no run");
+        let path = file(&user, edition, &name, &at(6));
+        user.run(&format!("quorate apply {path} --dry-run")).prints_stderr(&lost);
+        let applied = apply(&user, edition, &name, &at(6)).prints_stderr(&lost);
+        assert_eq!(json(&user, &format!("dates {name}"))["items"][0]["state"], "missing");
+
+        let wait = format!("{{id: w, wait: {{workflow: {name}, logical_time: same_day}}}}");
+        let read = "{id: r, needs: w, run: echo read >> $DIR/ledger}";
+        apply(&user, edition, &reader, &format!("timezone: {zone}\ntasks: [{wait}, {read}]"));
+        let run = user.run(&format!("quorate submit {reader}")).exits(0).word();
+        until("the wait names the missing date", || {
+            user.run(&format!("quorate why {run}/w")).out.contains("06:00").then_some(())
+        });
+        let mend = applied.err.split('`').find(|part| part.starts_with("quorate repair")).unwrap();
+        user.run(&format!("{mend} --yes --wait")).exits(0);
+        assert_eq!(take(&user, 2), [&*today, "read"]);
+        let doubled = apply(&user, edition, &name, &at(22));
+        doubled.prints_stderr(&format!("the day {today} gets two runs"));
+    }
+}
+
+#[test]
+fn schedules_with_the_same_parameters_share_their_intervals() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let [morning, evening] =
+        ["30 8", "0 17"].map(|it| format!("{{cron: {it} * * *, end: 2025-12-31}}"));
+    let text = format!("schedule: [{morning}, {evening}]\n{SHOW}");
+    let repair = "quorate repair NAME --from 2025-12-01 --to 2025-12-01 --yes --wait";
+    apply(&user, 2, "old", &text).prints_stderr("[older-edition]");
+    user.run(&repair.replace("NAME", "old")).exits(0);
+    let old = ["old 2025-12-01 2025-11-30T08:30:00Z", "old 2025-12-01 2025-11-30T17:00:00Z"];
+    assert_eq!(take(&user, 2), old);
+    apply(&user, 3, "new", &text);
+    user.run("quorate backfill new --at 2025-12-01 --wait").exits(0);
+    let new = ["new 2025-12-01 2025-11-30T17:00:00Z", "new 2025-12-01 2025-12-01T08:30:00Z"];
+    assert_eq!(take(&user, 2), new);
+
+    let moved = file(&user, 2, "old", &text);
+    user.run(&format!("quorate fmt --edition 3 {moved}")).exits(0);
+    let moved = fs::read_to_string(moved).unwrap();
+    assert!(
+        moved.contains("share_intervals: false") && moved.contains("allow_empty_interval: true")
+    );
+}
+
+#[test]
+fn trigger_on_a_task_follows_that_task_alone() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let load = r#"{id: load, run: 'echo rows=7 > "$QUORATE_OUTPUT"'}"#;
+    let parts = "{id: parts, for_each: [eu, us], run: 'test ${{ item }} = eu -o -e $DIR/fixed'}";
+    apply(&user, 3, "sales", &format!("{BERLIN}\ntasks: [{load}, {parts}]"));
+    let trigger =
+        "triggers: {workflow: sales, task: load, params: {n: '${{ event.outputs.rows }}'}}";
+    apply(
+        &user,
+        3,
+        "report",
+        &format!("params: {{n: 0}}\n{trigger}\nrun: echo ${{{{ params.n }}}} >> $DIR/ledger"),
+    );
+    user.run("quorate backfill sales --at 2025-06-01 --wait").exits(3);
+    assert_eq!(take(&user, 1), ["7"]);
+    let report = || json(&user, "dates report")["items"][0].clone();
+    until("the report has ended", || (report()["state"] == "succeeded").then_some(()));
+
+    user.file("fixed", "");
+    let repair = "quorate repair sales --from 2025-06-01 --to 2025-06-01 --downstream --yes --wait";
+    let plan = user.run(repair).exits(0).prints("reuses parts[eu]").out;
+    assert!(!plan.contains("report"), "{plan}");
+    assert_eq!((&report()["stale"], &report()["run_count"]), (&false.into(), &1.into()));
+    user.run(&format!("{repair} --task load")).exits(0).prints("triggers report");
+    assert_eq!(take(&user, 1), ["7"]);
+}
+
+#[test]
+fn wait_for_a_workflow_with_several_calls_names_its_caller() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let reader = "tasks: [{id: w, wait: {workflow: part}}]";
+    apply(&user, 3, "part", "run: x");
+    apply(&user, 3, "both", "tasks: [{id: eu, workflow: part}]");
+    apply(&user, 3, "reader", reader).has_no_remark();
+    apply(&user, 3, "both", "tasks: [{id: eu, workflow: part}, {id: us, workflow: part}]");
+    apply(&user, 3, "reader", reader).prints_stderr("wait for its caller instead: both");
+}
