@@ -10,6 +10,8 @@ import keyword
 from pathlib import Path
 from typing import Any
 
+from quorate._compiler.flows import TASK_KEYS
+
 SCHEMA = Path(__file__).resolve().parents[1] / "spec/src/workflow.schema.json"
 TARGET = Path(__file__).resolve().parent / "quorate/_schema.pyi"
 
@@ -103,8 +105,12 @@ def generate() -> str:
     kinds = {option["required"][0] for option in generator.at("#/$defs/task/oneOf")}
     generator.arguments("WorkflowKeys", "#", task_keys | {"tasks"})
     generator.arguments("StepKeys", "#/$defs/task", {"id"})
-    not_for_functions = kinds | {"with", "outputs", "capture", "for_each"}
+    not_for_functions = kinds | {"with", "outputs", "capture", "for_each", "journal"}
     generator.arguments("FunctionKeys", "#/$defs/task", not_for_functions)
+    not_for_flows = task_keys | {"tasks", "order", "outputs"}
+    generator.arguments("FlowWorkflowKeys", "#", not_for_flows)
+    of_task = set(generator.at("#/$defs/task/properties"))
+    generator.arguments("FlowTaskKeys", "#/$defs/task", of_task - set(TASK_KEYS))
     return "\n".join([HEADER, *(text for _, text in sorted(generator.classes.items()))])
 
 

@@ -33,7 +33,7 @@ pub enum ClientVerb {
     Retention(retention::RetentionArgs),
     /// Check workflow files for errors
     Validate(validate::ValidateArgs),
-    /// Create a workflow file from a template
+    /// Create a workflow file from a template, in YAML or Python
     Init(init::InitArgs),
     /// Convert DolphinScheduler workflows, crontabs and dkron jobs to a project
     Import(import::ImportArgs),

@@ -59,7 +59,7 @@ use help::{about, complete, usage};
 #[cfg(node)]
 use serve::WorkerArgs;
 
-/// Quorate is a highly available workflow scheduler in a single binary.
+/// Quorate is a highly available scheduler for workflows in Python or YAML, in a single binary.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate",

@@ -352,6 +352,7 @@ impl Session {
             | ToWorker::UnusedJobs { request: number, .. } => {
                 self.requests.answered(number, message);
             }
+            ToWorker::Journal(ref answer) => self.requests.answered(answer.sequence, message),
             ToWorker::AbandonJob { dispatch } => {
                 self.send_command(AgentCommand::Abandon(dispatch))?
             }

@@ -13,6 +13,7 @@ mod dates;
 mod demand;
 mod distant;
 mod fleet;
+mod flows;
 mod growth;
 mod home;
 mod http;
@@ -172,6 +173,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W13" => object_store::large_artifact(scale).await,
         "W14" => copy::between_databases(scale).await,
         "W16" => local_run::repeated(scale),
+        "W17" => flows::chain(scale).await,
         "W15" => python_tasks::cost(scale).await,
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,

@@ -76,7 +76,7 @@ impl Postgres {
         command
     }
 
-    fn url(&self, database: &str) -> String {
+    pub(crate) fn url(&self, database: &str) -> String {
         format!("postgres://bench@localhost/{database}?host={}", self.home.path().display())
     }
 

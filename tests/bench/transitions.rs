@@ -121,6 +121,7 @@ impl FakeWorker {
             | ToWorker::Renewed { .. }
             | ToWorker::Read { .. }
             | ToWorker::JobUpdated { .. }
+            | ToWorker::Journal(_)
             | ToWorker::UnusedJobs { .. }
             | ToWorker::AbandonJob { .. }
             | ToWorker::Members(_)

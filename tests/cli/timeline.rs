@@ -150,7 +150,10 @@ fn moved_schedule_names_the_day_without_a_run_or_with_two() {
         apply(&user, edition, &reader, &format!("timezone: {zone}\ntasks: [{wait}, {read}]"));
         let run = user.run(&format!("quorate submit {reader}")).exits(0).word();
         until("the wait names the missing date", || {
-            user.run(&format!("quorate why {run}/w")).out.contains("06:00").then_some(())
+            user.run(&format!("quorate why {run}/w"))
+                .out
+                .contains("has not completed")
+                .then_some(())
         });
         let mend = applied.err.split('`').find(|part| part.starts_with("quorate repair")).unwrap();
         user.run(&format!("{mend} --yes --wait")).exits(0);
@@ -224,4 +227,70 @@ fn wait_for_a_workflow_with_several_calls_names_its_caller() {
     apply(&user, 3, "reader", reader).has_no_remark();
     apply(&user, 3, "both", "tasks: [{id: eu, workflow: part}, {id: us, workflow: part}]");
     apply(&user, 3, "reader", reader).prints_stderr("wait for its caller instead: both");
+}
+
+#[test]
+fn date_that_has_run_keeps_its_zone() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let sales = format!("schedule: {{cron: 0 22 * * *, end: 2025-12-31}}\n{SHOW}");
+    let report = format!("triggers: {{workflow: sales}}\n{SHOW}");
+    let (at, lines) = ("2025-06-01T22:00:00Z", ["report 2025-06-01", "sales 2025-06-01"]);
+    let check = |way: &str| {
+        user.run(&format!("quorate {way} --wait")).exits(0);
+        let found = take(&user, 2);
+        assert!(found.iter().zip(lines).all(|(it, line)| it.starts_with(line)), "{way}: {found:?}");
+        let report = || json(&user, "dates report")["items"][0]["state"] == "succeeded";
+        until("the report has ended", || report().then_some(()));
+    };
+    for zone in ["UTC", "Asia/Tokyo"] {
+        apply(&user, 3, "sales", &format!("timezone: {zone}\n{sales}"));
+        apply(&user, 3, "report", &format!("timezone: {zone}\n{report}"));
+        check(&format!("submit sales --logical-time {at}"));
+    }
+    check(&format!("backfill sales --from {at} --to {at}"));
+    check(&format!("repair sales --from {at} --to {at} --task main --yes"));
+}
+
+#[test]
+fn change_from_a_schedule_to_a_trigger_keeps_the_past() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    apply(&user, 3, "sales", &format!("{BERLIN}\nrun: 'true'"));
+    let own = BERLIN.replace("30 0", "0 4");
+    for text in [&*own, "triggers: {workflow: sales}"] {
+        apply(&user, 3, "report", &format!("{text}\n{SHOW}"));
+        user.run("quorate backfill report --from 2025-06-02 --to 2025-06-02 --wait").exits(0);
+        assert_eq!(take(&user, 1), ["report 2025-06-02 2025-06-01T04:00:00+02:00"]);
+    }
+}
+
+#[test]
+fn trigger_whose_task_is_skipped_or_removed() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let tasks = "tasks: [{id: a, run: 'true'}, {id: extra, when: 'false', run: 'true'}]";
+    apply(&user, 3, "sales", &format!("{BERLIN}\n{tasks}"));
+    apply(&user, 3, "report", &format!("triggers: {{workflow: sales, task: extra}}\n{SHOW}"));
+    user.run("quorate backfill sales --at 2025-06-01 --wait").exits(0);
+    let repair = "quorate repair sales --from 2025-06-01 --to 2025-06-01 --downstream --yes --wait";
+    user.run(&format!("{repair} --task a")).exits(0);
+    assert_eq!(json(&user, "ls runs --workflow report")["items"], Value::Array(Vec::new()));
+
+    let often = "schedule: '* * * * * *'\ntasks: [{id: ID, run: 'true'}]";
+    apply(&user, 3, "ticks", &often.replace("ID", "load"));
+    apply(
+        &user,
+        3,
+        "copy",
+        "triggers: {workflow: ticks, task: load}\nfresh_within: 2s\nrun: 'true'",
+    );
+    apply(&user, 3, "ticks", &often.replace("ID", "other"))
+        .prints_stderr("copy is triggered by task load of ticks, which is removed");
+    until("the cause is named", || {
+        user.run("quorate describe workflow/copy")
+            .out
+            .contains("which does not exist")
+            .then_some(())
+    });
 }

@@ -1,5 +1,16 @@
 """Write Quorate workflows in Python. `__init__.pyi` has the signatures and their documentation."""
 
-from ._api import Step, Task, Workflow, at_deploy, expr, step, task, workflow
+from ._api import Flow, Step, Task, Workflow, at_deploy, expr, flow, step, task, workflow
 
-__all__ = ["Step", "Task", "Workflow", "at_deploy", "expr", "step", "task", "workflow"]
+__all__ = [
+    "Flow",
+    "Step",
+    "Task",
+    "Workflow",
+    "at_deploy",
+    "expr",
+    "flow",
+    "step",
+    "task",
+    "workflow",
+]

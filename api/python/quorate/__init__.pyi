@@ -1,14 +1,26 @@
 """Write Quorate workflows in Python, in a file named `NAME.quorate.py`."""
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+import concurrent.futures
+from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Generic, Literal, TypeVar, overload
 
 from typing_extensions import Concatenate, ParamSpec, Unpack
 
-from ._schema import FunctionKeys, StepKeys, WorkflowKeys
+from ._schema import FlowTaskKeys, FlowWorkflowKeys, FunctionKeys, StepKeys, WorkflowKeys
 
-__all__ = ["Step", "Task", "Workflow", "at_deploy", "expr", "step", "task", "workflow"]
+__all__ = [
+    "Flow",
+    "Step",
+    "Task",
+    "Workflow",
+    "at_deploy",
+    "expr",
+    "flow",
+    "step",
+    "task",
+    "workflow",
+]
 
 _P = ParamSpec("_P")
 _Rest = ParamSpec("_Rest")
@@ -22,6 +34,17 @@ class _FunctionKeys(FunctionKeys, total=False):
     hook: Literal["start", "success", "failure", "cancel", "finally"]
     max_parallel: int
     fail_fast: bool
+    replay: Literal["reuse", "run"]
+
+class _FlowKeys(FlowWorkflowKeys, FlowTaskKeys, total=False):
+    replay: Literal["reuse", "run"]
+    max_parallel: int
+
+class _Future(concurrent.futures.Future[_R]):
+    def wait(self, timeout: float | None = None) -> None:
+        """Wait for the call without reading its failure."""
+
+    def __await__(self) -> Generator[Any, None, _R]: ...
 
 class Task(Generic[_P, _R]):
     """A function that runs on a worker."""
@@ -31,12 +54,15 @@ class Task(Generic[_P, _R]):
 
     def map(
         self: Task[Concatenate[_Item, _Rest], _R],
-        items: Sequence[_Item],
+        items: Iterable[_Item],
         /,
         *args: _Rest.args,
         **kwargs: _Rest.kwargs,
     ) -> list[_R]:
         """Run the task once per item, which is its first argument. Results keep the order."""
+
+    def submit(self, *args: _P.args, **kwargs: _P.kwargs) -> _Future[_R]:
+        """In a flow, start the call in a thread."""
 
     def options(self, **keys: Unpack[_FunctionKeys]) -> Task[_P, _R]:
         """Return a copy of the task with other keys, such as `id`, `needs` or `when`."""
@@ -45,7 +71,13 @@ class Workflow(Generic[_P, _R]):
     """A function that connects tasks. Its arguments are the parameters of a run."""
 
     def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        """Call the tasks in this process and ignore their keys, as a unit test needs."""
+        """In another workflow, add a sub-workflow. Elsewhere, call the tasks in this process."""
+
+    def options(self, **keys: Unpack[_StepKeys]) -> Workflow[_P, _R]:
+        """Return a copy whose call in another workflow has these keys, such as `when`."""
+
+class Flow(Workflow[_P, _R]):
+    """A function that runs as plain Python on one worker, and whose calls of tasks are recorded."""
 
 class Step:
     """A task of any kind, as `step` returns it."""
@@ -84,6 +116,14 @@ def workflow(function: Callable[_P, _R], /) -> Workflow[_P, _R]:
 @overload
 def workflow(**keys: Unpack[WorkflowKeys]) -> Callable[[Callable[_P, _R]], Workflow[_P, _R]]:
     """Make a function a workflow, with the top-level keys of a YAML file."""
+
+@overload
+def flow(function: Callable[_P, _R], /) -> Flow[_P, _R]:
+    """Make a function a flow."""
+
+@overload
+def flow(**keys: Unpack[_FlowKeys]) -> Callable[[Callable[_P, _R]], Flow[_P, _R]]:
+    """Make a function a flow, with the keys of a workflow and of its one task."""
 
 def step(id: str, **keys: Unpack[_StepKeys]) -> Step:
     """Add a task of any kind, such as `run`, `sql` or `wait`, with the keys of a task in YAML."""

@@ -1,4 +1,4 @@
-"""The decorators. They record tasks while a file is compiled, and otherwise call the functions."""
+"""The decorators. A call goes to the compiler or to the running flow, or else to the function."""
 
 from __future__ import annotations
 
@@ -7,9 +7,13 @@ if TYPE_CHECKING:
     from typing import Any
 
     from ._compiler.graph import Graph
+    from ._flow.runner import Runner
 
 # Set only in the process that compiles a workflow file.
 graph: Graph | None = None
+
+# Set while a flow runs.
+runner: Runner | None = None
 
 # On a worker, the values that the top level has passed to `at_deploy` on the client.
 fixed: list[Any] = []
@@ -53,6 +57,8 @@ class Task(Decorated):
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         if graph:
             return graph.call(self, args, kwargs, is_map=False)
+        if runner:
+            return runner.call(self, args, kwargs)
         result = self.__wrapped__(*args, **kwargs)
         if type(result).__name__ == "coroutine":
             import asyncio
@@ -64,17 +70,56 @@ class Task(Decorated):
     def map(self, items: Any, /, *args: Any, **kwargs: Any) -> Any:
         if graph:
             return graph.call(self, (items, *args), kwargs, is_map=True)
+        if runner:
+            return runner.map(self, items, args, kwargs)
         return [self(item, *args, **kwargs) for item in items]
+
+    def submit(self, /, *args: Any, **kwargs: Any) -> Any:
+        if graph:
+            graph.refuse_submit(self)
+        from ._flow.runner import Runner
+
+        return (runner or Runner({})).submit(self, args, kwargs)
 
     def options(self, **keys: Any) -> Task:
         return Task(self.__wrapped__, self.settings | keys, self.lines | lines_of(keys))
 
+    def __get__(self, instance: Any, owner: Any = None) -> Any:
+        """In a flow, a task can be a method."""
+        if instance is None or not runner:
+            return self
+        return Task(self.__wrapped__.__get__(instance), self.settings, self.lines)
+
 
 class Workflow(Decorated):
+    def __init__(self, function: Any, keys: dict[str, Any], lines: dict[str, int]) -> None:
+        super().__init__(function, keys, lines)
+        # The keys of the task that calls this workflow from another.
+        self.call_keys: dict[str, Any] = {}
+
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         if graph:
-            graph.refuse_workflow_call(self)
+            from ._compiler import callee
+
+            return callee.call(graph, self, args, kwargs)
+        return self.run(args, kwargs)
+
+    def run(self, args: Any, kwargs: dict[str, Any]) -> Any:
         return self.__wrapped__(*args, **kwargs)
+
+    def options(self, **keys: Any) -> Any:
+        copy = type(self)(self.__wrapped__, self.settings, self.lines)
+        copy.call_keys = self.call_keys | keys
+        return copy
+
+
+class Flow(Workflow):
+    def run(self, args: Any, kwargs: dict[str, Any]) -> Any:
+        from ._flow.runner import call_outermost
+
+        if runner:
+            return runner.call_flow(self, args, kwargs)
+        return call_outermost(self, args, kwargs)
 
 
 class Step:
@@ -107,6 +152,10 @@ def task(function: Any = None, /, **keys: Any) -> Any:
 
 def workflow(function: Any = None, /, **keys: Any) -> Any:
     return decorate(Workflow, function, keys)
+
+
+def flow(function: Any = None, /, **keys: Any) -> Any:
+    return decorate(Flow, function, keys)
 
 
 def step(id: str, **keys: Any) -> Step:

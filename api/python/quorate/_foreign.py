@@ -13,7 +13,13 @@ from typing import Any
 from ._runtime import Refused, loads
 from ._types import library_class
 
-PANDAS_TABLES = ("pandas.DataFrame", "pandas.Series")
+PANDAS_TABLES = (
+    "pandas.DataFrame",
+    "pandas.Series",
+    "pandas.Index",
+    "pandas.Array",
+    "pandas.Categorical",
+)
 
 Encode = Callable[[Any], tuple[Any, Any]]
 
@@ -27,6 +33,13 @@ def encode(value: Any, name: str, files: Any, inner: Encode) -> tuple[Any, Any]:
         return {"library": [name, text, key]}, None if text == "NaT" else text
     if name == "pandas.NAType":
         return {"library": [name, "", None]}, None
+    if name == "pandas.Period":
+        return {"library": [name, str(value), [value.ordinal, value.freqstr]]}, str(value)
+    if name == "pandas.Interval":
+        ends = inner([value.left, value.right])[0]
+        return {"library": [name, value.closed, ends]}, str(value)
+    if name == "numpy.ndarray" and (value.dtype == object or files and files.is_in_table):
+        return _encode_inline(value, inner)
     if files is None:
         raise Refused(f"a {name} cannot be a constant; make it in a @task, and return it")
     try:
@@ -34,7 +47,9 @@ def encode(value: Any, name: str, files: Any, inner: Encode) -> tuple[Any, Any]:
             from ._frames import Writer
 
             writer = Writer(files, lambda part: inner(part)[0])
-            layout = writer.table(value)
+            before, files.is_in_table = files.is_in_table, True
+            layout = writer.value(value, name)
+            files.is_in_table = before
             return {"library": [name, "its table", layout]}, writer.shown
         path, shown = files.reserve("array.npy" if name == "numpy.ndarray" else "table.arrow")
         _write(value, name, files.locate(path))
@@ -45,6 +60,20 @@ def encode(value: Any, name: str, files: Any, inner: Encode) -> tuple[Any, Any]:
     return {"library": [name, path, None]}, shown
 
 
+def _encode_inline(array: Any, inner: Encode) -> tuple[Any, Any]:
+    if array.dtype.names:
+        raise Refused("a table cannot have a structured array in a cell; convert it to a dict")
+    items = list(array.flat) if array.dtype == object else array.tobytes()
+    exact, plain = inner(items)
+    return {"library": ["numpy.ndarray", "", [array.dtype.str, list(array.shape), exact]]}, plain
+
+
+def _decode_inline(numpy: Any, dtype: str, shape: list[int], items: Any) -> Any:
+    if type(items) is bytes:
+        return numpy.frombuffer(items, dtype).reshape(shape).copy()
+    return numpy.fromiter(items, object, len(items)).reshape(shape)
+
+
 def _write(value: Any, name: str, path: str) -> None:
     library = importlib.import_module(name.split(".")[0])
     if name == "numpy.ndarray":
@@ -52,8 +81,11 @@ def _write(value: Any, name: str, path: str) -> None:
     elif name.startswith("polars."):
         (value.to_frame() if name == "polars.Series" else value).write_ipc(path)
     else:
-        with library.ipc.new_file(path, value.schema) as file:
-            file.write(value)
+        table = library.table({"values": value}) if name.endswith("Array") else value
+        # A file can have only one dictionary for each column.
+        options = library.ipc.IpcWriteOptions(unify_dictionaries=True)
+        with library.ipc.new_file(path, table.schema, options=options) as file:
+            file.write(table)
 
 
 def decode(name: str, text: str, extra: Any, folder: str) -> Any:
@@ -64,7 +96,7 @@ def decode(name: str, text: str, extra: Any, folder: str) -> Any:
         if name in PANDAS_TABLES:
             from ._frames import read
 
-            return read(extra, name == "pandas.Series", folder)
+            return read(extra, name, folder)
         return _read(importlib.import_module(package), name, text, extra, f"{folder}/{text}")
     except ImportError as error:
         raise Refused(f"this task takes a {name}, so it needs the package {error.name}") from None
@@ -79,12 +111,19 @@ def _read(library: Any, name: str, text: str, extra: Any, path: str) -> Any:
         return library.Timedelta(text)
     if name in ("pandas.Timestamp", "pandas.NaTType"):
         return library.Timestamp(text).tz_convert(extra) if extra else library.Timestamp(text)
+    if name == "pandas.Period":
+        return library.Period(ordinal=extra[0], freq=extra[1])
+    if name == "pandas.Interval":
+        return library.Interval(*extra, closed=text)
     if name == "numpy.ndarray":
-        return library.load(path, allow_pickle=False)
+        return library.load(path, allow_pickle=False) if text else _decode_inline(library, *extra)
     if name.startswith("polars."):
         frame = library.read_ipc(path)
         return frame.to_series() if name == "polars.Series" else frame
     file = library.ipc.open_file(library.memory_map(path))
+    if name.endswith("Array"):
+        column = file.read_all().column(0)
+        return column if name == "pyarrow.ChunkedArray" else column.combine_chunks()
     return file.get_batch(0) if name == "pyarrow.RecordBatch" else file.read_all()
 
 

@@ -1,13 +1,15 @@
 """Stores a pandas table exactly.
 
-Arrow chooses one type for a column of objects, and makes text of labels. So only columns whose type
-it keeps go into Arrow files. All else, and the layout, is in the exact form of `_values`.
+Arrow chooses one type for a column of objects, changes some other types, and makes text of labels.
+So each column has a form that says how to restore its type, and only values that Arrow keeps go into
+its files. All else, and the layout, is in the exact form of `_values`.
 """
 
 from __future__ import annotations
 
 import datetime
 import importlib
+import zoneinfo
 from collections.abc import Callable
 from typing import Any
 
@@ -23,6 +25,12 @@ class Writer:
         self.files, self.exact = files, exact
         # The file of the table's own columns, as later tasks see it.
         self.shown = ""
+
+    def value(self, value: Any, name: str) -> list[Any]:
+        if name == "pandas.Index":
+            return self.axis(value)
+        is_table = name in ("pandas.DataFrame", "pandas.Series")
+        return self.table(value if is_table else pandas.Series(value))
 
     def table(self, value: Any) -> list[Any]:
         is_series = isinstance(value, pandas.Series)
@@ -52,12 +60,15 @@ class Writer:
                 form, kept = self.column(column.reset_index(drop=True))
                 forms.append(form)
                 stored |= {} if kept is None else {str(at): kept}
-            frame = pandas.DataFrame(stored, copy=False)
+            typed = {name: it for name, it in stored.items() if isinstance(it, pandas.Series)}
+            frame = pandas.DataFrame(typed, copy=False)
             table = arrow.Table.from_pandas(frame, preserve_index=False)
-            for given, found in zip(frame.dtypes, table.slice(0, 1).to_pandas().dtypes):
-                if given != "object" and given != found:
-                    raise ValueError(f"a column of the type {given} would become {found}")
-            with arrow.ipc.new_file(file, table.schema) as out:
+            # pandas must not learn the types of the other columns, because it cannot parse them.
+            arrays = [table[name] if name in typed else it for name, it in stored.items()]
+            if len(typed) < len(stored):
+                table = arrow.table(arrays, list(stored), metadata=table.schema.metadata)
+            options = arrow.ipc.IpcWriteOptions(unify_dictionaries=True)
+            with arrow.ipc.new_file(file, table.schema, options=options) as out:
                 out.write(table)
         return [path, forms]
 
@@ -68,19 +79,83 @@ class Writer:
             return ["category", categories, bool(column.cat.ordered)], column.cat.codes
         types = set(map(type, column)) - {type(None)} if column.dtype == "object" else None
         if types is None:
-            return ["typed"], column
+            return (["typed"], column) if _is_kept(column) else self.converted(column)
         if len(types) == 1 and types <= set(KEPT):
             return ["objects"], column
-        # These would otherwise each get a file.
-        if [it.__name__ for it in types] == ["ndarray"]:
+        if [it.__name__ for it in types] == ["ndarray"] and _are_lists(column):
             return ["typed"], column
         return ["exact", [self.exact(it) for it in column]], None
 
+    def converted(self, column: Any) -> tuple[list[Any], Any]:
+        """Like `column`, for a type that Arrow would change or refuse."""
+        dtype = column.dtype
+        if isinstance(dtype, pandas.ArrowDtype):
+            return ["arrow"], arrow.array(column)
+        if isinstance(dtype, pandas.StringDtype):
+            form = ["string", dtype.storage, dtype.na_value is pandas.NA]
+            return form, arrow.array(column.astype(object), arrow.large_string(), from_pandas=True)
+        if isinstance(dtype, pandas.DatetimeTZDtype):
+            return ["zoned", *_zone_name(dtype.tz)], column.dt.tz_convert(None)
+        if isinstance(dtype, pandas.SparseDtype):
+            form, kept = self.column(column.sparse.to_dense())
+            return ["sparse", self.exact(dtype.fill_value), form], kept
+        if isinstance(dtype, pandas.IntervalDtype):
+            ends = [self.axis(it) for it in (column.array.left, column.array.right)]
+            return ["interval", dtype.closed, *ends], None
+        if pandas.api.types.pandas_dtype(str(dtype)) != dtype:
+            raise ValueError(f"pandas cannot restore a column of the type {dtype}")
+        return ["cast", str(dtype), [self.exact(it) for it in column]], None
 
-def read(layout: list[Any], is_series: bool, folder: str) -> Any:
+
+def _is_kept(column: Any) -> bool:
+    """Whether a column keeps its type on the way through Arrow."""
+    if type(column.dtype).__module__.startswith("numpy") and column.dtype.kind in "biuf":
+        return True
+    try:
+        table = arrow.Table.from_pandas(column.iloc[:1].to_frame("0"), preserve_index=False)
+        found = table.to_pandas()["0"].dtype
+    except (TypeError, ValueError, NotImplementedError):
+        return False
+    return bool(type(found) is type(column.dtype) and found == column.dtype)
+
+
+def _are_lists(column: Any) -> bool:
+    """Whether Arrow returns the same arrays for a column of them."""
+    arrays = [it for it in column if it is not None]
+    if {(it.ndim, it.dtype) for it in arrays} != {(1, arrays[0].dtype)}:
+        return False
+    if arrays[0].dtype == object:
+        return all(type(item) is str for array in arrays for item in array)
+    return arrays[0].dtype.kind in "biufMmU"
+
+
+def _zone_name(zone: Any) -> tuple[str, Any]:
+    if isinstance(zone, zoneinfo.ZoneInfo):
+        return "key", zone.key
+    if (offset := zone.utcoffset(None)) is not None:
+        return "offset", offset.total_seconds()
+    # These are the attributes of pytz and of dateutil.
+    if name := getattr(zone, "zone", None):
+        return "name", name
+    if file := getattr(zone, "_filename", None):
+        return "name", "dateutil/" + file.rpartition("zoneinfo/")[2]
+    raise ValueError(f"the time zone {zone!r} has no name")
+
+
+def _zone(kind: str, name: Any) -> Any:
+    if kind == "offset":
+        return datetime.timezone(datetime.timedelta(seconds=name))
+    return zoneinfo.ZoneInfo(name) if kind == "key" else name
+
+
+def read(layout: list[Any], name: str, folder: str) -> Any:
+    if name == "pandas.Index":
+        return _axis(layout, folder)
     data, labels, index, attrs = layout
     columns, rows = _columns(data, folder), _axis(index, folder)
-    if is_series:
+    if name in ("pandas.Array", "pandas.Categorical"):
+        return columns[0].array
+    if name == "pandas.Series":
         value = columns[0]
         value.name = labels
     else:
@@ -113,14 +188,31 @@ def _axis(layout: list[Any], folder: str) -> Any:
 def _columns(layout: list[Any], folder: str) -> list[Any]:
     path, forms = layout
     table = arrow.ipc.open_file(arrow.memory_map(f"{folder}/{path}")).read_all()
-    frame, columns = table.to_pandas(), []
-    for at, (form, *rest) in enumerate(forms):
-        if form in ("exact", "objects"):
-            values = rest[0] if form == "exact" else table[str(at)].to_pylist()
-            columns.append(pandas.Series(values, dtype=object))
-        elif form == "category":
-            values = pandas.Categorical.from_codes(frame[str(at)], _axis(rest[0], folder), rest[1])
-            columns.append(pandas.Series(values))
-        else:
-            columns.append(frame[str(at)])
-    return columns
+    own = [str(at) for at, form in enumerate(forms) if form[0] in ("arrow", "string")]
+    frame = table.select([it for it in table.column_names if it not in own]).to_pandas()
+    return [_column(form, str(at), table, frame, folder) for at, form in enumerate(forms)]
+
+
+def _column(form: list[Any], name: str, table: Any, frame: Any, folder: str) -> Any:
+    kind, *rest = form
+    if kind in ("exact", "objects"):
+        return pandas.Series(rest[0] if kind == "exact" else table[name].to_pylist(), dtype=object)
+    if kind == "cast":
+        return pandas.Series(rest[1], dtype=rest[0])
+    if kind == "category":
+        categories = _axis(rest[0], folder)
+        return pandas.Series(pandas.Categorical.from_codes(frame[name], categories, rest[1]))
+    if kind == "arrow":
+        return pandas.Series(pandas.arrays.ArrowExtensionArray(table[name]))
+    if kind == "string":
+        missing = {} if rest[1] else {"na_value": float("nan")}
+        return pandas.Series(table[name].to_pylist(), dtype=pandas.StringDtype(rest[0], **missing))
+    if kind == "zoned":
+        return frame[name].dt.tz_localize("UTC").dt.tz_convert(_zone(*rest))
+    if kind == "sparse":
+        dense = _column(rest[1], name, table, frame, folder)
+        return dense.astype(pandas.SparseDtype(dense.dtype, rest[0]))
+    if kind == "interval":
+        left, right = (_axis(it, folder) for it in rest[1:])
+        return pandas.Series(pandas.arrays.IntervalArray.from_arrays(left, right, rest[0]))
+    return frame[name]

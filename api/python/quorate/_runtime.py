@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 RESULT = "_result"
 INPUTS = "_inputs"
 VALUE = "value.json"
+JOURNAL = "QUORATE_JOURNAL"
 DEPTH_MAX = 64
 DISK_WAIT_SECONDS = 60
 NO_RESULT = "task {} has no result, because it did not succeed"
@@ -220,6 +221,10 @@ def start(file: str, roots: list[str], versions: Any = None, fixed: Any = ()) ->
     sys.excepthook = _support("report")
     if "PYTHONBREAKPOINT" not in os.environ:
         sys.breakpointhook = _support("debug")
+    if JOURNAL in os.environ:
+        from ._flow import streams
+
+        streams.install()
     project = os.environ["QUORATE_PROJECT_DIR"]
     # Python then skips its own objects when it collects garbage at exit, which saves 1.5 ms.
     # PyPy has no such function.
@@ -230,7 +235,7 @@ def start(file: str, roots: list[str], versions: Any = None, fixed: Any = ()) ->
     load(f"{project}/{file}")
 
 
-def run(name: str, read: Any, returns: Any = None, **storage: Any) -> None:
+def run(name: str, read: Any, returns: Any = None, flow: bool = False, **storage: Any) -> None:
     """Call the task `MODULE:NAME`, or `MODULE:NAME#KEY`. Without `returns`, its result is dropped."""
     path, _, key = name.partition("#")
     module, name = path.split(":")
@@ -247,6 +252,11 @@ def run(name: str, read: Any, returns: Any = None, **storage: Any) -> None:
         while created:
             created.pop().scope = {}
         args, kwargs = read()
+        if flow:
+            from ._flow import process
+
+            process.run(function, args, kwargs, storage.get("secrets", ()), bool(returns))
+            return
         try:
             value = function(*args, **kwargs)
         except SystemExit as stop:
@@ -276,8 +286,18 @@ def patiently(write: Callable[[], object], undo: Callable[[], object] = tuple) -
     write()
 
 
-def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: Any = ()) -> None:
-    """Write the output `result` unless it exceeds `limit`, and with `file` the artifact."""
+def store(
+    value: Any,
+    kind: Any,
+    file: bool = False,
+    limit: int = 0,
+    secrets: Any = (),
+    names: bool = False,
+) -> None:
+    """Write the output `result` unless it exceeds `limit`, and with `file` the artifact.
+
+    With `names`, a path keeps its name.
+    """
     outputs = []
 
     def remove_files() -> None:
@@ -285,12 +305,12 @@ def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: An
 
         shutil.rmtree(f"{START}/{RESULT}", ignore_errors=True)
 
-    patiently(lambda: outputs.append(_save(value, kind, file, limit, secrets)), remove_files)
+    patiently(lambda: outputs.append(_save(value, kind, file, limit, secrets, names)), remove_files)
     if outputs[0]:
-        _append(os.environ["QUORATE_OUTPUT"], dumps(outputs[0]))
+        append(os.environ["QUORATE_OUTPUT"], dumps(outputs[0]))
 
 
-def _append(path: str, data: bytes) -> None:
+def append(path: str, data: bytes) -> None:
     rest = memoryview(data)
 
     def write() -> None:
@@ -302,7 +322,7 @@ def _append(path: str, data: bytes) -> None:
     patiently(write)
 
 
-def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any) -> dict[str, Any]:
+def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any, names: bool) -> Any:
     """Write the files of a result, and return its outputs."""
     form, data, shown = "plain", value, value
     task, _, item = os.environ["QUORATE_TASK"].rpartition(".")
@@ -313,15 +333,12 @@ def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any) -> dict[s
     if not is_plain(value):
         from . import _values
 
-        form, (data, shown) = "typed", _values.encode_result(value, task, item)
+        form, (data, shown) = "typed", _values.encode_result(value, task, item, names)
     outputs = {} if kind == "NoneType" else {"result": shown}
     if file:
         text = dumps({form: data})
         # Workers search outputs for secrets, but not artifacts.
-        for name in secrets:
-            secret = dumps(os.environ.get(name, "").strip())[1:-1]
-            if len(secret) >= 4 and secret in text:
-                raise Refused(f"the result contains secret {name}; read it in each task instead")
+        refuse_secrets(text, secrets)
         with open(f"{START}/{RESULT}/{VALUE}", "wb") as out:
             out.write(text)
         if limit and (len(text) > limit or text.decode(errors="ignore").encode() != text):
@@ -329,3 +346,10 @@ def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any) -> dict[s
         if type(value) in (list, tuple) and not item:
             outputs["length"] = len(value)
     return outputs
+
+
+def refuse_secrets(text: bytes, names: Any) -> None:
+    for name in names:
+        secret = dumps(os.environ.get(name, "").strip())[1:-1]
+        if len(secret) >= 4 and secret in text:
+            raise Refused(f"the result contains secret {name}; read it in each task instead")

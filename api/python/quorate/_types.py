@@ -41,14 +41,22 @@ COLLECTIONS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "frozen
 LIBRARIES = {
     "pandas": ("DataFrame", "Series", "Timestamp", "Timedelta", "NaTType", "NAType"),
     "polars": ("DataFrame", "Series"),
-    "pyarrow": ("Table", "RecordBatch"),
+    "pyarrow": ("Table", "RecordBatch", "ChunkedArray"),
     "numpy": ("ndarray",),
+}
+
+# The further classes that it stores, by the end of their names.
+FAMILIES = {
+    "pandas": ("Index", "Array", "Categorical", "Period", "Interval"),
+    "pyarrow": ("Array",),
 }
 
 
 def library_class(module: str, name: str) -> str | None:
     package = module.partition(".")[0]
-    return f"{package}.{name}" if name in LIBRARIES.get(package, ()) else None
+    if name in LIBRARIES.get(package, ()):
+        return f"{package}.{name}"
+    return next((f"{package}.{it}" for it in FAMILIES.get(package, ()) if name.endswith(it)), None)
 
 
 def builtin(value: Any) -> Any:

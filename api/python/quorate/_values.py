@@ -25,11 +25,12 @@ if TYPE_CHECKING:
     from typing import Any
 
 
-def encode_result(value: Any, task: str, item: str) -> tuple[Any, Any]:
+def encode_result(value: Any, task: str, item: str, keeps_names: bool) -> tuple[Any, Any]:
     """Return both forms. Each list item has its own folder, so a mapped task fetches only that."""
 
     def one(part: Any, index: object) -> tuple[Any, Any]:
-        return encode(part, _Files(f"{RESULT}/{index}", os.path.join(INPUTS, task, item)))
+        cls = NamedFiles if keeps_names else Files
+        return encode(part, cls(f"{RESULT}/{index}", os.path.join(INPUTS, task, item)))
 
     if item or type(value) not in (list, tuple):
         return one(value, item or 0)
@@ -43,7 +44,7 @@ def _collection(cls: type, parts: list[tuple[Any, Any]]) -> tuple[Any, Any]:
     return exact if cls is list else {cls.__name__: exact}, [part[1] for part in parts]
 
 
-def encode(value: Any, files: _Files | None = None, depth: int = 0) -> tuple[Any, Any]:
+def encode(value: Any, files: Files | None = None, depth: int = 0) -> tuple[Any, Any]:
     """Return the exact and the plain form. Without `files`, a path is only a name."""
 
     def inner(part: Any) -> tuple[Any, Any]:
@@ -76,9 +77,11 @@ def encode(value: Any, files: _Files | None = None, depth: int = 0) -> tuple[Any
     if fields is not None and find_class(name):
         exact, plain = inner({it: getattr(value, it) for it in fields} | _attributes(value))
         return {"class": [name, fields, exact]}, plain
+    if cls is complex:
+        return {"complex": str(value)}, str(value)
     kind = scalar_name(value)
     if kind == "Path" and files:
-        return files.save(os.path.abspath(value))
+        return files.save(value)
     if kind is None or kind != "Path" and cls is not scalar_class(kind):
         raise Refused(
             f"a value of type {cls.__module__}.{cls.__name__} cannot travel between tasks; "
@@ -139,6 +142,10 @@ def decode(data: Any, folder: str) -> Any:
         for name in programs:
             os.chmod(f"{folder}/{name}", 0o755)
         return scalar_class("Path")(folder, path)
+    if kind == "complex":
+        return complex(body)
+    if kind == "named":
+        return _place(*body)
     if kind == "timedelta":
         return scalar_class(kind)(*body)
     if kind in ("datetime", "time"):
@@ -162,11 +169,13 @@ def _instance(kind: str, cls: Any, body: Any) -> Any:
     return value
 
 
-class _Files:
+class Files:
     """Copies the files of a result to `folder`, which later tasks find under `destination`."""
 
     def __init__(self, folder: str, destination: str) -> None:
         self.folder, self.destination = folder, destination
+        # A table may have an array in each cell, which is too many for a file each.
+        self.is_in_table = False
 
     def locate(self, path: str) -> str:
         return f"{START}/{path}"
@@ -174,21 +183,57 @@ class _Files:
     def reserve(self, name: str) -> tuple[str, str]:
         """Return an unused path for a file, and that path as later tasks see it."""
         path, number = f"{self.folder}/{name}", 0
-        if os.path.exists(f"{START}/{path}"):
-            while os.path.exists(f"{START}/{self.folder}/{number}"):
+        if os.path.exists(self.locate(path)):
+            while os.path.exists(self.locate(f"{self.folder}/{number}")):
                 number += 1
             path = f"{self.folder}/{number}/{name}"
-        os.makedirs(os.path.dirname(f"{START}/{path}"), exist_ok=True)
+        os.makedirs(os.path.dirname(self.locate(path)), exist_ok=True)
         return path, os.path.join(self.destination, path)
 
-    def save(self, source: str) -> tuple[Any, Any]:
-        path, shown = self.reserve(os.path.basename(source))
+    def save(self, path: Any) -> tuple[Any, Any]:
+        source = os.path.abspath(path)
+        return self.copy(source, os.path.basename(source))
+
+    def copy(self, source: str, name: str) -> tuple[Any, Any]:
+        path, shown = self.reserve(name)
         names: list[list[str]] = [[], [], []]
         try:
             _copy(source, path, *names)
         except OSError as error:
             raise Refused(f"cannot save the returned path: {error}") from None
         return {"files": [path, *names]}, shown
+
+
+class NamedFiles(Files):
+    """Copies only the attempt's own files, and lets them keep their names."""
+
+    def save(self, path: Any) -> tuple[Any, Any]:
+        source = os.path.abspath(path)
+        attempt = os.path.realpath(os.path.dirname(os.environ["QUORATE_OUTPUT"]))
+        real = os.path.join(os.path.realpath(os.path.dirname(source)), os.path.basename(source))
+        if os.path.commonpath([real, attempt]) != attempt:
+            return {"Path": source}, source
+        name = os.path.relpath(real, START)
+        if name.split("/")[0] in (".", "..", INPUTS, RESULT):
+            return super().save(path)
+        exact, shown = self.copy(source, name)
+        return {"named": [exact, name, os.path.isabs(path)]}, shown
+
+
+def _place(copy: Any, name: str, is_absolute: bool) -> Any:
+    """Link a received file or folder to the name that it had. If that is taken, use the copy."""
+    import shutil
+
+    target = type(copy)(START, name)
+    try:
+        target.parent.mkdir(parents=True, exist_ok=True)
+        if copy.is_dir():
+            shutil.copytree(copy, target, copy_function=os.link)
+        elif not (target.exists() and target.samefile(copy)):
+            os.link(copy, target)
+    except OSError:
+        return copy
+    return target if is_absolute or os.getcwd() != START else type(copy)(name)
 
 
 def _copy(

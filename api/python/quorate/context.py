@@ -71,8 +71,13 @@ def attempt() -> int:
 
 
 def idempotency_key() -> str:
-    """Return a string that is the same for all attempts of this task in this run."""
-    return _read("QUORATE_IDEMPOTENCY_KEY")
+    """Return a string that is the same for all attempts of this task or call in this run."""
+    key = _read("QUORATE_IDEMPOTENCY_KEY")
+    if _api.runner:
+        from ._flow.runner import current
+
+        return f"{key}/{call.key}" if (call := current.get()) else key
+    return key
 
 
 def fencing_token() -> int:

@@ -152,7 +152,7 @@ def test_an_input_path_takes_only_the_index_of_a_loop(project: Project) -> None:
 
 
 def test_init_writes_a_file_that_runs(project: Project) -> None:
-    project.cli("init", FILE)
+    project.cli("init", "--python", FILE.split(".")[0])
     assert "Hello, Ada!" in project.cli("run", FILE, "-p", "who=Ada")
 
 
@@ -160,7 +160,7 @@ def test_workflows_in_the_docs_are_valid(project: Project) -> None:
     paths = [ROOT / "README.md", ROOT / "docs/reference/python.md", *ROOT.glob("docs/guides/*.md")]
     pages = [path.read_text() for path in paths]
     blocks = [it.split("```")[0] for page in pages for it in page.split("```python\n")[1:]]
-    workflows = [block for block in blocks if "@workflow" in block]
+    workflows = [block for block in blocks if "@workflow" in block or "@flow" in block]
     assert len(workflows) >= 10
     # The guide on projects ships these folders of the example.
     for folder in ("data", "scripts"):

@@ -1,4 +1,4 @@
-"""Random workflow functions leave the ledger of plain Python, or get a finding with its line."""
+"""Random flows leave the ledger of plain Python. As workflows, they may get a finding instead."""
 
 from __future__ import annotations
 
@@ -78,10 +78,12 @@ def statements(chance: random.Random, depth: int) -> str:
     return "\n".join(lines)
 
 
-def program(seed: int) -> str:
+def program(seed: int, is_flow: bool = False) -> str:
     chance = random.Random(seed)
     order = chance.choice(['order="sequential"'] * 3 + [""])
     head = f"import contextlib, lib\nfrom lib import fail, put\n@workflow({order})\n"
+    if is_flow:
+        head = head.replace(f"@workflow({order})", "import quorate\n@quorate.flow")
     body = "last = put('start')\n" + statements(chance, 2)
     return f"{head}def flow(size: int | None = None):\n{indent(body, '    ')}\n"
 
@@ -115,3 +117,28 @@ def test_programs_are_honoured_or_noted(tmp_path: Path, count: int) -> None:
     with ThreadPoolExecutor(2) as pool:
         honoured = list(pool.map(lambda seed: is_honoured(tmp_path, seed), range(count)))
     assert count / 3 < sum(honoured) < count
+
+
+# With this module in place of the package, the decorators do nothing.
+NO_DECORATORS = "context = expr = step = workflow = None\ntask = flow = lambda function: function\n"
+
+
+def check_flow(folder: Path, seed: int) -> None:
+    project, source = Project(folder / str(seed)), program(seed, is_flow=True)
+    project.write(LIBRARY, "lib.py")
+    project.write(source)
+    call = "import runpy; runpy.run_path('flow.quorate.py')['flow']()"
+    command, env = [sys.executable, "-Bc", call], {"PYTHONPATH": str(folder)}
+    plain = subprocess.run(command, env=env, cwd=project.folder, capture_output=True, check=False)
+    ledger = project.folder / "ledger"
+    expected = ledger.read_text()
+    ledger.unlink()
+    log = project.cli("run", "flow.quorate.py", code=3 if plain.returncode else 0)
+    assert (ledger.read_text(), "warning" in log) == (expected, False), source
+
+
+@pytest.mark.parametrize("count", [12, pytest.param(120, marks=pytest.mark.long)])
+def test_flows_are_plain_python(tmp_path: Path, count: int) -> None:
+    (tmp_path / "quorate.py").write_text(NO_DECORATORS)
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(lambda seed: check_flow(tmp_path, seed), range(count)))

@@ -49,13 +49,17 @@ fn start_run(
         // The day must not depend on which upstream run ends last.
         source.with_state(&mut |state| zone = state.zone_of(&found.definition).map(str::to_owned));
     }
+    let (dates, at) = (Dates::new(source), ended.run.logical_time);
+    if !is_all && !found.definition.takes_zone() {
+        zone = dates.kept_zone((&found.workflow, &found.definition), at)?;
+    }
     let in_zone = found.definition.in_zone(zone.as_deref()).map(Arc::new);
     let found = &ResolvedTrigger {
         definition: in_zone.clone().unwrap_or_else(|| Arc::clone(&found.definition)),
         ..found.clone()
     };
     let (about, logical_time, since) = if is_all {
-        let date = found.completed_date(&Dates::new(source), &ended)?;
+        let date = found.completed_date(&dates, &ended)?;
         let Some(date) = date.filter(|date| !date.has_run || is_repair(source, &ended)) else {
             return Ok(None);
         };
@@ -63,7 +67,8 @@ fn start_run(
     } else {
         let spec = found.definition().ok_or("the trigger no longer exists")?;
         let (_, about) = event_for((&found.definition.namespace, spec), &ended);
-        (about, ended.run.logical_time, ended.run.data_since())
+        let since = dates.continued_since(&found.workflow, at)?;
+        (about, at, since.unwrap_or(ended.run.data_since()))
     };
     if !found.accepts(&about).map_err(|error| error.to_string())? {
         return Ok(None);

@@ -278,6 +278,7 @@ fn worker_settings<'n>(
         // A check can be repeated.
         refuses_preemption: task.poll.is_none()
             && conventions::refuses_preemption(reader, fields, defaults),
+        has_journal: fields.get("journal").is_some_and(|item| reader.flag(item)),
         has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
         ..Conduct::default()
     });

@@ -150,6 +150,8 @@ pub(crate) static TASK: Schema = Schema {
         /// Declares that the script writes its outputs as a JSON object, so that expressions use
         /// them with their types.
         "typed_outputs" [Work, NoWait]: {"type": "boolean", "default": false},
+        /// Marks the script as a Python flow, which records its calls. `@flow` sets this key.
+        "journal" [Single, Work, NoWait]: {"type": "boolean", "default": false},
         /// Exit codes with which the script skips the task, or asks to be started again later.
         "exit_codes" [Single, Work, Optional, NoWait]: {"$ref": "#/$defs/exit_codes"},
         /// Python virtual environment for the script. Replaces the workflow's.

@@ -229,6 +229,8 @@ catalog! {
         WallTimeDifference = "wall-time-difference", Note, Conflict;
         /// A key, a `.env` file or ignored data of an imported package stays on the client.
         WithheldFile = "withheld-file", Note, Conflict;
+        /// The code uses a `.env` file or a data file that stays on the client.
+        FileLeftBehind = "file-left-behind", Note, Conflict;
         /// The top level reads a file that workers will not have.
         UnshippedTopLevelFile = "unshipped-top-level-file", Warning, Conflict;
         /// Tasks get the default of a parameter with other types.

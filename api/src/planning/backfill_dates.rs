@@ -86,6 +86,13 @@ impl Scheduled<'_> {
     }
 }
 
+/// Notes the zone of a date, unless the date before it has the same.
+fn add_zone(zones: &mut Vec<(UnixMs, Option<String>)>, at: UnixMs, zone: Option<String>) {
+    if zones.last().and_then(|(_, last)| last.as_ref()) != zone.as_ref() {
+        zones.push((at, zone));
+    }
+}
+
 /// A request for a backfill. Every method blocks.
 pub(crate) struct Request<'a> {
     pub(crate) app: &'a AppState,
@@ -152,7 +159,11 @@ impl Request<'_> {
             )?)?,
         };
         let (version, definition) = (found.version, Arc::clone(&found.definition));
-        let (params, timezones) = (schedule.params.value(), Vec::new());
+        let (params, mut timezones) = (schedule.params.value(), Vec::new());
+        for time in &instants {
+            let kept = dates.kept_zone((&found.id.workflow, &definition), time.at);
+            add_zone(&mut timezones, time.at, kept.map_err(StoreError)?);
+        }
         Ok(Selection { version, definition, params, instants, timezones })
     }
 
@@ -168,18 +179,16 @@ impl Request<'_> {
             let (number, version) = found.ok_or_else(|| missing_schedule(state, id))?.latest();
             Ok::<_, ApiError>((number, Arc::clone(state.definition(version.definition))))
         })?;
-        let (mut instants, mut timezones) = (Vec::new(), Vec::<(UnixMs, Option<String>)>::new());
+        let (mut instants, mut timezones) = (Vec::new(), Vec::new());
         for BackfillTime { at, since } in self.unscheduled_times((id, &definition), failed)? {
-            if since < at && !definition.takes_zone() {
+            if since < at && !definition.conventions.shares_timezone {
                 instants.push(BackfillTime { at, since });
                 continue;
             }
             let frame =
                 self.dates.frame((&id.workflow, &definition), at, None).map_err(StoreError)?;
             instants.push(BackfillTime { at, since: if since < at { since } else { frame.since } });
-            if timezones.last().and_then(|(_, zone)| zone.as_ref()) != frame.timezone.as_ref() {
-                timezones.push((at, frame.timezone));
-            }
+            add_zone(&mut timezones, at, frame.timezone);
         }
         Ok(Selection {
             version,

@@ -13,6 +13,7 @@ pub(crate) mod date_check;
 pub(crate) mod deletion;
 pub(crate) mod document;
 pub(crate) mod event_body;
+mod flow_calls;
 pub(crate) mod followers;
 pub(crate) mod guard;
 pub(crate) mod issue;

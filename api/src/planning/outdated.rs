@@ -73,7 +73,8 @@ impl Outdated {
             };
             let Difference { changed, unknown, added, .. } = changes.difference(id);
             let mut cause = changed.or_else(upstream).map(|value| format!("{value} has changed"));
-            if let Some(child) = task.origin.filter(|_| origin.is_none() && cause.is_none()) {
+            let has_child = origin.is_none() && task.journal.is_none();
+            if let Some(child) = task.origin.filter(|_| has_child && cause.is_none()) {
                 cause = app.run(child.run)?.and_then(|it| other_writer(&date, id, &it.run));
             }
             if let Some(cause) = cause {

@@ -89,7 +89,8 @@ impl Repeats<'_> {
         if !others.is_empty() {
             messages.push(format!("these successful tasks also run again: {}", others.join(", ")));
         }
-        let resumed = kept.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
+        let resumed =
+            kept.ended.iter().filter(|it| it.end == TaskEnd::Cancelled && it.journal.is_none());
         let children = resumed.clone().filter_map(|it| Some((it.origin?.run, *it.keeps_results)));
         messages.extend(calls::repeated_work(app, children)?);
         let context = values_at_start(app, definition, start);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_expression::ZONE_DEFAULT;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{self, RerunScope};
 use quorate_model::workflow::Definition;
@@ -18,7 +19,7 @@ use super::outdated::{Outdated, vars_of};
 use super::params::{self, read};
 use super::repeats::Repeats;
 use super::safeguard::{Marks, Safeguard};
-use super::{calls, latest};
+use super::{calls, flow_calls, latest};
 use crate::backend::StoreError;
 use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
@@ -68,7 +69,11 @@ pub(crate) fn checked_rerun(
         outdated.check_once_only(&start, &wider, earlier)?;
         start.head_start = wider.head_start;
     }
+    start.head_start.ended.retain(|it| it.journal.is_none() || keeps_results || !is_other);
     warnings.extend(repeats.list(app, &start)?);
+    if scope == RerunScope::Failed {
+        warnings.extend(flow_calls::repeated(earlier, &start.head_start));
+    }
     warnings.extend(outdated.explain_kept(&start, &earlier.definition));
     if is_other {
         start.source = source_of(app, earlier);
@@ -141,7 +146,10 @@ fn on_latest(app: &AppState, original: &ArchivedRun) -> Result<ArchivedRun, ApiE
     }
     let found = app.with_state(|state| latest::find(state, &past.workflow));
     let (version, definition) = found.ok_or_else(|| no_such_workflow(&past.workflow))?;
-    let definition = definition.started_by(&original.definition).map_or(definition, Arc::new);
+    let (old, new) = (&original.definition.timezone, &definition.timezone);
+    let is_kept = definition.conventions.shares_timezone && old != new;
+    let kept = is_kept.then(|| old.as_deref().unwrap_or(ZONE_DEFAULT));
+    let definition = definition.in_zone(kept).map_or(definition, Arc::new);
     let mut moved = plan::carry_over(original, &definition);
     let run = Arc::make_mut(&mut moved.run);
     run.version = version;

@@ -160,6 +160,32 @@ pub(crate) async fn moved_days(
     warnings
 }
 
+/// Warns about the triggers whose task a new version removes, unless their workflow `is_replaced` too.
+pub(crate) fn orphaned_triggers(
+    app: &AppState,
+    (name, definition): (&Name, &Definition),
+    is_replaced: impl Fn(&Name) -> bool,
+) -> Vec<ValidationIssue> {
+    let mut warnings = app.with_state(|state| {
+        let has = |version: &Definition, task: &Name| version.position(task.as_str()).is_some();
+        let is_removed = |task: &&Name| {
+            !has(definition, task) && state.latest_definition(name).is_some_and(|it| has(it, task))
+        };
+        let orphans = state.triggers_on(name).filter(|(other, _)| !is_replaced(other));
+        let warnings = orphans.filter_map(|(other, spec)| {
+            let task = spec.task.as_ref().filter(is_removed)?;
+            let is_own = other.is_in(&definition.namespace);
+            let other = if is_own { other.as_str() } else { "a workflow of another namespace" };
+            let message =
+                format!("{other} is triggered by task {task} of {name}, which is removed");
+            Some(warning(Warning::MissingUpstream, message, "correct that trigger".to_owned()))
+        });
+        warnings.collect::<Vec<_>>()
+    });
+    drop_accepted(&mut warnings, &definition.source);
+    warnings
+}
+
 fn describe(name: &Name, MovedDay { day, at, schedule, doubled, .. }: MovedDay) -> ValidationIssue {
     let zone: Zone = zone_named(schedule.timezone.as_deref());
     let time = zone.date_time(at.0);

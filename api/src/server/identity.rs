@@ -120,6 +120,7 @@ macro_rules! plain_command {
             | Command::TakeOutputs(_)
             | Command::TakeOverJob(_)
             | Command::UpdateJob(_)
+            | Command::RecordCalls(_)
             | Command::UpdateUser(_)
             | Command::ResetClock(_)
             | Command::UpgradeCluster(_)

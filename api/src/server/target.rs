@@ -65,6 +65,7 @@ macro_rules! internal_command {
             | Command::SetWorkerOutdated(_)
             | Command::AdjustLease(_)
             | Command::UpdateJob(_)
+            | Command::RecordCalls(_)
             | Command::TakeOverJob(_)
             | Command::PreemptTask(_)
     };

@@ -120,7 +120,7 @@ async fn store(write: &WriteRequest, workflows: &[NextVersion]) -> Result<Vec<Pu
     let groups: Vec<_> = groups.map(|group| compile_all(write, group.to_vec())).collect();
     let compiled: Vec<Compiled> = stream::iter(groups).buffered(COMPILERS).try_concat().await?;
     let created = compiled.iter().filter(|one| one.latest.is_none()).count();
-    let checked = join_all(compiled.into_iter().map(|one| check(write, one))).await;
+    let checked = join_all(compiled.into_iter().map(|one| check(write, one, workflows))).await;
     let checked =
         checked.into_iter().zip(workflows).map(|(result, next)| about(&next.name, result));
     let checked = checked.collect::<Result<Vec<_>, _>>()?;
@@ -212,11 +212,17 @@ fn compile(
 
 /// Runs the checks of a single `PUT`, even for a kept definition: new project files are new code
 /// that gets the workflow's secrets.
-async fn check(write: &WriteRequest, compiled: Compiled) -> Result<Checked, ApiError> {
+async fn check(
+    write: &WriteRequest,
+    compiled: Compiled,
+    all: &[NextVersion],
+) -> Result<Checked, ApiError> {
     let Compiled { document: Document { name, mut definition, mut warnings }, latest, commit } =
         compiled;
     let (app, bundle) = (&write.context.app, definition.bundle.0);
     warnings.extend(timeline::moved_days(app, &name, &definition).await);
+    let is_replaced = |other: &_| all.iter().any(|it| it.name == *other);
+    warnings.extend(timeline::orphaned_triggers(app, (&name, &definition), is_replaced));
     references::check(app, &definition).await?;
     let expected = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
     let stored_bundle = latest.as_ref().and_then(|latest| latest.definition.bundle.0);

@@ -413,6 +413,9 @@ routes! {
         /// The job may still be running. A cancellation then completes. Otherwise the task is held
         /// for a decision, or ends as lost with `on_lost: fail`.
         abandon_run_task: post OPERATOR [Run] decision::abandon(AbandonJobRequest) => 200 Accepted;
+    "/v1/runs/{run}/tasks/{task}/calls" Namespace:
+        /// List the calls of a flow in the order of their start
+        list_run_task_calls: get VIEWER [Run] task::calls => 200 Page<CallView>;
     "/v1/runs/{run}/tasks/{task}/attempts/{attempt}" Namespace:
         /// Get an attempt by number, or `latest`
         get_run_task_attempt: get VIEWER [Run] task::attempt => 200 AttemptView;

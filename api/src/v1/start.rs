@@ -92,11 +92,19 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
             Some(mut params) => {
                 params.append(&mut body.params);
                 body.params = params;
-                let source = WorkflowSource::Stored { name: name.clone(), version };
                 let (app, text) = (&write.context.app, body.logical_time.as_deref());
                 match place(app, (&name, &definition), Some(&id.name), text).await {
                     Ok(at) => {
-                        plan_run((body, options, None), &write, source, &definition, at).await
+                        let (name, kept) =
+                            (name.clone(), definition.in_zone(at.timezone.as_deref()));
+                        let source = match kept.clone() {
+                            Some(definition) => {
+                                WorkflowSource::Executed { name, version, definition }
+                            }
+                            None => WorkflowSource::Stored { name, version },
+                        };
+                        let definition = kept.as_ref().unwrap_or(&definition);
+                        plan_run((body, options, None), &write, source, definition, at).await
                     }
                     Err(failure) => Err(failure),
                 }

@@ -2,7 +2,7 @@
 
 use quorate_model::{RunId, State};
 use quorate_wire::page::Page;
-use quorate_wire::view::{AttemptView, TaskState, TaskView};
+use quorate_wire::view::{AttemptView, CallView, TaskState, TaskView};
 
 use crate::resource::run;
 use crate::resource::task::{
@@ -50,6 +50,28 @@ pub(super) async fn get(
     let (index, (run, position)) = context.read(query, topic, fetch).await?;
     let view = TaskView::of(&run, position).ok_or_else(|| no_such_task(id, &task))?;
     Ok(found(index, &context.app.with_state(|state| view.within(state, id))))
+}
+
+pub(super) async fn calls(
+    Path((id, task)): Path<(RunId, String)>,
+    context: RequestContext,
+) -> ApiResult {
+    let Paging { query, limit, position } = context.paging(&[])?;
+    let from = position.and_then(|position| Some(u32::from_be_bytes(position.try_into().ok()?)));
+    let topic = topic(&context.app, id, &task);
+    let fetch = || find_indexed(&context.app, id, &task);
+    let (index, (run, position)) = context.read(query, topic, fetch).await?;
+    let flow = &run.run.tasks[position];
+    let views = |from: u32| {
+        let positions = (from..).zip(from as usize..flow.calls().len());
+        positions.filter_map(|(number, at)| Some((number, CallView::of(flow, at)?)))
+    };
+    let mut rest = views(from.unwrap_or(0));
+    let items: Vec<CallView> = rest.by_ref().take(limit).map(|(_, view)| view).collect();
+    let end = rest.next().map(|(number, _)| number.to_be_bytes());
+    let total = query.total(|| views(0).count())?;
+    let page = query.page::<CallView>(items, end.as_ref().map(|end| &end[..]));
+    Ok(found(index, &Page { total, ..page }))
 }
 
 pub(super) async fn attempt(

@@ -23,7 +23,7 @@ use quorate_wire::view::{
 
 use crate::planning::document::{Document, validity};
 use crate::planning::references::check;
-use crate::planning::timeline::moved_days;
+use crate::planning::timeline::{moved_days, orphaned_triggers};
 use crate::resource::listing::{Labels, labels, labels_match};
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::resource::{recent, workflow};
@@ -164,6 +164,7 @@ async fn commit(
 ) -> ApiResult {
     let Document { name, definition, mut warnings } = document;
     warnings.extend(moved_days(&write.context.app, &name, &definition).await);
+    warnings.extend(orphaned_triggers(&write.context.app, (&name, &definition), |_| false));
     let command = check(&write.context.app, &definition).await.and(expected).map(|expected| {
         let name = name.clone();
         Command::PutWorkflow(PutWorkflow { name, definition, expected, commit: Since(git_commit) })

@@ -110,6 +110,9 @@ pub use types::job::{
     JOB_ID_BYTES_MAX, JOB_LINK_BYTES_MAX, JOB_STATUS_BYTES_MAX, Job, JobEnd, JobError, JobPhase,
     JobRecord, Orphan, TAKE_OVERS_MAX, WORKER_KINDS_MAX, WorkerKinds, job_name, task_of_job,
 };
+pub use types::journal::{
+    CALL_RESULT_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, JOURNAL_BYTES_MAX, Journal, Replay,
+};
 pub use types::late_result::{LateReport, LateResult};
 pub use types::namespace::{Audience, Namespace};
 pub use types::namespace_error::NamespaceError;

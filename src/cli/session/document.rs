@@ -70,6 +70,10 @@ pub(crate) fn has_ending(path: &Path) -> bool {
 /// encoding is reported when the file is parsed.
 pub fn read(file: &str) -> anyhow::Result<Document> {
     let mut all = read_all(file)?;
+    let is_main = |document: &Document| document.imports().is_none_or(|it| !it.is_called);
+    if all.iter().filter(|it| is_main(it)).count() == 1 {
+        all.retain(is_main);
+    }
     if all.len() > 1 {
         let message = format!("{file} has {} workflows: {}", all.len(), names(&all));
         return Err(Failure::new(Exit::Usage, message)

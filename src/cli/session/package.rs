@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use quorate_spec::Diagnostic;
 use serde::Deserialize;
 
 use super::ignore_rules::{GIT, IgnoreRules};
@@ -18,9 +19,21 @@ pub(crate) struct Imports {
     unlisted: BTreeSet<String>,
     /// The files of the imported modules, with links resolved.
     modules: BTreeSet<PathBuf>,
+    /// The unlisted entry that stands for the whole project, if the workflow ships that.
+    project: Option<String>,
+    /// Whether another workflow of the file calls this one like a function.
+    pub(super) is_called: bool,
+    /// The files that the code uses, each with the note to show if it is not shipped.
+    #[serde(skip)]
+    pub(super) used: Vec<(String, Diagnostic)>,
 }
 
 impl Imports {
+    /// Whether an entry of `files` stands for the whole project.
+    pub(super) fn is_project(&self, entry: &str) -> bool {
+        self.project.as_deref() == Some(entry)
+    }
+
     /// Returns the imported modules of an unlisted package. `entry` is relative to `dir`.
     pub(super) fn of_package(&self, dir: &Path, entry: &str) -> Option<BTreeSet<PathBuf>> {
         let path = dir.join(self.unlisted.get(entry)?);
@@ -29,12 +42,18 @@ impl Imports {
     }
 }
 
+/// The sets of files that mark a virtual environment, a cache, or the data of a node or a worker.
+const FOREIGN_MARKS: [&[&str]; 5] =
+    [&["pyvenv.cfg"], &["conda-meta"], &["CACHEDIR.TAG"], &["identity", "wal"], &["agent.lock"]];
+
 /// The filter for one package. All paths are absolute.
 #[derive(Debug)]
 pub(crate) struct Package {
     root: PathBuf,
     folder: PathBuf,
     modules: BTreeSet<PathBuf>,
+    /// Whether the folder is the whole project. Most of its files are then of no use to tasks.
+    pub(super) is_project: bool,
     /// The paths that git does not ignore, for the root and for each repository below it.
     listings: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
     /// The omitted files that the author may expect on the workers, relative to the root.
@@ -42,9 +61,27 @@ pub(crate) struct Package {
 }
 
 impl Package {
-    pub(super) fn new(root: PathBuf, entry: &str, modules: BTreeSet<PathBuf>) -> Self {
+    pub(super) fn new(
+        root: PathBuf,
+        entry: &str,
+        modules: BTreeSet<PathBuf>,
+        is_project: bool,
+    ) -> Self {
         let (listings, withheld) = Default::default();
-        Self { folder: root.join(entry), root, modules, listings, withheld }
+        Self { folder: root.join(entry), root, modules, is_project, listings, withheld }
+    }
+
+    /// Whether a file or folder in a whole project is not the author's work, or cannot be read.
+    /// Without a repository, nothing says that a hidden file is meant to be shared.
+    pub(super) fn is_foreign(&self, path: &Path, real: &Path, rules: &IgnoreRules) -> bool {
+        if !self.is_project || rules.is_kept_on_purpose(path, real.is_dir()) {
+            return false;
+        }
+        let has_all = |names: &&[&str]| names.iter().all(|name| real.join(name).exists());
+        let is_hidden = path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."));
+        is_hidden && !self.root.ancestors().any(|dir| dir.join(GIT).exists())
+            || real.is_dir() && FOREIGN_MARKS.iter().any(has_all)
+            || rustix::fs::access(real, rustix::fs::Access::READ_OK).is_err()
     }
 
     /// Returns whether to ship a file that `rules` do not ignore. `real` has its links resolved.
@@ -65,7 +102,9 @@ impl Package {
         {
             return true;
         }
-        self.withheld.extend(file.strip_prefix(&self.root).map(Path::to_owned));
+        if !self.is_project {
+            self.withheld.extend(file.strip_prefix(&self.root).map(Path::to_owned));
+        }
         false
     }
 

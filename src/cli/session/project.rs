@@ -55,6 +55,8 @@ struct Entry {
     ignored: &'static str,
     /// For a package that only an import has added, its imported modules.
     modules: Option<BTreeSet<PathBuf>>,
+    /// Whether that package is the whole project.
+    is_project: bool,
 }
 
 /// The files of one entry, and their problems.
@@ -75,7 +77,7 @@ impl Scan {
             files = empty;
             files.default_rules = entry.ignored;
             if let Some(modules) = &entry.modules {
-                files.filter_package(&entry.pattern, modules.clone());
+                files.filter_package(&entry.pattern, modules.clone(), entry.is_project);
             }
             add(&mut files, &entry.pattern)?;
             Ok(files.files.keys().try_for_each(|path| bundle::check_path(path))?)
@@ -191,6 +193,7 @@ fn select(
             is_one_file: origin != Origin::Files,
             ignored,
             modules,
+            is_project: document.imports().is_some_and(|it| it.is_project(&file.pattern)),
         };
         let scan = cache.scans.entry(entry.clone()).or_insert_with_key(Scan::of);
         found.extend(scan.error.iter().map(|error| file.error(error)));
@@ -274,7 +277,7 @@ fn left_out(
     (!paths.is_empty()).then(|| entry.remark(name, message))
 }
 
-/// Warns about scripts that name a file beside the workflow which tasks will not have.
+/// Reports scripts and Python code that name a file beside the workflow which tasks will not have.
 fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> {
     let is_shipped = |path: &str| {
         let mut shipped = files.iter().flat_map(|files| files.files.keys());
@@ -282,7 +285,10 @@ fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> 
         shipped.any(|file| Path::new(file).starts_with(&path))
     };
     let mentioned = document.inspection().mentioned.iter();
-    mentioned.filter(|found| !is_shipped(&found.path)).map(MentionedPath::warning).collect()
+    let used = document.imports().into_iter().flat_map(|imports| &imports.used);
+    let notes = used.filter(|(path, _)| !is_shipped(path)).map(|(_, note)| note.clone());
+    let warnings = mentioned.filter(|found| !is_shipped(&found.path)).map(MentionedPath::warning);
+    warnings.chain(notes).collect()
 }
 
 impl LocalWorkflow {

@@ -46,6 +46,9 @@ const TASK_MODULES: [&str; 10] = [
     "context.py",
 ];
 
+/// The package that runs flows. Any task may call a flow as a function.
+const FLOW_MODULES: &str = "_flow/";
+
 /// The contents of a generated workflow's bundle, as changes to the files that it selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Runtime {
@@ -60,7 +63,9 @@ pub(crate) struct Runtime {
 impl Runtime {
     fn has(&self, path: &str) -> bool {
         let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
-        TASK_MODULES.contains(&path) || is_in(self.with) && !is_in(self.without)
+        TASK_MODULES.contains(&path)
+            || path.starts_with(FLOW_MODULES)
+            || is_in(self.with) && !is_in(self.without)
     }
 }
 

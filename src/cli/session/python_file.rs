@@ -39,6 +39,8 @@ struct Compiled {
     lines: Vec<u32>,
     needs_runtime: bool,
     findings: Vec<Finding>,
+    /// The files that the code uses, each with the note for the case that it is not shipped.
+    used_files: Vec<(String, Finding)>,
     #[serde(flatten)]
     imports: Imports,
 }
@@ -91,15 +93,17 @@ impl PythonFile {
     }
 
     fn generated(&self, compiled: Compiled) -> Generated {
-        let Compiled { name, yaml, mut lines, needs_runtime, findings, imports } = compiled;
+        let Compiled { name, yaml, mut lines, needs_runtime, findings, used_files, mut imports } =
+            compiled;
         // Each finding gets a line of its own after the end of the YAML.
-        let diagnostic = |Finding { name, message, help, line }| {
+        let mut diagnostic = |Finding { name, message, help, line }| {
             lines.push(line);
             let mut found = Diagnostic::remark(name, message).with_help(help);
             found.span = Some(span_of("", u32::try_from(lines.len()).unwrap_or(u32::MAX)));
             found
         };
-        let findings = findings.into_iter().map(diagnostic).collect();
+        let findings = findings.into_iter().map(&mut diagnostic).collect();
+        imports.used = used_files.into_iter().map(|(path, it)| (path, diagnostic(it))).collect();
         let python = Self {
             lines,
             imports: Some(imports),

@@ -78,13 +78,22 @@ impl Selection {
     }
 
     /// Treats the folder `entry` as a package that is imported, but not listed.
-    pub(super) fn filter_package(&mut self, entry: &str, modules: BTreeSet<PathBuf>) {
-        self.package = Some(Package::new(self.root.clone(), entry, modules));
+    pub(super) fn filter_package(
+        &mut self,
+        entry: &str,
+        modules: BTreeSet<PathBuf>,
+        is_project: bool,
+    ) {
+        self.package = Some(Package::new(self.root.clone(), entry, modules, is_project));
     }
 
     /// Returns the omitted files of such a package that its author may expect on the workers.
     pub(super) fn withheld(&self) -> impl Iterator<Item = &PathBuf> {
         self.package.iter().flat_map(|package| &package.withheld)
+    }
+
+    fn is_project(&self) -> bool {
+        self.package.as_ref().is_some_and(|package| package.is_project)
     }
 
     /// Records the folder of the workflow, also as a file for the server.
@@ -160,6 +169,9 @@ impl Selection {
             rules = rules.enter(&dir)?;
         }
         self.walk(&start, &rules, cursor.as_ref(), &mut search)?;
+        if self.is_project() {
+            return Ok(());
+        }
         self.expanded.push((start, glob));
         match (search.matched, search.ignored) {
             (0, Some(ignored)) => bail!(
@@ -258,13 +270,16 @@ impl Selection {
     fn is_part_of_package(&mut self, path: &Path, rules: &IgnoreRules, search: &Search) -> bool {
         let has_valid_name = path.to_str().is_some_and(|name| check_path(name).is_ok());
         let Some((real, found)) = self.resolve(path).ok().filter(|_| has_valid_name) else {
-            return package::is_code(path);
+            return package::is_code(path) && !self.is_project();
         };
+        let file = self.root.join(path);
+        if self.package.as_ref().is_some_and(|it| it.is_foreign(&file, &real, rules)) {
+            return false;
+        }
         if found.is_dir() {
             // Bytecode holds the constants of modules that stay on the client.
             return !path.ends_with("__pycache__") && !search.open.contains(&real);
         }
-        let file = self.root.join(path);
         found.is_file() && self.package.as_mut().is_some_and(|it| it.admits(&file, &real, rules))
     }
 

@@ -20,6 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::allowance::Allowances;
 use super::job::{JobOrder, JobVerdict};
+use super::journal::{JournalAnswer, JournalRequest};
 use super::presence::{Position, Presence};
 use super::project::Project;
 use super::secret::Secrets;
@@ -164,6 +165,9 @@ pub enum FromWorker {
     /// still lists under this registration therefore never began.
     #[serde(with = "Added::<5>")]
     Departed(()),
+    /// Asks for [`ToWorker::Journal`].
+    #[serde(with = "Added::<5>")]
+    Journal(Box<JournalRequest>),
 }
 
 /// The timestamps of a renewal's round trip. The leader uses them to measure clock drift.
@@ -282,6 +286,9 @@ pub enum ToWorker {
     /// Ends the connection.
     #[serde(with = "Added::<5>")]
     Unlisted(Vec<Dispatch>),
+    /// The response to [`FromWorker::Journal`].
+    #[serde(with = "Added::<5>")]
+    Journal(Box<JournalAnswer>),
 }
 
 /// Everything that a worker needs to run an attempt.

@@ -10,6 +10,7 @@ pub mod credential;
 #[cfg(test)]
 mod fuzz;
 pub mod job;
+pub mod journal;
 pub mod lease;
 pub mod link;
 pub mod mask;

@@ -55,6 +55,9 @@ pub struct Project {
     /// Whether a Python script imports installed packages ahead of the task's own modules.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub prefers_installed: Since<4, bool>,
+    /// Whether the script is a flow, whose calls the worker records.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_journal: Since<5, bool>,
 }
 
 impl Project {

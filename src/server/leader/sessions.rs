@@ -12,6 +12,7 @@ mod early;
 mod expiry;
 mod imports;
 mod jobs;
+mod journals;
 mod machines;
 mod members;
 mod orders;
@@ -367,6 +368,11 @@ impl Sessions {
             FromWorker::UpdateJob { sequence, update } => {
                 platform::spawn(async move {
                     sessions.update_job(term, from, &outgoing, sequence, update).await;
+                });
+            }
+            FromWorker::Journal(request) => {
+                platform::spawn(async move {
+                    sessions.serve_journal(term, from, &outgoing, *request).await;
                 });
             }
             FromWorker::FindUnusedJobs { request, names } => {

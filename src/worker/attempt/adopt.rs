@@ -111,7 +111,7 @@ fn adopt(
     protected: Arc<Protected>,
 ) -> Result<Attempt, String> {
     let Memo { dispatch, artifacts, printed, workspace, secrets } = memo;
-    let MemoExtension { workdir, limits, built_in, exit_codes, .. } = extension;
+    let MemoExtension { workdir, limits, built_in, exit_codes, has_journal, .. } = extension;
     let masks = Masks::new(&secrets);
     masks.set_applied();
     let pipes = pipes.into_iter().map(pipe::Receiver::from_owned_fd);
@@ -128,7 +128,7 @@ fn adopt(
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
         protected, limits, built_in, exit_codes, replication: None, saved: None,
-        interrupt: CancellationToken::new(),
+        interrupt: CancellationToken::new(), has_journal,
     };
     Ok(attempt)
 }

@@ -7,6 +7,7 @@ mod exit;
 mod gather;
 mod grace;
 mod hint;
+mod journal;
 pub(crate) mod launch;
 mod permits;
 mod preload;
@@ -135,6 +136,7 @@ pub(crate) struct Attempt {
     workdir: Option<String>,
     limits: Limits,
     built_in: Option<BuiltIn>,
+    has_journal: bool,
     exit_codes: ExitCodes,
     /// The paths from which no artifact may be taken.
     protected: Arc<Protected>,
@@ -167,6 +169,8 @@ struct MemoExtension {
     built_in: Option<BuiltIn>,
     #[serde(skip_serializing_if = "Namespace::is_default")]
     namespace: Namespace,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_journal: bool,
 }
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
@@ -292,6 +296,8 @@ fn prepare_with(
     let built_in = BuiltIn::of(&kind, job.as_deref());
     env.put_own(built_in.and_then(BuiltIn::variable).into_iter().collect())?;
     env.put_own(exit::variables(&project))?;
+    let has_journal = *project.has_journal;
+    env.put_own(has_journal.then(|| journal::variable(workspace.get())).into_iter().collect())?;
     let has_secret = told.are_in_params() && invocation.inputs.is_none();
     pass_script(&mut invocation, has_secret, workspace.get(), &mut env)?;
     if let Some(preload) = preload {
@@ -313,7 +319,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let extension = MemoExtension {
         workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
-        exit_codes,
+        exit_codes, has_journal,
     };
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
     let noted = keeper::Memo(memo.encode(&extension));
@@ -327,7 +333,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected, limits, saved: None, built_in, exit_codes, interrupt,
+        replication, protected, limits, saved: None, built_in, exit_codes, interrupt, has_journal,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -431,6 +437,9 @@ impl Attempt {
         let mut termination = self.capture_until(departure).await;
         self.await_log().await;
         let ending = self.interpret(&mut termination);
+        if self.has_journal {
+            journal::interpret(&mut termination);
+        }
         let (mut outcome, usage) = match termination {
             _ if let Some(saved) = self.saved.take() => saved,
             Termination::Exited(exit) => {

@@ -84,6 +84,9 @@ impl Attempt {
         leader: Arc<Requests>,
     ) -> Finished {
         let (leader, output_bytes_max) = match self.built_in {
+            None if self.has_journal => {
+                return Box::pin(self.supervise_flow(departure, leader)).await;
+            }
             None | Some(BuiltIn::Http | BuiltIn::Sensor) => return self.watch(departure).await,
             Some(BuiltIn::UntrackedSql) => (None, OUTPUT_BYTES_MAX as u64),
             Some(BuiltIn::Sql { output_bytes_max, .. }) => (Some(leader), output_bytes_max),

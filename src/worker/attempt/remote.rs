@@ -109,6 +109,7 @@ impl Files {
             workdir: project.workdir.clone(),
             limits: project.limits,
             built_in: None,
+            has_journal: false,
             protected: context.services.boundaries.closed_to_artifacts(&context.namespace()),
             replication: None,
             saved: None,

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_model::command::UpdateJob;
+use quorate_model::command::{RecordCalls, UpdateJob};
 use quorate_runtime::protocol::job::JobVerdict;
+use quorate_runtime::protocol::journal::{JournalAnswer, JournalRequest};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
@@ -85,6 +86,22 @@ impl Requests {
             let asked = self.ask(|sequence| FromWorker::UpdateJob { sequence, update });
             if let ToWorker::JobUpdated { verdict, has_other_worker, .. } = asked.await {
                 return (verdict, *has_other_worker);
+            }
+        }
+    }
+
+    /// Asks the leader to commit changes to the journal of a flow, or to read it.
+    pub(crate) async fn journal(
+        &self,
+        record: RecordCalls,
+        read_from: Option<u32>,
+    ) -> JournalAnswer {
+        loop {
+            let record = record.clone();
+            let request = |sequence| JournalRequest { sequence, record, read_from };
+            let asked = self.ask(|sequence| FromWorker::Journal(Box::new(request(sequence))));
+            if let ToWorker::Journal(answer) = asked.await {
+                return *answer;
             }
         }
     }

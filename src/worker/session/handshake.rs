@@ -84,6 +84,7 @@ impl Session {
             | ToWorker::Stop { .. }
             | ToWorker::Recorded { .. }
             | ToWorker::JobUpdated { .. }
+            | ToWorker::Journal(_)
             | ToWorker::UnusedJobs { .. }
             | ToWorker::AbandonJob { .. }
             | ToWorker::Read { .. } => {

@@ -2,6 +2,7 @@
 
 `source` imports the file. `graph` calls each workflow function with placeholders (`refs`) and
 records the tasks, while `control` and `variables` look for code that a run would not follow.
+`flows` reads a flow without calling it, and makes it one task.
 `stability` repeats all this to find what depends on the machine.
 
 `document` turns the tasks into keys, with `templates` for the values that the cluster evaluates and

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import json
 import os
 import signal
@@ -12,7 +13,19 @@ from pathlib import Path
 from typing import Any
 
 from .. import _api, _runtime, _scopes
-from . import Finding, Mistake, control, document, emit, imports, intervals, stability, variables
+from . import (
+    Finding,
+    Mistake,
+    control,
+    document,
+    emit,
+    flows,
+    imports,
+    intervals,
+    stability,
+    used_files,
+    variables,
+)
 from .graph import Graph, made_tasks, top_level
 from .source import Source
 
@@ -32,6 +45,7 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
     source.run()
     graphs = record_all(source)
     shipped, compiled = imports.Imports(path), {}
+    called = {function for graph in graphs for function in graph.called}
     for graph in graphs:
         _api.graph = graph
         keys = document.build(graph, shipped)
@@ -41,8 +55,9 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
         findings += graph.blocks.check(keys)
         findings += intervals.check(keys.get("timezone"), graph.nodes)
         needs_runtime = any(it.function for it in graph.nodes)
-        if needs_runtime:
-            findings += shipped.check(source.read, keys["files"])
+        unshipped = dict(shipped.check(source.read, keys["files"]) if needs_runtime else ())
+        findings += unshipped.values()
+        used = used_files.find(path, shipped, source.read, graph.first_line)
         if (name := str(keys["name"])) in compiled:
             advice = 'give each its own name, as in @workflow(name=f"sync-{table}")'
             raise Mistake(f"the file has two workflows named {name}", advice, graph.first_line)
@@ -53,6 +68,9 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
             "needs_runtime": needs_runtime,
             "unlisted": graph.unlisted,
             "modules": shipped.modules,
+            "project": next(iter(shipped.project() & set(graph.unlisted) - shipped.files), None),
+            "is_called": inspect.unwrap(graph.workflow) in called,
+            "used_files": [it for it in used if needs_runtime and it[0] not in unshipped],
             "findings": list(dict.fromkeys(findings)),
         }
     return list(compiled.values())
@@ -64,9 +82,18 @@ def record_all(source: Source) -> list[Graph]:
     made_tasks(source)
     top_level(source.module.__name__)
     seen, slots = variables.of_tasks(), _scopes.varying(workflows)
+    callees = {it: flows.callees(it, source.root) for it in workflows if type(it) is _api.Flow}
     for workflow in workflows:
         graph = _api.graph = Graph(source)
         _scopes.restore(workflow, slots)
+        if isinstance(workflow, _api.Flow):
+            graph.called = callees[workflow]
+            is_called = any(inspect.unwrap(workflow) in it for it in callees.values())
+            # A flow that takes a table or a client is only a function of other flows.
+            if not is_called or flows.takes_parameters(workflow):
+                flows.record(graph, workflow)
+                graphs.append(graph)
+            continue
         line = source.origins[workflow][0]
         shared = list(variables.check_shared(workflow, source, line)) if workflows[1:] else []
         graph.record(workflow)

@@ -24,8 +24,10 @@ from .node import Node
 from .source import Source
 
 CLEAN_UP = 'use TASK.options(needs=FIRST, trigger_rule="all_done"), or TASK.options(hook="finally")'
-HANDLE = 'catch the error inside the task, or use TASK.options(needs=FIRST, when="failure()")'
-MOVE = "if a task needs the block, move it into the task"
+HANDLE = (
+    'catch the error inside the task, or use TASK.options(needs=FIRST, when="failure()"), or @flow'
+)
+MOVE = "if a task needs the block, move it into the task, or use @flow in place of @workflow"
 
 # The keys by which an author says when a task runs.
 ORDERING_KEYS = {"needs", "hook"}

@@ -75,8 +75,9 @@ class Document:
 
     def build(self) -> Keys:
         graph, workflow = self.graph, self.graph.workflow
-        given = {key: value for key, value in workflow.settings.items() if value is not None}
-        lines = {key: graph.source.line_of(key, line) for key, line in workflow.lines.items()}
+        given = {key: value for key, value in graph.settings.items() if value is not None}
+        lines = dict.fromkeys(given, graph.first_line)
+        lines |= {key: graph.source.line_of(key, line) for key, line in workflow.lines.items()}
         node = Node("", graph.first_line, given, lines)
         refuse_keys(node, ("tasks", "run"), "a Python workflow", "remove the key")
         templates = self.templates(node)
@@ -89,8 +90,9 @@ class Document:
             top["description"] = inspect.cleandoc(workflow.__doc__).split("\n\n")[0]
         top.update(self.convert(templates))
         listed = as_list(top.get("files"))
-        top["files"] = list(dict.fromkeys(sorted(self.imports.files) + listed))
-        graph.unlisted = sorted(self.imports.files - {os.path.normpath(str(it)) for it in listed})
+        implied = self.imports.files | (self.imports.project() if self.edition >= 3 else set())
+        top["files"] = list(dict.fromkeys(sorted(implied) + listed))
+        graph.unlisted = sorted(implied - {os.path.normpath(str(it)) for it in listed})
         params = templates.data(graph.params)
         for name, more in as_dict(top, "params").items():
             if name not in params or not isinstance(more, dict):
@@ -103,7 +105,7 @@ class Document:
         outputs = as_dict(top, "outputs") | self.outputs(templates)
         for keys, script in self.scripts:
             secrets = secret_variables(top) + secret_variables(keys)
-            keys["run"] = script.text(graph.source, self.imports, secrets)
+            keys["run"] = script.text(graph.source, self.imports, secrets, self.edition)
             if script.node.has_file:
                 keys["artifacts"] = [*as_list(keys.get("artifacts")), script.node.artifact]
         parts = {"params": params, "hooks": self.hooks, "tasks": self.tasks, "outputs": outputs}

@@ -51,15 +51,17 @@ class Graph:
         # The entries of `files` that an import has added.
         self.unlisted: list[str] = []
         self.is_recording = False
+        # The functions of the workflows that this one calls.
+        self.called: set[Any] = set()
 
     def record(self, workflow: Workflow) -> None:
-        self.workflow = workflow
+        self.workflow, self.settings = workflow, workflow.settings
         function = inspect.unwrap(workflow)
         self.first_line = self.line_of(function) or self.source.origins[workflow][0]
         args, kwargs = [], {}
         with at_line(self.first_line):
             if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
-                raise Mistake("a workflow function cannot be async or a generator")
+                raise Mistake("a workflow function cannot be async or a generator", refs.USE_FLOW)
             for name, parameter in inspect.signature(function).parameters.items():
                 self.params[name], ref = params.declare(parameter, function.__module__)
                 if parameter.kind == parameter.KEYWORD_ONLY:
@@ -83,9 +85,9 @@ class Graph:
         code = getattr(inspect.unwrap(function), "__code__", None)
         return code.co_firstlineno if code and code.co_filename == str(self.source.path) else None
 
-    def refuse_workflow_call(self, workflow: Workflow) -> NoReturn:
-        advice = 'remove the call; to run a sub-workflow, use step("ID", workflow="NAME")'
-        raise Mistake(f"only Quorate calls the workflow function {workflow.__name__}", advice)
+    def refuse_submit(self, task: Task) -> NoReturn:
+        advice = 'call the task, with order="dag" for parallel work; or use @flow'
+        raise Mistake(f"{task.__name__}.submit works only in a flow", advice)
 
     def expression(self, text: str) -> Ref:
         if "${{" in text:
@@ -128,7 +130,8 @@ class Graph:
                 advice = "pass the value where the workflow calls the task"
                 raise Mistake(f"a default of task {name} exists only in a run", advice)
             returns = kinds.of(signature.return_annotation, task.__module__)
-        node = self.add(task.settings.get("id", name), task.settings, task.lines)
+        # A workflow never repeats a task that has finished.
+        node = self.add(task.settings.get("id", name), task.settings | {"replay": None}, task.lines)
         if re.search(r"\.\d+$", node.id):
             raise Mistake(f"the id {node.id} looks like an item of a map", "end it with a word")
         node.function, node.is_map, node.inner = path, is_map, task.__wrapped__
@@ -151,7 +154,7 @@ class Graph:
         kind = ("list", returns) if is_map else returns
         return Ref("result", (node,), kind, f"the result of {name}")
 
-    def locate(self, task: Task) -> tuple[str, dict[str, Any]]:
+    def locate(self, task: _api.Decorated) -> tuple[str, dict[str, Any]]:
         """Find the name under which a worker can import a task, and its keys without `options`."""
         made, peers = made_tasks(self.source).get(id(task.__wrapped__), (task, ()))
         has_peers = len(peers) > 1 or bool(self.source.loops.get(made))
@@ -161,7 +164,11 @@ class Graph:
                 found = members.get(name)
                 # A loop leaves only its last task under the common name.
                 is_own = not has_peers or name != task.__name__
-                if is_own and isinstance(found, Task) and found.__wrapped__ is task.__wrapped__:
+                if (
+                    is_own
+                    and isinstance(found, type(task))
+                    and found.__wrapped__ is task.__wrapped__
+                ):
                     return f"{module}:{name}", found.settings
         if peers:
             key = keys_of(peers, self.source)[made]

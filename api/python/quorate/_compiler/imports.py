@@ -132,10 +132,17 @@ class Imports:
                     pending += _module_files(folder, name)
         return found
 
+    def project(self) -> set[str]:
+        """Return the entry for the whole project. A home folder or `/tmp` is no project."""
+        is_shared = self.root.stat().st_mode & 0o1000 or self.root == self.root.parent
+        is_home = Path.home().resolve().is_relative_to(self.root)
+        is_marked = any((self.root / it).exists() for it in (".git", *PROJECT_FILES))
+        return set() if is_shared or is_home and not is_marked else {self.relative(self.root)}
+
     def relative(self, path: Path) -> str:
         return os.path.relpath(path, self.folder)
 
-    def check(self, read: dict[Path, int], entries: list[Any]) -> Iterator[Finding]:
+    def check(self, read: dict[Path, int], entries: list[Any]) -> Iterator[tuple[str, Finding]]:
         """Find the files that the top level reads, and that a worker would lack."""
 
         def is_shipped(file: Path) -> bool:
@@ -151,7 +158,10 @@ class Imports:
             if files and not any(map(is_shipped, files)):
                 message = f"the top level reads {self.relative(path)}, which workers will not have"
                 advice = "list it in @workflow(files=[...])"
-                yield Finding("unshipped-top-level-file", message, advice, line)
+                yield (
+                    self.relative(path),
+                    Finding("unshipped-top-level-file", message, advice, line),
+                )
 
     def scan(self, file: Path) -> None:
         for level, name in _imported(file):

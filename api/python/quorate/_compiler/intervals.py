@@ -68,6 +68,12 @@ def _parse(node: Node) -> tuple[Any, ast.AST | None]:
         return None, None
 
 
+def syntax(node: Node) -> list[ast.AST]:
+    """List the parts of a task's function."""
+    tree = _parse(node)[1]
+    return list(ast.walk(tree)) if tree else []
+
+
 def _resolve(function: Any, part: ast.AST) -> Any:
     if isinstance(part, ast.Attribute):
         owner = _resolve(function, part.value)

@@ -34,6 +34,7 @@ class Node:
     # None drops the result: it has no annotation, and nothing uses it.
     returns: Any = None
     is_map: bool = False
+    is_flow: bool = False
     # The function's code, for finding the variables that it reads.
     inner: Any = None
     # Whether an expression reads the result, which must then be an output at any size.
@@ -61,6 +62,6 @@ class Node:
     @property
     def has_file(self) -> bool:
         """Whether the result is an artifact. The results of a large map overflow a variable."""
-        if self.returns in (None, "NoneType"):
+        if self.is_flow or self.returns in (None, "NoneType"):
             return False
         return self.is_map or not kinds.is_small(self.returns)

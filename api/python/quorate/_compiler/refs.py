@@ -26,6 +26,7 @@ ARITHMETIC = {"add": "+", "sub": "-", "mul": "*", "truediv": "/", "floordiv": "/
 LOGIC = {"and": "&", "or": "|"}
 CONVERSIONS: dict[str, Callable[[Any], str]] = {"s": str, "r": repr, "a": ascii}
 IN_TASK = "do this inside a @task function"
+USE_FLOW = "with @flow in place of @workflow, the function runs as plain Python"
 USE_WHEN = "use TASK.options(when=CONDITION), and combine conditions with &, | and ~"
 
 # These ask whether a value is code, such as a coroutine, which no value of a run is.
@@ -43,7 +44,9 @@ class Ref(_api.Step):
             raise self._mistake("compute with", advice)
 
     def _mistake(self, action: str, advice: str = IN_TASK) -> Mistake:
-        return Mistake(f"cannot {action} {self._label}: its value exists only in a run", advice)
+        message = f"cannot {action} {self._label}: its value exists only in a run"
+        is_recording = _api.graph and _api.graph.is_recording
+        return Mistake(message, f"{advice}; {USE_FLOW}" if is_recording else advice)
 
     @property  # type: ignore[misc]
     def __class__(self) -> Any:

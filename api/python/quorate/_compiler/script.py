@@ -92,13 +92,16 @@ class Script:
         self.items: Any = None
         self.arguments = [self.argument(argument) for argument in self.node.arguments]
 
-    def text(self, source: Source, imports: Imports, secrets: list[str]) -> str:
+    def text(self, source: Source, imports: Imports, secrets: list[str], edition: int) -> str:
         """Call this after all tasks are converted, because they decide how the result is used."""
         node = self.node
         options = {"returns": node.returns}
         if node.has_file:
             limit = ITEM_OUTPUT_BYTES if node.is_map else OUTPUT_BYTES
             options |= {"file": True, "limit": not node.needs_output and limit, "secrets": secrets}
+            options["names"] = edition >= 3 and node.artifact == RESULT
+        if node.is_flow:
+            options |= {"flow": True, "secrets": secrets}
         extras = {"versions": imports.versions, "fixed": source.fixed}
         return SCRIPT.format(
             comment=node.digest and f"# Function {node.digest}\n",

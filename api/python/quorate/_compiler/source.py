@@ -97,7 +97,7 @@ class Source:
         bound = set(map(id, vars(self.module).values()))
         own = [it for it, (_, is_far) in self.origins.items() if not is_far or id(it) in bound]
         if not self.origins:
-            raise Mistake("the file has no workflow", "decorate a function with @workflow")
+            raise Mistake("the file has no workflow", "decorate a function with @flow or @workflow")
         return own or list(self.origins)
 
 

@@ -6,6 +6,7 @@ pub(crate) mod approval;
 pub(crate) mod audit;
 pub(crate) mod backfill;
 pub(crate) mod bulk;
+mod calls;
 pub(crate) mod cause;
 pub(crate) mod channel;
 pub(crate) mod cluster;

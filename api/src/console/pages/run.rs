@@ -7,6 +7,7 @@ use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
+use super::calls::Calls;
 use super::cause::{self, Cause};
 use super::later::LaterRun;
 use super::log::{Part, Row};
@@ -46,6 +47,7 @@ struct RunPage<'a> {
     later: Option<LaterRun>,
     picture: Option<Picture>,
     timeline: Timeline<'a>,
+    calls: Option<Calls<'a>>,
     /// Number of tasks omitted from the table.
     more: usize,
     /// The next page token of the full task list.
@@ -154,6 +156,7 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
         more: (run.tasks.total as usize).saturating_sub(shown),
         next: None,
         timeline,
+        calls: tasks.iter().find_map(|task| Calls::of(&context, id, task)),
         failure,
         questions: PendingDecision::all(&context, &run).await?,
     })
@@ -173,6 +176,7 @@ async fn list(context: &PageContext, run: &RunView, path: &str) -> PageResult {
         later,
         picture,
         timeline,
+        calls: None,
         more: 0,
         next,
         failure,

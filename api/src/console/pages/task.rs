@@ -7,6 +7,7 @@ use quorate_model::{Name, RunId};
 use quorate_wire::error::Problem;
 use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
+use super::calls::Calls;
 use super::cause::{self, Cause, Lineage};
 use super::later::LaterRun;
 use super::log::Part;
@@ -94,7 +95,8 @@ impl<'a> Head<'a> {
             return (task.state.is_failure() || run.state != RunState::Succeeded).then_some(link);
         }
         let is_unfinished = task.state.is_failure() || task.state == TaskState::Cancelled;
-        let resumes = is_unfinished && !task.is_handled && !task.runs.is_empty();
+        let has_parts = !task.runs.is_empty() || task.calls.is_some();
+        let resumes = is_unfinished && !task.is_handled && has_parts;
         Some(if resumes { link } else { link.only("from", &task.id) })
     }
 }
@@ -108,6 +110,7 @@ struct TaskPage<'a> {
     /// Why the task failed, unless the page shows an earlier attempt.
     cause: Option<Cause>,
     nested: Option<Nested<'a>>,
+    calls: Option<Calls<'a>>,
     details: Vec<(String, String)>,
     task: &'a TaskView,
     workers: WorkerNames,
@@ -180,6 +183,7 @@ pub(crate) async fn page(
         run: &lineage.0[0],
         cause,
         nested,
+        calls: Calls::read(context, id, task).await?,
         details,
         task,
         tried: attempt,

@@ -52,7 +52,7 @@ impl Workflow {
         dates: &Dates<'_>,
         date: &Date,
     ) -> Result<Option<Self>, ApiError> {
-        if !self.definition.takes_zone() {
+        if !self.definition.conventions.shares_timezone {
             return Ok(None);
         }
         let frame = dates.frame((&self.name, &self.definition), date.at, None);

@@ -6,7 +6,7 @@ use quorate_model::plan::{
     Dates, PlannedDates, Reader, ResolvedTrigger, event_for, missing_outputs,
 };
 use quorate_model::workflow::EventSource;
-use quorate_model::{BACKFILL_TIMES_MAX, Date, Gap, Name, RunId, SettingKind, UnixMs};
+use quorate_model::{BACKFILL_TIMES_MAX, Date, Gap, Name, RunId, SettingKind, TaskEnd, UnixMs};
 use quorate_spec::{Event, run_of_event};
 use serde_json::{Map, Value, json};
 
@@ -35,7 +35,7 @@ pub(super) enum Release {
     Untriggered,
     /// A trigger would start the run, with these parameters.
     Fired(Map<String, Value>),
-    /// The `when` condition is false.
+    /// The `when` condition is false, or the trigger's task was skipped.
     Filtered,
     /// The reason why no trigger would start the run.
     Blocked(String),
@@ -95,7 +95,11 @@ impl Upstream<'_> {
         for link in workflow.links.iter().filter(is_own) {
             let read = self.read(link, date)?;
             let last = read.iter().find(|read| read.schedule.is_some()).or_else(|| read.first());
-            let holder = spec.task.as_ref().and_then(|id| last?.task(id.as_str())?.run);
+            let cell = spec.task.as_ref().and_then(|id| last?.task(id.as_str()));
+            if matches!(cell.and_then(|it| it.end), Some(TaskEnd::Skipped | TaskEnd::Disabled)) {
+                return Ok(Release::Filtered);
+            }
+            let holder = cell.and_then(|cell| cell.run);
             let newest = holder.or(last.and_then(Date::newest).map(|record| record.run));
             if newest.is_none() {
                 blocker = Some(link.upstream.clone());

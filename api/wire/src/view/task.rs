@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::attempt::{AttemptState, AttemptView};
+use super::call::CallsView;
 use super::child::ChildView;
 use super::job::JobView;
 use super::reason::{MessagePart, ReasonView, text_and_code};
@@ -288,6 +289,9 @@ pub struct TaskView {
     /// In the child run of a `for_each` task, the item that this task processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
+    /// For a flow, its calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calls: Option<CallsView>,
 }
 
 /// Returns a task's attempts. A worker reports a sensor poll that found nothing as a failure, so
@@ -372,6 +376,7 @@ impl TaskView {
                 && task.end().is_some_and(TaskEnd::is_failure),
             outputs: task.outputs.as_ref().map(Json::value),
             attempts: tries(task, spec),
+            calls: CallsView::of(task),
             runs: task.children.iter().map(ChildView::of).collect(),
             item: run.items().and_then(|items| items.values.get(position)).map(Json::value),
         })

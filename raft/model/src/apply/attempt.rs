@@ -1,12 +1,12 @@
 //! Handles the end of an attempt: the task finishes, is retried, or is held.
 
 use crate::apply::output::Output;
-use crate::apply::{alert, job, preemption, propagate, reschedule, wait};
+use crate::apply::{alert, job, journal, preemption, propagate, reschedule, wait};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
-use crate::types::id::{DurationMs, TaskId, WorkerId};
+use crate::types::id::{Attempt, DurationMs, TaskId, WorkerId};
 use crate::types::job::JobEnd;
 use crate::types::reason::{Reason, ReasonCode};
 use crate::types::task::{
@@ -125,6 +125,9 @@ fn finish(
     {
         next_step = Disposition::Return;
     }
+    if running.ruling.is_none() {
+        next_step = consult_journal(state, (task, running.attempt), next_step, &outcome);
+    }
     let version = state.cluster_version();
     let job = Since(running.job.as_ref().and_then(|job| job.record(job_end, version)));
     let RunningAttempt { attempt, worker, token, assigned_at, ruling: forced, .. } = running;
@@ -155,6 +158,28 @@ fn finish(
     });
     apply_disposition(state, output, task, next_step);
     preemption::free_place_if_idle(state, output, task.run);
+}
+
+/// Keeps an interrupted flow from starting again if that could repeat or skip a call against its
+/// author's wish.
+fn consult_journal(
+    state: &mut State,
+    (task, attempt): (TaskId, Attempt),
+    next_step: Disposition,
+    outcome: &Outcome,
+) -> Disposition {
+    let on_lost = match next_step {
+        Disposition::Loss(on_lost) => on_lost,
+        Disposition::Return if *outcome != Outcome::Returned => OnLost::Retry,
+        Disposition::Return
+        | Disposition::End(_)
+        | Disposition::Failure(_)
+        | Disposition::Absence(_)
+        | Disposition::Later(_) => return next_step,
+    };
+    let Some((verdict, reason)) = journal::obstacle(state, task, attempt) else { return next_step };
+    state.set_note(task, Some(&reason));
+    Disposition::Loss(if on_lost == OnLost::Fail { on_lost } else { verdict })
 }
 
 /// Applies a late report for the last attempt of a held task. Returns `false` if the report adds no
@@ -193,6 +218,9 @@ fn apply_disposition(state: &mut State, output: &mut Output, task: TaskId, next_
     match next_step {
         Disposition::End(end) => {
             state.task_mut(task).saved_state.0 = None;
+            if end == TaskEnd::Succeeded {
+                journal::settle(state, task, true);
+            }
             propagate::end_task(state, output, task, end);
         }
         Disposition::Later(after) => reschedule::delay(state, output, task, after),
@@ -297,6 +325,7 @@ fn in_doubt(next_step: Disposition, on_lost: OnLost) -> Disposition {
 pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     let Ok(retry) = state.task_definition(task).map(|found| found.retry.clone()) else { return };
     let (now, version) = (state.now(), state.cluster_version());
+    journal::settle(state, task, false);
     let found = state.task_mut(task);
     found.failures = found.failures.saturating_add(1);
     found.saved_state.0 = None;
@@ -323,7 +352,8 @@ fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: On
     found.losses = found.losses.saturating_add(1);
     let is_last = found.losses >= LOSSES_MAX;
     if is_last || on_lost != OnLost::Retry {
-        alert::for_task(state, task, AlertKind::Lost, "");
+        let detail = found.note.clone().filter(|_| found.journal.is_some()).unwrap_or_default();
+        alert::for_task(state, task, AlertKind::Lost, &detail);
     }
     match on_lost {
         OnLost::Retry if is_last => propagate::end_task(state, output, task, TaskEnd::Lost),

@@ -114,6 +114,7 @@ impl Command {
             | Self::SetWorkerOutdated(_)
             | Self::AdjustLease(_)
             | Self::UpdateJob(_)
+            | Self::RecordCalls(_)
             | Self::TakeOverJob(_)
             | Self::PreemptTask(_) => return None,
         })

@@ -32,6 +32,7 @@ mod gate;
 mod import;
 mod intervention;
 mod job;
+mod journal;
 mod late_result;
 mod namespace;
 mod output;

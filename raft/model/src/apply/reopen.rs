@@ -78,11 +78,12 @@ pub(super) fn was_ended_by_rule(task: &Task) -> bool {
 fn clear_result(state: &mut State, output: &mut Output, id: TaskId, status: TaskStatus) {
     let run = state.run_mut(id.run);
     let Some(task) = run.tasks.get_mut(id.position()) else { return };
-    let Task { attempts, attempts_begun, children, late, held, decision, past_met, .. } =
-        std::mem::replace(task, Task::waiting());
+    let Task {
+        attempts, attempts_begun, children, late, held, decision, past_met, journal, ..
+    } = std::mem::replace(task, Task::waiting());
     #[rustfmt::skip]
     let opened = Task {
-        status, attempts, attempts_begun, children, late, held, decision, past_met,
+        status, attempts, attempts_begun, children, late, held, decision, past_met, journal,
         ..Task::waiting()
     };
     *task = opened;

@@ -16,7 +16,11 @@ impl State {
         let tasks = self.runs.iter().flat_map(|(&run, found)| {
             (0..found.tasks.len()).map(move |position| TaskId::new(run, position))
         });
+        let flows: Vec<TaskId> = tasks.clone().filter(|&task| self.is_running_flow(task)).collect();
         let sessions: Vec<TaskId> = tasks.filter(|&task| self.may_have_session(task)).collect();
+        for task in flows {
+            self.task_mut(task).journal.0.get_or_insert_default().is_restored = true;
+        }
         for task in sessions {
             let TaskStatus::Running(running) = &mut self.task_mut(task).status else { continue };
             let reserved = Job::reserved(task, running.attempt, running.assigned_at);
@@ -28,6 +32,12 @@ impl State {
             job.checkpoint.0 =
                 Some(Checkpoint { sequence, id, state: RESTORED_CHECKPOINT.to_owned() });
         }
+    }
+
+    fn is_running_flow(&self, task: TaskId) -> bool {
+        self.task_in_run(task).is_ok_and(|(_, found, spec)| {
+            found.running_attempt().is_some() && spec.conduct.has_journal
+        })
     }
 
     /// Whether a task is running, and commits checkpoints. A sensor's check changes nothing.

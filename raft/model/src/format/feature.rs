@@ -120,5 +120,6 @@ features! {
         WorkerLifeCycle: "Ephemeral workers, and new settings for a worker that keeps its tasks",
         ChosenTargets: "A switch counts as a success for the task that it chose, under every rule",
         Recoveries: "The `recovery` event",
+        Flows: "Flows, and the journals of their calls",
     }
 }

@@ -63,6 +63,7 @@ fn has_same_role(old: &TaskDefinition, new: &TaskDefinition, task: &Task) -> boo
         && old.needs.len() == new.needs.len();
     is_same_action
         && (old.hook, old.disabled) == (new.hook, new.disabled)
+        && old.conduct.has_journal == new.conduct.has_journal
         && old.for_each.is_some() == new.for_each.is_some()
         // An unfinished loop compares its items one by one when it resumes.
         && (items(old) == items(new) || task.end().is_some_and(TaskEnd::is_failure))

@@ -422,15 +422,18 @@ impl EarlierRun<'_> {
     }
 }
 
-/// The record for a task that runs again but can resume from its earlier child run.
+/// The record for a task that runs again but can resume from its earlier child run or its journal.
 pub(super) fn resumable(earlier: &ArchivedRun, at: u32) -> Option<ReusedTask> {
-    earlier.definition.tasks.get(at as usize).filter(|spec| spec.can_reuse_results())?;
     let task = earlier.run.tasks.get(at as usize)?;
+    let journal = Since(task.journal.as_ref().and_then(|it| it.for_rerun()).map(Box::new));
+    let spec = earlier.definition.tasks.get(at as usize);
+    spec.filter(|spec| journal.is_some() || spec.can_reuse_results())?;
     let child = task.children.last().map(|child| child.run);
+    let child = child.or(journal.is_some().then_some(earlier.id));
     let run = child.or_else(|| task.origin.map(|origin| origin.run))?;
     let origin = Some(Origin { run, started_at: None, exit_code: None });
     let received = Since(Received::of_all(task.all_received()));
-    Some(ReusedTask { received, ..ReusedTask::new(at, TaskEnd::Cancelled, origin) })
+    Some(ReusedTask { received, journal, ..ReusedTask::new(at, TaskEnd::Cancelled, origin) })
 }
 
 pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> ReusedTask {
@@ -452,6 +455,7 @@ pub(super) fn reused(ArchivedRun { id, run, .. }: &ArchivedRun, at: u32) -> Reus
         items_with_outputs: task.items_with_outputs,
         received: Since(Received::of_all(task.all_received())),
         keeps_results: Since(false),
+        journal: Since(None),
     }
 }
 

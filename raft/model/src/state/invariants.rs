@@ -522,7 +522,9 @@ fn has_unknown_result(task: &Task) -> bool {
     // `is_in_doubt`, so this accepts every attempt that has a job.
     let last = task.attempts.last();
     last.is_some_and(|it| {
-        matches!(it.outcome, Outcome::Lost | Outcome::Stopped) || it.job.is_some()
+        matches!(it.outcome, Outcome::Lost | Outcome::Stopped)
+            || it.job.is_some()
+            || it.outcome == Outcome::Preempted && task.journal.is_some()
     })
 }
 

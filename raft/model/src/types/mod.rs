@@ -35,6 +35,7 @@ pub(crate) mod gate;
 pub(crate) mod id;
 pub(crate) mod intervention;
 pub(crate) mod job;
+pub(crate) mod journal;
 pub(crate) mod late_result;
 pub(crate) mod namespace;
 pub(crate) mod namespace_error;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::Since;
 use crate::types::child::COLLECTED_BYTES_MAX;
 use crate::types::id::{Json, RunId, UnixMs};
+use crate::types::journal::Journal;
 use crate::types::received::Received;
 use crate::types::rejection::Rejection;
 use crate::types::task::{LogStamp, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
@@ -48,6 +49,9 @@ pub struct ReusedTask {
     /// Whether a task that resumes keeps the successes of its child run, whatever has changed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub keeps_results: Since<5, bool>,
+    /// The recorded calls with which a flow resumes.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub journal: Since<5, Option<Box<Journal>>>,
 }
 
 /// The run that executed a reused task, with the details that expressions can read.
@@ -107,6 +111,7 @@ impl ReusedTask {
             items_with_outputs: Since(0),
             received: Since(None),
             keeps_results: Since(false),
+            journal: Since(None),
         }
     }
 
@@ -119,7 +124,8 @@ impl ReusedTask {
             if spec.for_each.is_some() { COLLECTED_BYTES_MAX } else { OUTPUT_BYTES_MAX };
         let fits =
             |outputs: &Json| *end == TaskEnd::Succeeded && outputs.as_str().len() <= bytes_max;
-        let is_begun = || spec.can_reuse_results() && branch.is_none();
+        let is_flow = spec.conduct.has_journal && self.journal.is_some();
+        let is_begun = || (is_flow || spec.can_reuse_results()) && branch.is_none();
         spec.hook.is_none()
             && item_ends.len() <= spec.for_each.as_ref().map_or(0, |_| ITEMS_MAX)
             && (*end != TaskEnd::Cancelled || is_begun())
@@ -132,8 +138,11 @@ impl ReusedTask {
         #[rustfmt::skip]
         let Self {
             task: _, end, branch, outputs, origin, item_ends, items_with_outputs, received,
-            keeps_results,
+            keeps_results, journal,
         } = self;
+        if journal.is_some() {
+            return Task { journal, ..Task::waiting() };
+        }
         if end == TaskEnd::Cancelled {
             return Task { origin, received, keeps_results, ..Task::waiting() };
         }

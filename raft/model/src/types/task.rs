@@ -14,6 +14,7 @@ use crate::types::id::{
     Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
 };
 use crate::types::job::{Job, JobRecord, TAKE_OVERS_MAX};
+use crate::types::journal::{Call, Journal};
 use crate::types::late_result::LateResult;
 use crate::types::reason::ReasonCode;
 use crate::types::received::Received;
@@ -92,6 +93,9 @@ pub struct Task {
     /// Whether a task that resumes keeps the successes of its child run, whatever has changed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub keeps_results: Since<5, bool>,
+    /// The calls of a flow.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub journal: Since<5, Option<Box<Journal>>>,
 }
 
 impl Task {
@@ -124,7 +128,14 @@ impl Task {
             past_met: Since(None),
             received: Since(None),
             keeps_results: Since(false),
+            journal: Since(None),
         }
+    }
+
+    /// Returns the calls of a flow.
+    #[must_use]
+    pub fn calls(&self) -> &[Call] {
+        self.journal.as_ref().map_or(&[], |journal| &journal.calls)
     }
 
     /// Returns the run that completed the task, if the result was reused from another run.

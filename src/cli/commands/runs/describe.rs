@@ -343,6 +343,7 @@ fn print_tasks(
     print_list(out, args, &TaskRow::all(tasks, names), &tasks, now_ms)?;
     print_attempts(out, tasks, names)?;
     print_jobs(out, tasks)?;
+    super::calls::print(out, tasks)?;
     if !artifacts.is_empty() {
         writeln!(out)?;
         print_list(out, args, artifacts, &artifacts, now_ms)?;

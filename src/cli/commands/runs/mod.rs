@@ -7,6 +7,7 @@ mod availability;
 pub(crate) mod backfill;
 mod backfill_wait;
 pub(crate) mod bulk;
+mod calls;
 mod cause;
 pub(crate) mod control;
 mod date_args;

@@ -15,7 +15,7 @@ use quorate_wire::view::{
 use serde::Serialize;
 
 use super::availability::Demand;
-use super::cause;
+use super::{calls, cause};
 use crate::commands::workflows::schedule;
 use crate::render::local_time;
 use crate::render::output::{
@@ -188,6 +188,7 @@ impl RunContext {
             ]
         });
         print_section(out, TaskExplanation::HEADINGS, rows)?;
+        calls::print(out, &self.tasks)?;
         self.print_history(out, None)?;
         if let Some(task) = open.first() {
             writeln!(out, "\nfor details on a task: quorate why {id}/{}", task.id)?;
@@ -216,6 +217,7 @@ impl RunContext {
         if !task.needs.is_empty() {
             writeln!(out, "trigger rule: {}", text_of(task.trigger_rule))?;
         }
+        calls::print(out, [task])?;
         self.print_history(out, Some(task))?;
         if task.state == TaskState::Queued {
             let names = WorkerNames::new(&self.workers);
@@ -279,6 +281,9 @@ impl RunContext {
                 "the task waits for it and starts nowhere else"
             }
             _ if job.is_some() => "another worker takes the job over",
+            (OnMasterLoss::Stop, OnLost::Retry) if task.calls.is_some() => {
+                "the flow resumes elsewhere or is held, as its calls declare"
+            }
             (OnMasterLoss::Stop, OnLost::Retry) => "the task is retried elsewhere",
             (OnMasterLoss::Stop, OnLost::Fail) => "the task ends as lost",
             (OnMasterLoss::Stop, OnLost::Hold) => "the task is held for a manual decision",

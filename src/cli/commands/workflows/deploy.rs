@@ -148,7 +148,8 @@ pub(super) async fn store(
 }
 
 /// Prints the days to which the new versions give no run, or two. Only the cluster knows them, so a
-/// dry run asks it to validate each changed workflow that has a schedule.
+/// dry run asks it to validate each changed workflow that has a schedule. Also prints the triggers
+/// whose task is removed.
 pub(super) async fn warn_about_moved_days(
     client: &Client,
     steps: &[Step<'_>],
@@ -167,6 +168,9 @@ pub(super) async fn warn_about_moved_days(
             foreseen = validated.map(|it| it.warnings).unwrap_or_default();
         }
         put.warnings.iter().chain(&foreseen).filter(is_about_day).for_each(eprint_issue);
+        let orphans =
+            put.warnings.iter().filter(|it| it.warning() == Some(Warning::MissingUpstream));
+        orphans.for_each(eprint_issue);
     }
 }
 

@@ -46,6 +46,9 @@ pub struct InitArgs {
     /// Create a directory NAME with a workflow, its scripts and a project file
     #[arg(long)]
     project: bool,
+    /// Write a Python flow, NAME.quorate.py, instead of YAML
+    #[arg(long, conflicts_with = "project")]
+    python: bool,
 }
 
 /// Writes a runnable workflow file. Never overwrites an existing file.
@@ -60,6 +63,9 @@ pub(crate) fn init(global: &Global, args: &InitArgs) -> anyhow::Result<Exit> {
         let absolute = std::path::absolute(dir)?;
         let name = absolute.file_name().unwrap_or_default().to_string_lossy();
         dir.join(format!("{name}.quorate.yaml")).to_string_lossy().into_owned()
+    } else if args.python {
+        let stem = args.name.strip_suffix(".py").unwrap_or(&args.name);
+        format!("{}.quorate.py", stem.strip_suffix(".quorate").unwrap_or(stem))
     } else if document::is_file(&args.name) {
         args.name.clone()
     } else {

@@ -131,6 +131,7 @@ impl Sessions {
             | FromWorker::Present(_)
             | FromWorker::Stalled(_)
             | FromWorker::UpdateJob { .. }
+            | FromWorker::Journal(_)
             | FromWorker::FindUnusedJobs { .. }
             | FromWorker::ReadDone { .. } => Err(ToWorker::Refused {
                 reason: "a worker must register or resume first".to_owned(),

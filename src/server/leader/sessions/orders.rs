@@ -110,6 +110,11 @@ impl Sessions {
             let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
             return ToWorker::Start(Box::new(task));
         }
+        if !format.has(Feature::Flows) && task.project.as_ref().is_some_and(|it| *it.has_journal) {
+            let reason = "the worker is too old for flows; upgrade it to 0.5.0 or later";
+            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
+            return ToWorker::Start(Box::new(task));
+        }
         if !format.has(Feature::ProjectFiles) && needs_format_2(&task) {
             return ToWorker::Start(Box::new(refused(task)));
         }
@@ -313,6 +318,7 @@ fn project(
         setup,
         resumes: Since(false),
         prefers_installed: Since(false),
+        has_journal: Since(state.task_definition(task).is_ok_and(|it| it.conduct.has_journal)),
         script: Since(script(state, task)),
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::truncate_reason;
 use crate::apply::output::Output;
-use crate::apply::{propagate, reopen};
+use crate::apply::{journal, propagate, reopen};
 use crate::state::State;
 use crate::types::id::{Json, TaskId};
 use crate::types::rejection::Rejection;
@@ -58,7 +58,11 @@ impl DecideTask {
             mark: stamp,
         };
         state.task_mut(task).decision = Some(decision);
-        let has_failed = state.task(task)?.end().is_some();
+        let found = state.task(task)?;
+        let has_failed = found.end().is_some();
+        if found.status == TaskStatus::Held || found.end() == Some(TaskEnd::Lost) {
+            journal::release(state, task);
+        }
         if has_failed && verdict == ManualAction::Retry {
             reopen::restart(state, output, task);
             return Ok(Reply::Done);

@@ -45,6 +45,7 @@ mod put_setting;
 mod put_workflow;
 mod raise_alert;
 mod record_audit;
+mod record_calls;
 mod record_clock_drift;
 mod record_delivery;
 mod record_overdue;
@@ -142,6 +143,7 @@ pub use put_setting::PutSetting;
 pub use put_workflow::PutWorkflow;
 pub use raise_alert::RaiseAlert;
 pub use record_audit::RecordAudit;
+pub use record_calls::{CallChange, RecordCalls};
 pub use record_clock_drift::RecordClockDrift;
 pub use record_delivery::RecordDelivery;
 pub use record_overdue::RecordOverdue;
@@ -396,6 +398,9 @@ pub enum Command {
     /// See [`RecordOverdue`].
     #[serde(serialize_with = "crate::format::since::<5, _, _>")]
     RecordOverdue(RecordOverdue),
+    /// See [`RecordCalls`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    RecordCalls(RecordCalls),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -542,6 +547,7 @@ impl Command {
             Self::SetWorkerOutdated(c) => c.apply(state, output),
             Self::SetWorkerKinds(c) => c.apply(state, output),
             Self::UpdateJob(c) => c.apply(state, output),
+            Self::RecordCalls(c) => c.apply(state, output),
             Self::TakeOverJob(c) => c.apply(state, output),
             Self::AbandonJob(c) => c.apply(state, output),
         }

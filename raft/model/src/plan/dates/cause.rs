@@ -109,7 +109,16 @@ impl Dates<'_> {
             (state.workflows.get(workflow).is_some_and(|it| it.pause.is_some()), resting)
         });
         let active = date.runs.iter().find(|run| run.ended.is_none());
+        let lacked = self.latest(workflow).and_then(|own| {
+            own.triggers.iter().find_map(|spec| {
+                let (task, upstream) = (spec.task.as_ref()?, spec.source.upstreams().first()?);
+                let latest = self.latest(upstream).filter(|_| upstream.is_in(&own.namespace))?;
+                let reason = || Reason::overdue_no_task(workflow, task, upstream);
+                latest.position(task.as_str()).is_none().then(reason)
+            })
+        });
         match (date.state, active, resting) {
+            (DateState::Missing, ..) if let Some(reason) = lacked => reason,
             _ if self.latest(workflow).is_none() => Reason::overdue_no_workflow(workflow),
             _ if is_paused => Reason::overdue_workflow_paused(workflow, &local),
             (_, Some(run), _) => Reason::overdue_running(workflow, &local, &run.run),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::timetable::INHERITED_DEPTH_MAX;
-use super::{Dates, window_ranges};
+use super::{Dates, sources, window_ranges};
 use crate::types::date::{Date, DateState};
 use crate::types::id::{Name, UnixMs};
 use crate::types::task::TaskEnd;
@@ -65,12 +65,19 @@ impl Dates<'_> {
             times.extend(own.filter(|it| it.runs.iter().any(|it| it.is_triggered)).map(|it| it.at));
             for spec in latest.triggers.iter().filter(|it| is_certain(it) && it.task.is_none()) {
                 let EventSource::Runs { workflow, .. } = &spec.source else { continue };
-                let dates = self.with_runs(workflow, range.clone(), limit)?.into_iter();
+                let dates = self.with_runs(workflow, self.since_change(name, &range), limit)?;
+                let dates = dates.into_iter();
                 let done = dates.filter(is_regular).filter(|it| it.state == DateState::Succeeded);
                 times.extend(done.map(|date| date.at));
             }
         }
         Ok(times.into_iter().rev().take(limit).collect())
+    }
+
+    /// Returns the part of a range in which a workflow has had its present triggers.
+    fn since_change(&self, name: &Name, range: &Range<UnixMs>) -> Range<UnixMs> {
+        let changed = self.read(|state| sources::changed_at(state, name)).unwrap_or_default();
+        range.start.max(changed.min(range.end))..range.end
     }
 
     pub(super) fn is_ever_due(&self, name: &Name, before: UnixMs) -> Result<bool, String> {
@@ -99,7 +106,7 @@ impl Dates<'_> {
         walk.path.push(name.clone());
         let mut times = BTreeSet::new();
         for spec in latest.triggers.iter().filter(|spec| is_certain(spec)) {
-            let range = range.clone();
+            let range = self.since_change(name, &range);
             times.extend(match (&spec.source, &*spec.task) {
                 (
                     EventSource::Runs { wanted: ExpectedResult::Failed, .. }
@@ -123,7 +130,8 @@ impl Dates<'_> {
         Ok(times.into_iter().rev().take(limit).collect())
     }
 
-    /// Leaves out the dates that have skipped the task, because they fire no trigger.
+    /// Leaves out the dates that have skipped the task, or are older than it, because they fire no
+    /// trigger. The dates that lack a task which has been removed are due.
     fn due_by_task(
         &self,
         (workflow, task): (&Name, &Name),
@@ -131,12 +139,14 @@ impl Dates<'_> {
         limit: usize,
         walk: &mut Walk,
     ) -> Result<Vec<UnixMs>, String> {
+        let exists = self.latest(workflow).is_some_and(|it| it.position(task.as_str()).is_some());
         let mut times = Vec::new();
         for at in self.due_through(workflow, range, limit + PASSED_OVER_MAX, walk)? {
             let date = self.get(workflow, at)?;
-            let is_passed = date.task(task.as_str()).map_or(!date.runs.is_empty(), |cell| {
-                matches!(cell.end, Some(TaskEnd::Skipped | TaskEnd::Disabled))
-            });
+            let is_passed =
+                date.task(task.as_str()).map_or(exists && !date.runs.is_empty(), |cell| {
+                    matches!(cell.end, Some(TaskEnd::Skipped | TaskEnd::Disabled))
+                });
             times.extend((!is_passed).then_some(at));
             if times.len() == limit {
                 break;

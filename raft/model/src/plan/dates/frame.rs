@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use quorate_expression::ZONE_DEFAULT;
+
 use super::timetable::{INHERITED_DEPTH_MAX, Timetable};
-use super::{Dates, instant, window_ranges};
+use super::{Dates, instant, sources, window_ranges};
 use crate::plan::interval::scheduled_interval_start;
 use crate::types::backfill::BackfillTime;
 use crate::types::date::Date;
@@ -20,7 +22,7 @@ use crate::types::workflow::{Definition, EventSource, ScheduleDefinition};
 pub struct Frame {
     /// The start of the data interval. Equal to the date if it has none.
     pub since: UnixMs,
-    /// The zone that the date takes from other runs, if its workflow has none of its own.
+    /// The zone that replaces the workflow's: the date takes it from other runs, or has run in it.
     pub timezone: Option<String>,
 }
 
@@ -38,7 +40,44 @@ impl Dates<'_> {
         schedule: Option<&Name>,
     ) -> Result<Frame, String> {
         let frame = self.whole_frame(of, at, schedule, &mut Vec::new())?;
-        Ok(Frame { timezone: frame.timezone.filter(|_| of.1.takes_zone()), ..frame })
+        let taken = frame.timezone.filter(|_| of.1.takes_zone());
+        Ok(Frame { timezone: self.kept_zone(of, at)?.or(taken), ..frame })
+    }
+
+    /// Returns the zone in which a date has run, if a workflow of edition 3 would now give it
+    /// another. A run in the new zone could have another day, and so write another partition.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn kept_zone(
+        &self,
+        (name, definition): (&Name, &Definition),
+        at: UnixMs,
+    ) -> Result<Option<String>, String> {
+        if !definition.conventions.shares_timezone {
+            return Ok(None);
+        }
+        let date = self.get(name, at)?;
+        let recorded =
+            date.runs.last().map(|it| it.outline.timezone.as_deref().unwrap_or(ZONE_DEFAULT));
+        let own = definition.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
+        Ok(recorded.filter(|zone| *zone != own).map(str::to_owned))
+    }
+
+    /// Returns the start of the interval of a triggered date, if its workflow has had another source
+    /// of dates. Its first interval then begins at its own last date.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn continued_since(&self, name: &Name, at: UnixMs) -> Result<Option<UnixMs>, String> {
+        let is_continued = self.read(|state| {
+            state.latest_definition(name).is_some_and(|it| it.schedules.is_empty())
+                && sources::changed_at(state, name).is_some()
+        });
+        let times = is_continued.then(|| self.scheduled(name, (instant(at), at), 1)).transpose()?;
+        Ok(times.and_then(|mut times| times.pop()).map(|time| time.since))
     }
 
     /// Like [`frame`](Self::frame), with the workflow's own zone too.
@@ -79,7 +118,7 @@ impl Dates<'_> {
         chosen: Option<&ScheduleDefinition>,
     ) -> Result<Option<UnixMs>, String> {
         let all = &definition.schedules;
-        let Some(first) = chosen.or(all.first()) else { return Ok(None) };
+        let Some(first) = chosen.or(all.first()) else { return self.continued_since(name, at) };
         let calendars = self.read(|state| state.calendars_for(&definition.namespace, all));
         let wanted = |it: &&ScheduleDefinition| {
             chosen.is_none_or(|chosen| it.name == chosen.name || it.shares_with(chosen))

@@ -12,6 +12,7 @@ mod moves;
 mod overdue;
 mod previous;
 mod sequence;
+mod sources;
 mod staleness;
 mod timetable;
 mod waits;

@@ -9,13 +9,14 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 use super::sequence::{Period, ScheduledTime, Sequence, newest, overlap};
+use super::sources::{self, followed};
 use super::{instant, window_ranges};
 use crate::plan::ticks::Ticks;
 use crate::state::State;
 use crate::types::calendar::calendar;
 use crate::types::id::{DurationMs, Name, UnixMs};
 use crate::types::setting::Settings;
-use crate::types::workflow::{Definition, EventSource, ExpectedResult, ScheduleDefinition};
+use crate::types::workflow::{Definition, ScheduleDefinition};
 
 /// The longest chain of triggers through which a workflow inherits scheduled times.
 pub(super) const INHERITED_DEPTH_MAX: usize = 16;
@@ -33,12 +34,15 @@ pub(in crate::plan) struct Timetable {
 type Choice<'a> = Vec<(&'a Period<'a>, Range<UnixMs>)>;
 
 impl Timetable {
-    /// Returns the workflow whose schedules a workflow has, or follows through a trigger.
+    /// Returns the workflow whose schedules a workflow has, or follows through a trigger. One that has
+    /// had another source before has times of its own.
     pub(super) fn owner<'s>(state: &'s State, workflow: &'s Name) -> Option<&'s Name> {
         let latest = |name: &Name| state.latest_definition(name);
-        let chain = std::iter::successors(Some(workflow), |name| followed(latest(name)?));
+        let next = |name: &&'s Name| followed(&latest(name)?.triggers);
+        let chain = || std::iter::successors(Some(workflow), next).take(INHERITED_DEPTH_MAX);
         let is_scheduled = |name: &&Name| latest(name).is_some_and(|it| !it.schedules.is_empty());
-        chain.take(INHERITED_DEPTH_MAX).find(is_scheduled)
+        chain().find(is_scheduled)?;
+        chain().find(|name| is_scheduled(name) || sources::changed_at(state, name).is_some())
     }
 
     /// Reads the schedules of all versions of a workflow.
@@ -70,10 +74,7 @@ impl Timetable {
         owner: &Name,
         next: Option<(UnixMs, &[ScheduleDefinition])>,
     ) -> Self {
-        // A version without schedules leaves a gap in the data, as a pause does.
-        let scheduled = state.version_outlines(owner).filter(|it| !it.schedules.is_empty());
-        let mut all: Vec<_> = scheduled.map(|it| (it.version.created_at, it.schedules)).collect();
-        all.reverse();
+        let mut all = sources::history(state, owner, 0);
         all.extend(next);
         all.dedup_by_key(|(_, schedules)| *schedules);
         let calendars = state.calendars_for(&owner.namespace(), all.iter().flat_map(|it| it.1));
@@ -183,14 +184,6 @@ impl Timetable {
             });
         all.collect()
     }
-}
-
-/// Returns the workflow whose every date starts a run of this one.
-fn followed(definition: &Definition) -> Option<&Name> {
-    let [trigger] = &definition.triggers[..] else { return None };
-    let EventSource::Runs { workflow, wanted } = &trigger.source else { return None };
-    let is_certain = trigger.when.is_none() && trigger.task.is_none();
-    (is_certain && *wanted != ExpectedResult::Failed).then_some(workflow)
 }
 
 /// Gives each day the times of the version that its runs fit best.

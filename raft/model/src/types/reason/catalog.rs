@@ -127,6 +127,19 @@ reasons! {
         "deadlock: run {run} of workflow {workflow} is ahead in the queue and waits for this run",
         frozen Note "run {run} of workflow {workflow} goes first, and waits for this one: neither \
                      would ever end";
+    flow_replay_undeclared(calls: Text) =>
+        "the flow was interrupted after calls that declare no `replay`: {calls}; `quorate decide` \
+         can start it from the top, which repeats them";
+    flow_call_interrupted(calls: Text) =>
+        "the flow was interrupted during calls that may have taken effect: {calls}; check them \
+         before you start it again, or declare `replay` or `on_lost`";
+    flow_result_missing(calls: Text) =>
+        "the flow was interrupted, and has no recorded result of these calls: {calls}; `quorate \
+         decide` can start it from the top, which repeats them";
+    flow_diverged(detail: Text) =>
+        "the flow does not make its recorded calls: {detail}; move the clock, chance or a listing \
+         into a task with replay=\"reuse\"";
+    flow_restored() => "the cluster was restored, so the flow may have made calls that are not listed";
     skipped_by_task(task: Word) => "skipped by {task}";
     requirement_unmet(number: Number, tasks: Text) =>
         "entry {number} of `requires` is not met: {tasks}";
@@ -280,6 +293,8 @@ reasons! {
     overdue_failed(workflow: Word, date: Word) =>
         "{workflow} has failed for {date}; fix the cause, and run `quorate repair {workflow} --from \
          {date} --downstream`";
+    overdue_no_task(workflow: Word, task: Word, upstream: Word) =>
+        "{workflow} is triggered by task {task} of {upstream}, which does not exist; correct the trigger";
     overdue_missing(workflow: Word, date: Word) =>
         "{workflow} has no run for {date}; run `quorate repair {workflow} --from {date} --downstream`";
     overdue_incomplete(workflow: Word, date: Word) =>

@@ -33,6 +33,8 @@ pub struct Conduct {
     pub has_typed_outputs: bool,
     /// Keeps the task from workers that would refuse its parameters.
     pub has_new_params: bool,
+    /// Whether the script is a flow, which records its calls in a [`Journal`](crate::Journal).
+    pub has_journal: bool,
 }
 
 /// Edges that neither handle a failure nor keep it from being handled.

@@ -327,6 +327,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::SetWorkerOutdated(_)
         | Command::AdjustLease(_)
         | Command::UpdateJob(_)
+        | Command::RecordCalls(_)
         | Command::AbandonJob(_)
         | Command::DecideTask(_)
         | Command::SetEligibility(_)

@@ -1,0 +1,206 @@
+"""Compiles a flow to a workflow with one task. The function is read, and never called."""
+
+from __future__ import annotations
+
+import ast
+import dis
+import inspect
+import sys
+import types
+import typing
+from collections.abc import Iterator
+from typing import Any
+
+from .._api import Decorated, Flow, Task
+from .._flow import keys
+from .._runtime import Refused
+from . import Mistake, at_line, imports, intervals, params
+from .graph import Graph
+from .node import Argument
+from .refs import Ref, member
+
+EDITION = 3
+
+# The keys that belong to the flow's task. The others belong to its workflow.
+TASK_KEYS = (
+    "api_access",
+    "artifacts",
+    "connection",
+    "connections",
+    "delay",
+    "depends_on_past",
+    "disconnect_grace",
+    "dispatch_timeout",
+    "exit_codes",
+    "group",
+    "limits",
+    "max_active",
+    "on_lost",
+    "on_master_loss",
+    "pool",
+    "preload",
+    "resources",
+    "retry",
+    "runs_on",
+    "shell",
+)
+
+# Only the flow's process reads these.
+OWN_KEYS = ("replay", "max_parallel")
+
+
+def record(graph: Graph, flow: Flow) -> None:
+    function, given = inspect.unwrap(flow), flow.settings
+    graph.workflow = flow
+    graph.first_line = graph.line_of(function) or graph.source.origins[flow][0]
+    with at_line(graph.first_line):
+        _check(flow)
+        arguments = list(_arguments(graph, function))
+        shared = _check_calls(graph, flow)
+        path = graph.locate(flow)[0]
+    own = {key: given[key] for key in TASK_KEYS if given.get(key) is not None}
+    if shared["connections"]:
+        own["connections"] = _joined(own.get("connections"), shared["connections"])
+    own |= {"secrets": shared["secrets"] or None, "journal": True, "preemptible": False}
+    graph.is_recording = True
+    node = graph.add(flow.__name__, own | {"env": {"PYTHONHASHSEED": "0"}}, flow.lines)
+    node.function, node.inner, node.arguments = path, flow.__wrapped__, arguments
+    node.line, node.is_flow = graph.first_line, True
+    graph.settings = {it: given[it] for it in given if it not in (*TASK_KEYS, *OWN_KEYS)}
+    graph.settings["edition"], graph.taken, graph.result = EDITION, {node.id}, None
+    returns = [it for it in intervals.syntax(node) if isinstance(it, ast.Return) and it.value]
+    if returns:
+        node.returns = "any"
+        text = f'({member("tasks", node.id)}.outputs["result"] | default(""))'
+        graph.result = Ref("expression", (text,), "any", "the result")
+
+
+def _check(flow: Flow) -> None:
+    function, given = inspect.unwrap(flow), flow.settings
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise Mistake("a flow cannot be a generator", "return a list")
+    if given.get("edition", EDITION) != EDITION:
+        raise Mistake(f"a flow always has edition {EDITION}", "remove the key")
+    if given.get("preemptible"):
+        raise Mistake("a flow cannot be preempted", "remove `preemptible`")
+    for key in given.keys() & keys.RENAMED.keys():
+        raise Mistake(f"flow {flow.__name__} has the unknown key `{key}`", keys.RENAMED[key])
+    try:
+        keys.check(flow.__name__, {it: given.get(it) for it in (*OWN_KEYS, "on_lost")})
+    except keys.BadKey as error:
+        raise Mistake(error.message, error.advice) from None
+
+
+def _arguments(graph: Graph, function: Any) -> Iterator[Argument]:
+    for name, parameter in inspect.signature(function).parameters.items():
+        if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+            continue
+        is_keyword = parameter.kind != parameter.POSITIONAL_ONLY
+        try:
+            graph.params[name], ref = params.declare(declared(parameter), function.__module__)
+        except (Mistake, Refused):
+            # A default that no parameter can hold, such as a function, stays with Python.
+            if parameter.default is parameter.empty or not is_keyword or _is_data(parameter):
+                raise
+            continue
+        yield Argument(name, ref, "any", is_keyword)
+
+
+def _is_data(parameter: inspect.Parameter) -> bool:
+    """Whether the default shows a mistake in the annotation, and not a type that has no text."""
+    return type(parameter.default) in (str, int, float, bool) or isinstance(parameter.default, Ref)
+
+
+def declared(parameter: inspect.Parameter) -> inspect.Parameter:
+    """A parameter without a type is a string, and one with the default None is optional."""
+    hint, default = parameter.annotation, parameter.default
+    is_untyped = hint in (parameter.empty, Any, "Any")
+    if is_untyped:
+        has_value = not (default is None or default is parameter.empty or isinstance(default, Ref))
+        hint = parameter.empty if has_value else str
+    return parameter.replace(annotation=typing.Optional[hint] if default is None else hint)
+
+
+def takes_parameters(flow: Flow) -> bool:
+    """Whether a run can give the flow all of its required arguments."""
+    parameters = inspect.signature(inspect.unwrap(flow)).parameters.values()
+    named = [it for it in parameters if it.kind not in (it.VAR_POSITIONAL, it.VAR_KEYWORD)]
+    try:
+        for parameter in named:
+            if parameter.default is parameter.empty:
+                params.declare(declared(parameter), flow.__module__)
+    except (Mistake, Refused):
+        return False
+    return True
+
+
+def _check_calls(graph: Graph, flow: Flow) -> dict[str, list[Any]]:
+    """Check the tasks that the flow names. Returns the secrets and connections that they list."""
+    shared: dict[str, list[Any]] = {key: [] for key in keys.SHARED}
+    for made, is_changed in reached(flow, graph.source.root):
+        for key, names in shared.items():
+            names += _joined(made.settings.get(key), [])
+        if isinstance(made, Task) and not is_changed:
+            try:
+                keys.check(made.__name__, made.settings)
+            except keys.BadKey as error:
+                raise Mistake(error.message, error.advice, graph.line_of(made)) from None
+    return {key: list(dict.fromkeys(names)) for key, names in shared.items()}
+
+
+def _joined(given: Any, names: list[Any]) -> list[Any]:
+    if isinstance(given, dict):
+        raise Mistake("a flow cannot mix `connections` with other names", "list the names")
+    listed = [] if given is None else [given] if isinstance(given, str) else list(given)
+    return list(dict.fromkeys([*listed, *names]))
+
+
+def callees(flow: Any, root: Any) -> set[Any]:
+    """Return the functions of the flows that a flow names."""
+    return {inspect.unwrap(it) for it, _ in reached(flow, root) if isinstance(it, Flow)}
+
+
+def reached(flow: Flow, root: Any) -> Iterator[tuple[Decorated, bool]]:
+    """Yield the tasks and flows that a flow names, also through the project's functions.
+
+    The flag says that the code takes the task's function or changes its keys.
+    """
+    pending, seen = [inspect.unwrap(flow)], {inspect.unwrap(flow)}
+    while pending:
+        function = pending.pop()
+        cells = zip(function.__code__.co_freevars, function.__closure__ or ())
+        names = {name: _contents(cell) for name, cell in cells}
+        for value, attribute in _named(function.__code__, function.__globals__, names):
+            if isinstance(value, Decorated) and value is not flow:
+                yield value, attribute in ("options", "__wrapped__")
+            if not isinstance(value, (Decorated, types.FunctionType)):
+                continue
+            inner = inspect.unwrap(value.__wrapped__ if isinstance(value, Decorated) else value)
+            code = getattr(inner, "__code__", None)
+            if code and inner not in seen and imports.is_own(code.co_filename, root):
+                seen.add(inner)
+                pending.append(inner)
+
+
+def _contents(cell: Any) -> Any:
+    try:
+        return cell.cell_contents
+    except ValueError:
+        return None
+
+
+def _named(code: Any, scope: dict[str, Any], cells: dict[str, Any]) -> Iterator[tuple[Any, str]]:
+    """Yield each global or enclosing value that the code loads, with the attribute that it takes."""
+    value: Any = None
+    for step in dis.get_instructions(code):
+        is_attribute = step.opname in ("LOAD_ATTR", "LOAD_METHOD")
+        if is_attribute and type(value) is type(sys):
+            value = vars(value).get(step.argval)
+            continue
+        if value is not None:
+            yield value, step.argval if is_attribute else ""
+        known = {"LOAD_GLOBAL": scope, "LOAD_DEREF": cells}.get(step.opname)
+        value = known.get(step.argval) if known else None
+    for inner in code.co_consts:
+        if isinstance(inner, types.CodeType):
+            yield from _named(inner, scope, cells)

@@ -1,0 +1,143 @@
+"""Names a call after its function and its arguments, in the same way in every attempt."""
+
+from __future__ import annotations
+
+import enum
+import functools
+import hashlib
+import json
+import os
+import sys
+from collections import deque
+from collections.abc import Iterator, Mapping
+from concurrent.futures import Future
+from typing import Any
+
+from .._types import builtin, library_class, scalar_name
+from .._values import field_names, is_model
+
+DEPTH_MAX = 16
+
+# How many values of the arguments count. A large table that is passed to each call must not slow
+# a flow that never reuses a result.
+PARTS_MAX = {True: 1_000_000, False: 200}
+
+ARGUMENT_CHARS_MAX = 40
+PREVIEW_CHARS_MAX = 100
+
+
+def digest(function: str, args: Any, kwargs: Mapping[str, Any], is_reused: bool) -> str:
+    reader = _Reader(is_reused)
+    text = reader.text([function, args, dict(sorted(kwargs.items()))], 0)
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:24]
+
+
+def preview(args: Any, kwargs: Mapping[str, Any]) -> str:
+    """Show the short arguments. A shortened secret would escape the masks, so nothing is cut."""
+    shown: list[str] = []
+    size = 0
+    for part in [*map(_short, args), *(f"{key}={_short(it)}" for key, it in kwargs.items())]:
+        size += len(part) + 2
+        if size > PREVIEW_CHARS_MAX:
+            return ", ".join([*shown, "..."])
+        shown.append(part)
+    return ", ".join(shown)
+
+
+def _short(value: Any) -> str:
+    kind = "None" if value is None else scalar_name(value)
+    is_huge = kind == "int" and value.bit_length() > 128
+    if kind in (None, "bytes") or is_huge or len(text := str(value)) > ARGUMENT_CHARS_MAX:
+        return f"<{type(value).__name__}>"
+    return json.dumps(text, ensure_ascii=False) if kind == "str" else text
+
+
+class _Reader:
+    """Data counts by its contents. An object of a library, such as a client, counts by its class."""
+
+    def __init__(self, is_thorough: bool) -> None:
+        self.is_thorough, self.left = is_thorough, PARTS_MAX[is_thorough]
+        self.open: set[int] = set()
+
+    def text(self, value: Any, depth: int) -> str:
+        self.left -= 1
+        cls = type(value)
+        if value is None or cls in (bool, float):
+            return repr(value)
+        if cls is int:
+            return hex(value)
+        if cls is str:
+            return ascii(_portable(value))
+        if isinstance(value, Future):
+            return f"future {getattr(value, 'key', '')}"
+        if isinstance(value, enum.Enum):
+            return f"{cls.__qualname__}.{value.name}"
+        if (plain := builtin(value)) is not value:
+            return self.text(plain, depth)
+        if kind := scalar_name(value):
+            return kind + ascii(value if kind == "bytes" else _portable(str(value)))
+        if depth >= DEPTH_MAX or id(value) in self.open:
+            return cls.__qualname__
+        self.open.add(id(value))
+        parts = list(self.parts(value, depth + 1))
+        self.open.remove(id(value))
+        return f"{cls.__qualname__}({','.join(parts)})"
+
+    def each(self, values: Any, depth: int) -> Iterator[str]:
+        for value in values:
+            if self.left <= 0:
+                return
+            yield self.text(value, depth)
+
+    def parts(self, value: Any, depth: int) -> Iterator[str]:
+        cls = type(value)
+        if isinstance(value, (list, tuple, deque)):
+            yield from self.each(value, depth)
+        elif isinstance(value, dict):
+            yield from self.each((it for pair in value.copy().items() for it in pair), depth)
+        elif isinstance(value, (set, frozenset)):
+            yield from sorted(self.each(value, depth)) if len(value) < self.left else ()
+        elif cls in (range, complex, bytearray):
+            yield repr(value)
+        elif name := library_class(cls.__module__, cls.__name__):
+            yield _contents(value, name) if self.is_thorough else ""
+        elif callable(value) and hasattr(value, "__qualname__"):
+            yield value.__qualname__
+        elif (fields := field_names(cls)) is not None:
+            yield from self.each((getattr(value, it, None) for it in fields), depth)
+        elif is_model(cls) or _is_own(cls.__module__) or cls.__name__ == "SimpleNamespace":
+            slots = [getattr(value, it, None) for it in getattr(cls, "__slots__", ())]
+            yield from self.each([getattr(value, "__dict__", None), slots], depth)
+
+
+def _contents(value: Any, name: str) -> str:
+    try:
+        if name == "numpy.ndarray" and not value.dtype.hasobject:
+            data = value.tobytes()
+        elif name.startswith("pandas."):
+            data = sys.modules["pandas"].util.hash_pandas_object(value).to_numpy().tobytes()
+        elif name.startswith("polars."):
+            frame = value.to_frame() if name == "polars.Series" else value
+            data = ascii(frame.hash_rows().to_list()).encode()
+        else:
+            data = ascii(value.to_pydict()).encode()
+    except Exception:  # noqa: BLE001 - each library has its own errors for cells that it cannot hash
+        data = b""
+    return f"{getattr(value, 'shape', '')}{hashlib.sha256(data).hexdigest()}"
+
+
+@functools.cache
+def _attempt_folder() -> str:
+    output = os.environ.get("QUORATE_OUTPUT") if "QUORATE_PROJECT_DIR" in os.environ else None
+    return os.path.dirname(output) + "/" if output else ""
+
+
+def _portable(text: str) -> str:
+    """Each attempt has another folder."""
+    return text.replace(folder, "\0") if (folder := _attempt_folder()) else text
+
+
+@functools.cache
+def _is_own(module: str) -> bool:
+    file = getattr(sys.modules.get(module), "__file__", None) or ""
+    return _portable(file) != file

@@ -1,0 +1,155 @@
+"""Records the calls of an attempt, and matches them with those of earlier attempts."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from .._runtime import Refused
+from . import Stopped, identity, results
+from .link import Link
+
+if TYPE_CHECKING:
+    from .runner import Call
+
+CALLS_MAX = 50_000
+NAME_BYTES_MAX = 64
+ERROR_CHARS_MAX = 1000
+
+
+class TooManyCalls(BaseException):
+    """An `except Exception` around each call must not hide that the rest never ran."""
+
+
+def summary(error: BaseException) -> str:
+    """A longer message is left out whole, because a shortened secret would escape the masks."""
+    try:
+        lines = str(error).strip().splitlines()
+    except Exception:  # noqa: BLE001 - `__str__` is the flow's own code
+        lines = []
+    return ": ".join(
+        [type(error).__name__, *(it for it in lines[:1] if len(it) <= ERROR_CHARS_MAX)]
+    )
+
+
+class Journal:
+    def __init__(self, link: Link, secrets: Sequence[str]) -> None:
+        self.link, self.secrets = link, secrets
+        self.lock = threading.Lock()
+        self.earlier: list[Any] = []
+        while page := self._read(len(self.earlier)):
+            self.earlier += page
+        self.positions = {call["spec"]["key"]: at for at, call in enumerate(self.earlier)}
+        self.length = len(self.earlier)
+        # The recorded calls that this attempt must still make, in their order.
+        self.unclaimed = {key: at for key, at in self.positions.items() if self._is_due(at)}
+        self.is_stopped = False
+        self.unrecorded: set[str] = set()
+
+    def _read(self, position: int) -> list[Any]:
+        self.link.wait(self.link.send({"read": position}))
+        return self.link.calls
+
+    def _end(self, position: int) -> dict[str, Any]:
+        end: dict[str, Any] = (self.earlier[position]["end"] or [0, {}])[1]
+        return end
+
+    def _is_due(self, position: int) -> bool:
+        is_optional = self.earlier[position]["spec"]["is_optional"]
+        return self._end(position).get("result") is not None and not is_optional
+
+    @property
+    def must_stop(self) -> bool:
+        return self.is_stopped or self.link.is_refused
+
+    def check(self) -> None:
+        if self.must_stop:
+            raise Stopped
+
+    def claim(self, call: Call) -> tuple[Any, BaseException | None] | None:
+        """Return the recorded value or exception of a call, unless it must run."""
+        self.check()
+        position = self.positions.get(call.key)
+        if position is None:
+            return None
+        self.unclaimed.pop(call.key, None)
+        end, spec = self._end(position), self.earlier[position]["spec"]
+        if call.replay != "reuse" or not end:
+            return None
+        if end["result"] is None:
+            if end["error"] is None and spec["replay"] == "reuse" and not spec["is_optional"]:
+                self.diverge(f"{self.describe(position)} has succeeded, but has no recorded result")
+            return None
+        try:
+            return results.restore(end["result"])
+        except Refused as error:
+            self.diverge(f"the result of {self.describe(position)} cannot be read: {error}")
+
+    def is_early(self, call: Call) -> bool:
+        """Whether a new call could be a recorded one with other arguments."""
+        return bool(self.unclaimed) and call.replay != "run" and call.key not in self.positions
+
+    def describe(self, position: int) -> str:
+        spec = self.earlier[position]["spec"]
+        return f"{spec['function']}({spec['arguments']})"
+
+    def refuse(self, event: str) -> None:
+        """Stop the flow if recorded calls are still unclaimed."""
+        for position in list(self.unclaimed.values())[:1]:
+            self.diverge(f"{event}, but has not called {self.describe(position)}")
+
+    def diverge(self, text: str) -> NoReturn:
+        self.check()
+        self.is_stopped = True
+        print(f"error: the flow does not make its recorded calls: {text}", file=sys.stderr)
+        self.link.wait(self.link.send({"change": {"diverge": text}}))
+        raise Stopped
+
+    def begin(self, call: Call) -> int:
+        """Ask to start a call. Returns the number that `confirm` takes."""
+        function = call.name.encode(errors="replace")[:NAME_BYTES_MAX].decode(errors="ignore")
+        spec = {
+            "key": call.key,
+            "function": function,
+            "arguments": identity.preview(call.args, call.kwargs),
+            "replay": call.replay,
+            "on_lost": call.on_lost,
+            "is_optional": call.is_in_handler,
+        }
+        with self.lock:
+            self.check()
+            position = self.positions.get(call.key, self.length)
+            if position >= CALLS_MAX:
+                advice = "let one call do several items, or make the smallest tasks plain functions"
+                raise TooManyCalls(f"a flow may make {CALLS_MAX:,} calls; {advice}")
+            self.length = max(self.length, position + 1)
+            call.position, call.label = position, f"{function}#{position + 1}"
+            return self.link.send({"change": {"begin": [position, spec]}})
+
+    def confirm(self, number: int) -> None:
+        self.link.wait(number)
+        self.check()
+
+    def end(self, call: Call, value: Any, error: BaseException | None) -> None:
+        """The next call waits until this is committed, so nothing needs to wait here."""
+        result = self._stored(call, value, error) if call.replay == "reuse" else None
+        text = None if error is None else summary(error)
+        end = {"tries": call.tries, "error": text, "result": result}
+        self.link.send({"change": {"end": [call.position, end]}})
+
+    def _stored(self, call: Call, value: Any, error: BaseException | None) -> str | None:
+        try:
+            if error is not None:
+                return results.store_error(error, self.secrets)
+            return results.store(value, self.secrets)
+        except Exception as problem:  # noqa: BLE001 - the work is done, so nothing may fail it
+            if error is None and call.name not in self.unrecorded:
+                self.unrecorded.add(call.name)
+                why = str(problem).split(";")[0] if type(problem) is Refused else summary(problem)
+                print(f"note: a restart cannot reuse this result: {why}", file=sys.stderr)
+            return None
+
+    def flush(self) -> None:
+        self.link.wait(self.link.sent)

@@ -1,0 +1,123 @@
+"""Runs a flow as the process of an attempt."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import os
+import signal
+import sys
+import traceback
+from collections.abc import Sequence
+from typing import Any, NoReturn
+
+from .. import _api, _runtime, _support
+from .._values import encode
+from . import Stopped
+from .futures import resolved
+from .journal import Journal, summary
+from .link import Link
+from .runner import Call, Runner
+
+# The cluster keeps 64 KiB of outputs.
+RESULT_BYTES_MAX = 60 * 1024
+
+
+def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], shows: bool) -> None:
+    """With `shows`, the flow's value becomes the output `result`."""
+    journal = Journal(Link(os.environ.pop(_runtime.JOURNAL)), secrets)
+    runner, pid = Runner(flow.settings, journal), os.getpid()
+    _watch_signals(runner, journal)
+    sys.excepthook = _report
+    value = None
+    try:
+        try:
+            journal.check()
+            with runner.active():
+                value = flow.__wrapped__(*args, **_with_own_defaults(flow, kwargs))
+                value = __import__("asyncio").run(value) if inspect.iscoroutine(value) else value
+                value = resolved(value)
+        except SystemExit as stop:
+            if stop.code not in (0, None) or os.getpid() != pid:
+                raise
+        journal.check()
+        journal.refuse("it ends")
+    finally:
+        if os.getpid() == pid:
+            journal.flush()
+            if journal.must_stop and sys.exc_info()[1] is not None:
+                _stop()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    if shows:
+        _show(value, secrets)
+
+
+def _watch_signals(runner: Runner, journal: Journal) -> None:
+    def stop(*_: object) -> None:
+        if not journal.is_stopped:
+            journal.is_stopped = True
+            raise Stopped
+
+    def leave_in_child() -> None:
+        if runner.journal:
+            runner.journal = None
+            journal.link.close()
+        if signal.getsignal(signal.SIGTERM) is stop:
+            with contextlib.suppress(ValueError):
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+    signal.signal(signal.SIGTERM, stop)
+    os.register_at_fork(after_in_child=leave_in_child)
+
+
+def _stop() -> NoReturn:
+    """End by the signal, so that the worker sees an interruption and no failure."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError):
+            stream.flush()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    signal.raise_signal(signal.SIGTERM)
+    os._exit(1)
+
+
+def _with_own_defaults(flow: Any, kwargs: dict[str, Any]) -> dict[str, Any]:
+    """The cluster sorts the keys of a dict, so a default that it has stored may differ in order."""
+    parameters = inspect.signature(flow.__wrapped__).parameters
+
+    def own(name: str, value: Any) -> Any:
+        default = parameters[name].default
+        return default if type(default) is type(value) and default == value else value
+
+    return {name: own(name, value) for name, value in kwargs.items()}
+
+
+def _report(cls: type[BaseException], error: BaseException, trace: Any) -> None:
+    """Print an exception without the runner's frames. The last line becomes the task's error."""
+    frames = [frame for frame, _ in traceback.walk_tb(trace)]
+    own = [it for it in frames if it.f_globals.get("__name__") == Runner.__module__]
+    calls = [call for it in own if isinstance(call := it.f_locals.get("call"), Call) and call.label]
+    _support.report(cls, error.with_traceback(_of_user(trace)), error.__traceback__)
+    if calls:
+        print(f"[{calls[-1].label}] {summary(error)}", file=sys.stderr)
+
+
+def _of_user(trace: Any) -> Any:
+    kept = None
+    for frame, line in reversed(list(traceback.walk_tb(trace))):
+        module = frame.f_globals.get("__name__", "")
+        if not module.startswith((f"{_api.__package__}.", "contextlib", "concurrent.futures")):
+            kept = type(trace)(kept, frame, -1, line)
+    return kept
+
+
+def _show(value: Any, secrets: Sequence[str]) -> None:
+    try:
+        text = _runtime.dumps({"result": encode(value)[1]})
+        if len(text) > RESULT_BYTES_MAX or text.decode(errors="ignore").encode() != text:
+            raise _runtime.Refused(f"it is not JSON of up to {RESULT_BYTES_MAX // 1024} KiB")
+        _runtime.refuse_secrets(text, secrets)
+    except _runtime.Refused as error:
+        why = str(error).split(";")[0]
+        print(f"note: the flow's value is not an output of the run: {why}", file=sys.stderr)
+        return
+    _runtime.append(os.environ["QUORATE_OUTPUT"], text)

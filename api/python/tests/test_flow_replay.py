@@ -1,0 +1,243 @@
+"""A flow that is killed resumes as its author has declared, or is held. A ledger is the judge."""
+
+# mypy: ignore-errors
+
+from __future__ import annotations
+
+import signal
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from textwrap import dedent
+
+import pytest
+from cluster import started, until
+from project import FILE, Project
+
+from quorate.client import Client
+
+# `once` is true in one attempt only, and `crash` then kills the process.
+HEAD = """
+import asyncio, signal, time
+from pathlib import Path
+from quorate import flow
+def once(name):
+    is_first = not os.path.exists(f"{HOME}/{name}")
+    Path(HOME, name).touch()
+    return is_first
+def crash(name="crash"):
+    if once(name): os.kill(os.getpid(), signal.SIGKILL)
+@task(replay="reuse")
+def charge(order):
+    note("charge", order)
+    return {"order": order, "day": date(2026, 3, 1)}
+"""
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    folder = tmp_path_factory.mktemp("flows")
+    Project(folder).cli("secret", "new-key", "keys")
+    with started(folder / "node", "server", "--no-tokens", f"--secret-keys={folder}/keys") as node:
+        yield node.address
+
+
+@pytest.fixture
+def project(tmp_path: Path, address: str) -> Project:
+    return Project(tmp_path, address)
+
+
+def submit(project: Project, source: str, *flags: str) -> str:
+    project.write(HEAD + dedent(source))
+    return project.json("submit", FILE, *flags)["id"]
+
+
+def task_of(project: Project, run: str) -> dict:
+    return Client(project.env["QUORATE_ADDR"]).request("GET", f"/v1/runs/{run}/tasks/main")
+
+
+def outcome(project: Project, run: str) -> str:
+    """Wait until the flow has ended or is held."""
+    until(lambda: (task := task_of(project, run))["held"] or "ended_at" in task)
+    task = task_of(project, run)
+    return "held" if task["held"] else task["state"]
+
+
+def test_a_kill_at_every_boundary_repeats_no_recorded_call(project: Project) -> None:
+    source = """
+        class Declined(Exception):
+            def __init__(self, order): super().__init__(f"no {order}"); self.order = order
+        @task(replay="run")
+        def download(): Path("file").write_text("b")
+        @task(replay="reuse")
+        def decline(order): note("decline"); raise Declined(order)
+        @task(replay="reuse")
+        def finish(*values): note(*values, context.idempotency_key()[-2:])
+        @flow
+        def main():
+            crash("0"); download()
+            crash("1"); first = charge("a")
+            crash("2"); charge("a")
+            crash("3"); charge(Path("file").read_text())
+            crash("4")
+            try: decline("c")
+            except Declined as error: order = error.order
+            crash("5"); finish(first["day"].day, order)
+            crash("6")
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "succeeded"
+    assert task_of(project, run)["attempts_begun"] == 8
+    charges = ["'charge' 'a'", "'charge' 'a'", "'charge' 'b'"]
+    assert project.notes() == [*charges, "'decline'", "1 'c' '.1'"]
+
+
+@pytest.mark.parametrize("inside, after", [("crash()", "pass"), ("pass", "crash()")])
+def test_an_undeclared_call_holds_the_flow(project: Project, inside: str, after: str) -> None:
+    source = f"""
+        @task
+        def invoice(): note("invoice"); {inside}
+        @flow
+        def main(): charge(1); invoice(); {after}; note("end")
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "held"
+    assert project.notes() == ["'charge' 1", "'invoice'"]
+    why = project.cli("why", run)
+    assert ": invoice;" in why and "`replay`" in why and "charge#1(1)" in why
+    project.cli("decide", run, "main", "retry")
+    assert outcome(project, run) == "succeeded"
+    assert project.notes() == ["'end'", "'invoice'"]
+
+
+@pytest.mark.parametrize(
+    "body, cause",
+    [
+        ("charge(time.time_ns()); crash()", "it calls charge("),
+        ("once('listed') and charge(1); crash()", "it ends, but has not called charge(1)"),
+        ("large(); crash()", "no recorded result of these calls: large"),
+        ("pay()", "may have taken effect: pay"),
+    ],
+)
+def test_a_flow_that_cannot_resume_is_held(project: Project, body: str, cause: str) -> None:
+    source = f"""
+        @task
+        def large(): note("large"); return "x" * 300_000
+        @task(on_lost="hold")
+        def pay(): note("pay"); crash()
+        @flow(replay="reuse")
+        def main(): {body}
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "held"
+    assert len(project.notes()) == 1
+    assert cause in task_of(project, run)["note"]
+
+
+def test_threads_and_coroutines_resume(project: Project) -> None:
+    source = """
+        @task(replay="reuse")
+        async def fetch(name, seconds):
+            await asyncio.sleep(seconds)
+            note("fetch", name)
+        async def slow(): await fetch("a1", 0.5); crash("async"); await fetch("a2", 0)
+        async def quick(): await fetch("b1", 0); await fetch("b2", 0)
+        @flow(max_parallel=2)
+        async def main():
+            await asyncio.gather(slow(), quick())
+            futures = [charge.submit(it) for it in range(6)]
+            charge.map([futures[0], "mapped"])
+            [it.result() for it in futures]
+            crash()
+    """
+    assert outcome(project, submit(project, source)) == "succeeded"
+    assert Counter(Counter(project.notes()).values()) == {1: 12}
+
+
+def test_a_retry_keeps_the_successful_calls_for_the_same_values(project: Project) -> None:
+    source = """
+        @task(replay="reuse")
+        def load():
+            if not os.path.exists(HOME + "/fixed"): raise OSError("the disk is full")
+        @task
+        def log(): note("log")
+        @flow
+        def main(order: int = 1):
+            log(); charge(order)
+            try: load()
+            except OSError: charge("alarm"); raise
+            charge("last")
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "failed"
+    assert task_of(project, run)["attempts"][0]["error"] == "[load#3] OSError: the disk is full"
+    assert project.notes() == ["'charge' 'alarm'", "'charge' 1", "'log'"]
+    project.add("fixed", "")
+    assert "calls of log run again" in project.cli("retry", run, "--wait")
+    assert project.notes() == ["'charge' 'last'", "'log'"]
+    assert "calls of charge run again" in project.cli("retry", run, "--wait", "-p", "order=2")
+    assert project.notes() == ["'charge' 'last'", "'charge' 2", "'log'"]
+
+
+def test_a_cancelled_flow_starts_no_further_call(project: Project) -> None:
+    source = """
+        @task
+        def wait(): Path(HOME, "waits").touch(); time.sleep(100)
+        @flow
+        def main():
+            try: wait()
+            except Exception: note("hidden")
+            finally: note("finally"); charge("late")
+    """
+    run = submit(project, source)
+    until((project.folder / "waits").exists)
+    assert "wait#1()" in project.cli("describe", run)
+    project.cli("cancel", run)
+    assert outcome(project, run) == "cancelled"
+    assert project.notes() == ["'finally'"]
+
+
+def test_the_journal_has_no_secret(project: Project, tmp_path_factory) -> None:
+    client = Client(project.env["QUORATE_ADDR"])
+    client.request("PUT", "/v1/secrets/FLOW_TOKEN", {"value": "hunter2-hunter2"})
+    source = """
+        @task(replay="reuse", secrets=["FLOW_TOKEN"])
+        def echo(text, fails):
+            if fails: raise ValueError(text)
+            return text
+        @flow
+        def main(): echo(echo(context.secret("FLOW_TOKEN"), False), True)
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "failed"
+    assert task_of(project, run)["calls"]["total"] == 2
+    [data] = tmp_path_factory.getbasetemp().glob("flows0/node")
+    files = [it for it in data.rglob("*") if it.is_file()]
+    assert [it for it in files if b"hunter2-hunter2" in it.read_bytes()] == []
+
+
+def test_another_worker_resumes_and_the_lost_one_starts_nothing(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        flags = "--no-tokens", "--no-worker", "--lease=3s"
+        server = stack.enter_context(started(tmp_path / "server", "server", *flags))
+        first = stack.enter_context(started(tmp_path / "a", "worker", f"--server={server.address}"))
+        project = Project(tmp_path, server.address)
+        source = """
+            @flow
+            def main():
+                charge(1); charge(2)
+                if once("paused"):
+                    while not os.path.exists(HOME + "/go"): time.sleep(0.01)
+                charge(3)
+        """
+        run = submit(project, source)
+        until((tmp_path / "paused").exists)
+        until(lambda: task_of(project, run)["calls"]["shown"][1]["state"] == "succeeded")
+        first.freeze()
+        project.add("go", "")
+        stack.enter_context(started(tmp_path / "b", "worker", f"--server={server.address}"))
+        assert outcome(project, run) == "succeeded"
+        first.process.send_signal(signal.SIGCONT)
+        assert [it["attempt"] for it in task_of(project, run)["calls"]["shown"]] == [1, 1, 2]
+        assert project.notes() == ["'charge' 1", "'charge' 2", "'charge' 3"]
