@@ -52,9 +52,13 @@ class Task(Generic[_P, _R]):
     def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R:
         """Add the task to the workflow that is being compiled. Elsewhere, call the function."""
 
+    @property
+    def fn(self) -> Callable[_P, _R]:
+        """The plain function. A flow does not record its calls."""
+
     def map(
         self: Task[Concatenate[_Item, _Rest], _R],
-        items: Iterable[_Item],
+        items: Sequence[_Item] | Iterable[_Item],
         /,
         *args: _Rest.args,
         **kwargs: _Rest.kwargs,

@@ -81,6 +81,10 @@ class Task(Decorated):
 
         return (runner or Runner({})).submit(self, args, kwargs)
 
+    @property
+    def fn(self) -> Any:
+        return self.__wrapped__
+
     def options(self, **keys: Any) -> Task:
         return Task(self.__wrapped__, self.settings | keys, self.lines | lines_of(keys))
 

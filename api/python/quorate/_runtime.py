@@ -96,6 +96,16 @@ def variable(name: str, kind: Any = "any", label: str = "") -> Any:
     return conform(loads(os.environb[name.encode()]), kind, label, True)
 
 
+def flow_result(name: str, text: str) -> Any:
+    """Read the value of a called flow from its output `exact`."""
+    if not text:
+        raise Refused(
+            f"the value of flow {name} is larger than 25 KiB, or cannot travel between tasks; "
+            "store it, and return its location"
+        )
+    return decode(loads(text.encode()))
+
+
 def result(source: str, index: int | None = None) -> Any:
     """Read an upstream result, or one of its items, from the task's inputs."""
     folder = f"{START}/{INPUTS}/{source}"
@@ -255,7 +265,7 @@ def run(name: str, read: Any, returns: Any = None, flow: bool = False, **storage
         if flow:
             from ._flow import process
 
-            process.run(function, args, kwargs, storage.get("secrets", ()), bool(returns))
+            process.run(function, args, kwargs, storage.get("secrets", ()), returns)
             return
         try:
             value = function(*args, **kwargs)

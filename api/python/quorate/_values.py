@@ -52,8 +52,16 @@ def encode(value: Any, files: Files | None = None, depth: int = 0) -> tuple[Any,
 
     if depth > DEPTH_MAX:
         raise Refused(f"the value contains itself, or nests more than {DEPTH_MAX} levels")
-    value = builtin(value)
-    cls = type(value)
+    given, value = value, builtin(value)
+    cls, is_replayed = type(value), files is not None and files.is_replayed
+    if is_replayed and given is not value:
+        exact, plain = inner(value if given.dtype.kind not in "Mm" else int(given.view("int64")))
+        return {"numpy": [given.dtype.str, exact]}, plain
+    if is_replayed and cls is set:
+        # A set that is rebuilt from this list iterates like one that was filled from it.
+        items = list(value)
+        value.__init__(items)
+        return {"set": [inner(part)[0] for part in items]}, None
     if cls in COLLECTIONS.values():
         return _collection(cls, [inner(part) for part in value])
     if cls is dict:
@@ -144,6 +152,8 @@ def decode(data: Any, folder: str) -> Any:
         return scalar_class("Path")(folder, path)
     if kind == "complex":
         return complex(body)
+    if kind == "numpy":
+        return __import__("numpy").array(body[1], body[0])[()]
     if kind == "named":
         return _place(*body)
     if kind == "timedelta":
@@ -171,6 +181,9 @@ def _instance(kind: str, cls: Any, body: Any) -> Any:
 
 class Files:
     """Copies the files of a result to `folder`, which later tasks find under `destination`."""
+
+    # Whether the value returns to the same code, which must not notice a difference.
+    is_replayed = False
 
     def __init__(self, folder: str, destination: str) -> None:
         self.folder, self.destination = folder, destination

@@ -155,6 +155,51 @@ def test_a_workflow_calls_flows_and_workflows_like_functions(project: Project) -
     assert project.notes() == ["'${{ text }}'", "8"]
 
 
+def test_a_flow_gives_its_caller_the_same_value(project: Project) -> None:
+    project.run("""
+        from decimal import Decimal
+        from typing import Optional
+        from quorate import flow
+        @task
+        def show(value): note(value)
+        @flow
+        def totals() -> dict: return {7: Decimal("1.10"), "b": (1,), "a": None}
+        @flow
+        def maybe(text: str) -> Optional[str]: return None if text == "none" else ""
+        @workflow(edition=3)
+        def main(): show(totals()); show(maybe("none")); show(maybe("empty"))
+    """)
+    assert project.notes() == ["''", "None", "{7: Decimal('1.10'), 'b': (1,), 'a': None}"]
+
+
+def test_a_map_refuses_a_second_list_for_a_single_value() -> None:
+    @task
+    def extract(day: str, variable: str, flags: list[str]) -> str:
+        return day + variable
+
+    assert flow(lambda: extract.map(["a"], "b", ["c"]))() == ["ab"]
+    with pytest.raises(TypeError, match="`variable` is a str and gets a list"):
+        flow(lambda: extract.map(["a"], ["b"], ["c"]))()
+
+
+def test_ignored_modules_and_globbed_data_are_named_and_src_is_importable(project: Project) -> None:
+    subprocess.run(["git", "init", "-q", project.folder], check=True)
+    for name in ["data/a.txt", "data/b.csv", "local_settings.py", "src/pkg/job.py"]:
+        project.add(name, "X = 1")
+    project.add(".gitignore", "*.csv\nlocal_settings.py\nledger\n.cache\n.local\n")
+    log = project.run("""
+        import importlib
+        from pathlib import Path
+        from quorate import flow
+        try: from local_settings import X
+        except ImportError: X = 0
+        @flow
+        def main(): note(X, importlib.import_module("pkg.job").X, len(list(Path("data").glob("*"))))
+    """)
+    assert project.notes() == ["0 1 1"]
+    assert "uses local_settings.py" in log and "uses data/*" in log
+
+
 def test_a_flow_gets_the_project_without_keys_and_ignored_files(project: Project) -> None:
     subprocess.run(["git", "init", "-q", project.folder], check=True)
     kept = ["queries/a.sql", ".streamlit/config.toml"]

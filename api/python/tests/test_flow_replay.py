@@ -118,6 +118,9 @@ def test_an_undeclared_call_holds_the_flow(project: Project, inside: str, after:
         ("once('listed') and charge(1); crash()", "it ends, but has not called charge(1)"),
         ("large(); crash()", "no recorded result of these calls: large"),
         ("pay()", "may have taken effect: pay"),
+        ("order()", "may have taken effect: pay"),
+        ("query(':memory:'); query(':memory:'); crash()", "differ only in an object of a library"),
+        ("c = Client(); fetch(c, 1); fetch(c, 2); crash()", "fetch(<Client>, 2), or a variable"),
     ],
 )
 def test_a_flow_that_cannot_resume_is_held(project: Project, body: str, cause: str) -> None:
@@ -126,6 +129,16 @@ def test_a_flow_that_cannot_resume_is_held(project: Project, body: str, cause: s
         def large(): note("large"); return "x" * 300_000
         @task(on_lost="hold")
         def pay(): note("pay"); crash()
+        @task
+        def order(): pay()
+        import sqlite3
+        opened = []
+        @task
+        def count(connection): len(opened) == 1 and note("count")
+        def query(name): opened.append(sqlite3.connect(name)); count(opened[-1])
+        class Client: token = None
+        @task
+        def fetch(client, page): client.token = client.token or [note("sign-in")]
         @flow(replay="reuse")
         def main(): {body}
     """
@@ -133,6 +146,44 @@ def test_a_flow_that_cannot_resume_is_held(project: Project, body: str, cause: s
     assert outcome(project, run) == "held"
     assert len(project.notes()) == 1
     assert cause in task_of(project, run)["note"]
+
+
+def test_a_restart_gives_each_call_its_own_result(project: Project) -> None:
+    source = """
+        def make(table):
+            @task(replay="reuse")
+            async def count(): return table
+            return count
+        async def counted(table, delay):
+            await asyncio.sleep(delay)
+            return await make(table)()
+        @task(replay="reuse")
+        def ingest(entry): note("ingest", entry.name); os.remove(entry)
+        @task(replay="reuse")
+        def todo(): return {f"f{i}" for i in range(60)} - {f"f{i}" for i in range(0, 60, 3)}
+        @task(replay="run")
+        def outer(): charge("inner")
+        @task(replay="reuse")
+        def send(name): pass
+        @flow
+        async def main():
+            inbox, is_first = Path(HOME, "inbox"), once("first")
+            outer()
+            found = await asyncio.gather(counted("a", 0 if is_first else 0.2), counted("b", 0.1))
+            assert found == ["a", "b"]
+            for at, name in enumerate(todo()):
+                at == 10 and crash("set")
+                send(name)
+            if once("files"):
+                inbox.mkdir(); (inbox / "x").touch(); (inbox / "y").touch()
+            for entry in sorted(os.scandir(inbox), key=os.fspath):
+                entry.name == "y" and crash("listing")
+                ingest(entry)
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "held"
+    assert "an argument of ingest(<DirEntry>)" in task_of(project, run)["note"]
+    assert project.notes() == ["'charge' 'inner'", "'ingest' 'x'"]
 
 
 def test_threads_and_coroutines_resume(project: Project) -> None:

@@ -178,7 +178,12 @@ pub(super) fn add_runtime(files: &mut Selection, runtime: Runtime) -> Result<(),
         let file =
             file.as_ref().map_err(|error| format!("could not write a temporary file: {error}"))?;
         let source = file.path();
-        let file = SelectedFile { source, size: text.len() as u64, is_executable: false };
+        let file = SelectedFile {
+            source,
+            size: text.len() as u64,
+            is_executable: false,
+            is_incidental: false,
+        };
         let key = files.key(&format!("{RUNTIME_FOLDER}/{path}"));
         files.files.insert(key, file);
     }

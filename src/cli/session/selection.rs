@@ -34,6 +34,9 @@ pub(crate) struct SelectedFile {
     pub(crate) size: u64,
     /// Whether its owner may execute it.
     pub(crate) is_executable: bool,
+    /// Whether it is shipped only as a part of the whole project. It may then be a log that grows
+    /// meanwhile, such as that of this command.
+    pub(crate) is_incidental: bool,
 }
 
 /// The files selected so far.
@@ -102,7 +105,12 @@ impl Selection {
         self.files.remove(FOLDER_FILE);
         if !folder.is_empty() {
             let size = (FOLDER_PREFIX.len() + folder.len()) as u64;
-            let file = SelectedFile { source: PathBuf::new(), size, is_executable: false };
+            let file = SelectedFile {
+                source: PathBuf::new(),
+                size,
+                is_executable: false,
+                is_incidental: false,
+            };
             self.files.insert(FOLDER_FILE.to_owned(), file);
         }
     }
@@ -118,7 +126,8 @@ impl Selection {
         if path == FOLDER_FILE {
             return Ok(Box::new(FOLDER_PREFIX.as_bytes().chain(self.folder.as_bytes())));
         }
-        Ok(Box::new(fs::File::open(&file.source)?))
+        let end = if file.is_incidental { file.size } else { u64::MAX };
+        Ok(Box::new(fs::File::open(&file.source)?.take(end)))
     }
 
     /// Returns the size of the tar archive of these files.
@@ -312,7 +321,15 @@ impl Selection {
             bail!("the name of `{}` is not UTF-8; {IGNORE_IT}", path.display());
         };
         let is_executable = found.permissions().mode() & 0o100 != 0;
-        self.push(path, SelectedFile { source, size: found.len(), is_executable })
+        self.push(
+            path,
+            SelectedFile {
+                source,
+                size: found.len(),
+                is_executable,
+                is_incidental: self.is_project(),
+            },
+        )
     }
 
     fn push(&mut self, path: &str, file: SelectedFile) -> anyhow::Result<()> {

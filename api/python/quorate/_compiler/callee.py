@@ -67,12 +67,18 @@ def _result(callee: Workflow, hint: Any, step: Ref) -> Ref:
     except Mistake:
         return step
     base, [node] = kinds.required(kind), step._operands
-    if kind in ("any", "NoneType") or kinds.contains(kind, "library"):
+    if kind in ("any", "NoneType"):
+        return step
+    if kinds.has_files(kind):
+        node.no_value = "a file or a table does not leave its run; store it, and return a str"
         return step
     if kinds.head(base) in ("dict", "record") and not isinstance(callee, Flow):
         outputs: Ref = step.outputs
         return outputs
     output = f"{member('tasks', node.id)}.outputs.result"
     text = f"({output} | from_json)" if kinds.head(base) in PARSED else output
-    text = text if base == kind else f"({text} if {output} else none)"
-    return Ref("expression", (text, node), kind, f"the result of {node.id}")
+    text = text if base == kind else f"({text} if {output} != '' else none)"
+    result = Ref("expression", (text, node), kind, f"the result of {node.id}")
+    if isinstance(callee, Flow) and flows.has_exact_output(callee):
+        node.exact_result = result
+    return result

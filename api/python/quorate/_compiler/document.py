@@ -90,7 +90,10 @@ class Document:
             top["description"] = inspect.cleandoc(workflow.__doc__).split("\n\n")[0]
         top.update(self.convert(templates))
         listed = as_list(top.get("files"))
-        implied = self.imports.files | (self.imports.project() if self.edition >= 3 else set())
+        implied = self.imports.files
+        if self.edition >= 3 and (project := self.imports.project()):
+            # A file that is named would be shipped even if it is ignored.
+            implied = implied - self.imports.single | project
         top["files"] = list(dict.fromkeys(sorted(implied) + listed))
         graph.unlisted = sorted(implied - {os.path.normpath(str(it)) for it in listed})
         params = templates.data(graph.params)

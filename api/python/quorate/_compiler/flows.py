@@ -14,7 +14,7 @@ from typing import Any
 from .._api import Decorated, Flow, Task
 from .._flow import keys
 from .._runtime import Refused
-from . import Mistake, at_line, imports, intervals, params
+from . import Mistake, at_line, imports, intervals, kinds, params
 from .graph import Graph
 from .node import Argument
 from .refs import Ref, member
@@ -73,6 +73,20 @@ def record(graph: Graph, flow: Flow) -> None:
         node.returns = "any"
         text = f'({member("tasks", node.id)}.outputs["result"] | default(""))'
         graph.result = Ref("expression", (text,), "any", "the result")
+        if has_exact_output(flow):
+            node.returns = "exact"
+            exact = Ref("expression", (text.replace('"result"', '"exact"'),), "any", "the result")
+            graph.result = {"result": graph.result, "exact": exact}
+
+
+def has_exact_output(flow: Flow) -> bool:
+    """Whether the flow's declared result is more than its text, so that a caller needs its types."""
+    try:
+        kind = kinds.of(inspect.signature(inspect.unwrap(flow)).return_annotation, flow.__module__)
+    except Mistake:
+        return False
+    is_text = kind in ("any", "NoneType", "str", "int", "float", "bool")
+    return not (is_text or kinds.has_files(kind))
 
 
 def _check(flow: Flow) -> None:
@@ -172,7 +186,7 @@ def reached(flow: Flow, root: Any) -> Iterator[tuple[Decorated, bool]]:
         names = {name: _contents(cell) for name, cell in cells}
         for value, attribute in _named(function.__code__, function.__globals__, names):
             if isinstance(value, Decorated) and value is not flow:
-                yield value, attribute in ("options", "__wrapped__")
+                yield value, attribute in ("options", "__wrapped__", "fn")
             if not isinstance(value, (Decorated, types.FunctionType)):
                 continue
             inner = inspect.unwrap(value.__wrapped__ if isinstance(value, Decorated) else value)

@@ -115,6 +115,10 @@ class Imports:
             self.scan(self.pending.pop())
         order = [*(Path(os.path.abspath(entry)) for entry in sys.path), *sorted(self.used)]
         self.roots = [self.relative(it) for it in dict.fromkeys(order) if it in self.used]
+        usual = self.used | {it for it in default_roots(self.folder) if it.is_dir()}
+        self.project_roots = [self.relative(it) for it in dict.fromkeys(order) if it in usual]
+        # The imported modules that are files of their own, and in no package.
+        self.single = {it for it in self.files - {path.name} if (self.folder / it).is_file()}
         self.versions = versions(sorted(self.used)) if len(self.files) > 1 else {}
         self.modules = sorted(map(os.path.realpath, self.reached(path)))
 

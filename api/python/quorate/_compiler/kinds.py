@@ -136,6 +136,10 @@ def contains(kind: Any, name: str) -> bool:
     return is_nested and any(contains(it, name) for it in kind[1:] if not isinstance(it, list))
 
 
+def has_files(kind: Any) -> bool:
+    return contains(kind, "Path") or contains(kind, "library")
+
+
 def part(kind: Any, key: Any = None) -> Any:
     """Return the kind of an item or a field."""
     kind = required(kind)

@@ -35,6 +35,10 @@ class Node:
     returns: Any = None
     is_map: bool = False
     is_flow: bool = False
+    # For the call of a flow: the result that Python tasks read from the output `exact`.
+    exact_result: Any = None
+    # For a call: why its result cannot be used.
+    no_value: str = ""
     # The function's code, for finding the variables that it reads.
     inner: Any = None
     # Whether an expression reads the result, which must then be an output at any size.

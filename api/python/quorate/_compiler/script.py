@@ -82,6 +82,11 @@ def is_text(value: Any) -> bool:
     return bool(value._operation == "expression" and value._kind == "any")
 
 
+def called_flow(ref: Ref) -> Node | None:
+    """Return the call of a flow, if this is its result and that has an exact form."""
+    return next((it for it in ref._operands if isinstance(it, Node) and it.exact_result is ref), None)
+
+
 class Script:
     def __init__(self, templates: Templates, has_rule: bool) -> None:
         self.templates, self.node = templates, templates.node
@@ -107,7 +112,7 @@ class Script:
             comment=node.digest and f"# Function {node.digest}\n",
             runtime=runtime_digest(),
             file=literal(source.path.name),
-            roots=literal(imports.roots)
+            roots=literal(imports.project_roots if edition >= 3 and imports.project() else imports.roots)
             + "".join(f", {key}={literal(it)}" for key, it in extras.items() if it),
             arguments=",".join(f"\n    {argument}" for argument in self.arguments),
             function=literal(node.function),
@@ -182,6 +187,10 @@ class Script:
 
     def placeholder(self, ref: Ref, wanted: Any) -> str:
         operation, operands = ref._operation, ref._operands
+        if flow := called_flow(ref):
+            self.node.use(flow)
+            text = self.variable(f"{member('tasks', flow.id)}.outputs.exact")
+            return f"q.flow_result({literal(flow.id)}, {text})"
         if operation in ("expression", "step") or is_text(ref):
             kind = wanted if is_text(ref) else ref._kind
             return self.variable(self.templates.expression(ref), kind)
@@ -234,7 +243,8 @@ class Script:
             return f"q.decode(q.loads({self.variable('item')}.encode()))"
         if isinstance(items, Ref):
             self.check(kinds.part(kind), wanted, f"an item of {items._label}")
-            if items._operation == "expression" or is_text(items):
+            needs_types = called_flow(items) and kinds.contains(kind, "any")
+            if items._operation == "expression" and not needs_types or is_text(items):
                 self.items = template(self.templates.expression(items))
                 return self.variable("item", wanted if kind == "any" else kinds.part(kind))
         if isinstance(items, Ref) and items._operation == "result" and kind != ("list", "NoneType"):

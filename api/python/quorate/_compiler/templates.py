@@ -151,7 +151,7 @@ class Templates:
             return str(operands[0])
         if operation == "step" or operation == "result" and value._kind == "NoneType":
             advice = 'use `needs` to order tasks, and STEP.outputs["NAME"] to read an output'
-            raise Mistake(f"task {operands[0].id} returns no value", advice)
+            raise Mistake(f"task {operands[0].id} returns no value", operands[0].no_value or advice)
         if operation == "result":
             producer = self.producer(value)
             self.node.use(producer)

@@ -7,13 +7,15 @@ import functools
 import glob
 import os
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 from . import Finding
 from .imports import Imports, is_project_file
 
 ENV_FILE = ".env"
-FILES_MAX = 20
+FILES_MAX = 1000
+MATCHES_MAX = 200
 
 SHIP_IT = "list it in `files`, if tasks need it"
 USE_SECRETS = "set its values with `env` and `secrets`; every viewer can read a file in `files`"
@@ -23,22 +25,26 @@ def find(
     path: Path, shipped: Imports, read: dict[Path, int], line: int
 ) -> list[tuple[str, dict[str, object]]]:
     """`read` has the files that the top level has opened, and `line` is that of the workflow."""
-    used = {file: at for file, at in read.items() if file.is_file()}
+    used = {file: (at, "") for file, at in read.items() if file.is_file()}
     for module in map(Path, shipped.modules):
-        for file, at in _named(module, shipped.folder, shipped.root):
-            used.setdefault(file, at if module == path.resolve() else line)
+        for file, at, pattern in _named(module, shipped.folder, shipped.root):
+            used.setdefault(file, (at if module == path.resolve() else line, pattern))
+    used = {file: use for file, use in used.items() if file.suffix not in (".py", ".pyc")}
+    used |= {Path(os.path.normpath(shipped.folder / it)): (line, "") for it in sorted(shipped.single)}
     found = []
-    for file, at in used.items():
-        if is_project_file(file, shipped.root) and file.suffix not in (".py", ".pyc"):
+    for file, (at, pattern) in used.items():
+        if is_project_file(file, shipped.root):
             name = shipped.relative(file)
             advice = USE_SECRETS if file.name.startswith(ENV_FILE) else SHIP_IT
-            message = f"the code uses {name}, which stays on this machine"
+            message = f"the code uses {pattern or name}, which stays on this machine"
+            message += ", in whole or in part" if pattern else ""
             found.append((name, Finding("file-left-behind", message, advice, at)._asdict()))
     return found[:FILES_MAX]
 
 
 @functools.cache
-def _named(module: Path, folder: Path, root: Path) -> list[tuple[Path, int]]:
+def _named(module: Path, folder: Path, root: Path) -> list[tuple[Path, int, str]]:
+    """Each file comes with its line, and with the pattern if one has matched it."""
     try:
         nodes = list(ast.walk(ast.parse(module.read_bytes())))
     except (SyntaxError, ValueError, OSError):
@@ -47,21 +53,25 @@ def _named(module: Path, folder: Path, root: Path) -> list[tuple[Path, int]]:
     found = []
     for text, line, may_be_folder in _paths(nodes):
         for base in folders:
-            matches = glob.glob(os.path.join(glob.escape(str(base)), text))[:FILES_MAX]
-            files = [Path(os.path.normpath(it)) for it in sorted(matches)]
+            matches = glob.iglob(os.path.join(glob.escape(str(base)), text), recursive=True)
+            files = sorted(Path(os.path.normpath(it)) for it in islice(matches, MATCHES_MAX))
+            pattern = text if glob.has_magic(text) else ""
             files = [it for it in files if it.is_file() or may_be_folder and _has_data(it)]
-            found += [(it, line) for it in files[:1] if it not in (*folders, *folder.parents)]
+            found += [(it, line, pattern) for it in files if it not in (*folders, *folder.parents)]
     for node in nodes:
         names = [it.name for it in getattr(node, "names", ()) if isinstance(it, ast.alias)]
         if "dotenv" in (getattr(node, "module", None), *names):
             places = [it / ENV_FILE for it in module.parents if it.is_relative_to(root)]
-            found += [(it, getattr(node, "lineno", 1)) for it in places if it.is_file()][:1]
+            found += [(it, getattr(node, "lineno", 1), "") for it in places if it.is_file()][:1]
     return found
 
 
 def _paths(nodes: list[ast.AST]) -> Iterator[tuple[str, int, bool]]:
     """Yield the strings that are arguments or parts of a path, and whether they can name a folder."""
     for node in nodes:
+        if listed := _listed(node):
+            yield listed, getattr(node, "lineno", 1), False
+            continue
         is_join = isinstance(node, ast.BinOp) and isinstance(node.op, ast.Div)
         parts = list(node.args) if isinstance(node, ast.Call) else []
         texts = [it.value for it in parts if isinstance(it, ast.Constant)]
@@ -74,11 +84,30 @@ def _paths(nodes: list[ast.AST]) -> Iterator[tuple[str, int, bool]]:
                 yield part, getattr(node, "lineno", 1), is_join or "/" in part
 
 
+def _listed(node: ast.AST) -> str:
+    """Return the pattern of `FOLDER.glob(...)`, or of another listing of a constant folder."""
+    if not (isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute)):
+        return ""
+    owner, first = _joined(node.func.value), _joined(node.args[0]) if node.args else ""
+    folder, pattern = {
+        "glob": (owner, first),
+        "rglob": (owner, first and f"**/{first}"),
+        "iterdir": (owner, "*"),
+        "listdir": (first, "*"),
+        "scandir": (first, "*"),
+    }.get(node.func.attr, ("", ""))
+    is_own = folder.strip("./") and not os.path.isabs(folder) and "\0" not in folder + pattern
+    return os.path.join(folder, pattern) if is_own and pattern else ""
+
+
 def _joined(node: ast.AST) -> str:
     """Return the constant end of `base / "a" / "b"`."""
     if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Div):
         end = _joined(node.right)
         return end and os.path.join(_joined(node.left), end)
+    if isinstance(node, ast.Call) and ast.unparse(node.func) in ("Path", "pathlib.Path"):
+        parts = [_joined(it) for it in node.args]
+        return os.path.join(*parts) if parts and all(parts) else ""
     return node.value if isinstance(node, ast.Constant) and type(node.value) is str else ""
 
 

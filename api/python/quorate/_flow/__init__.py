@@ -8,3 +8,8 @@
 
 class Stopped(BaseException):
     """The flow was cancelled, or may start no further call. `except Exception` must not hide it."""
+
+
+# In a call's key, this replaces the dot before its number if its arguments cannot be told apart from
+# those of an earlier call.
+AMBIGUOUS = "_"

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import functools
 import hashlib
+import inspect
 import json
 import os
 import sys
+import weakref
 from collections import deque
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
+from types import FunctionType
 from typing import Any
 
+from .._api import Decorated
 from .._types import builtin, library_class, scalar_name
 from .._values import field_names, is_model
 
@@ -26,10 +31,56 @@ ARGUMENT_CHARS_MAX = 40
 PREVIEW_CHARS_MAX = 100
 
 
-def digest(function: str, args: Any, kwargs: Mapping[str, Any], is_reused: bool) -> str:
+# The digest of the values that each function had captured at its first call.
+_captured: weakref.WeakKeyDictionary[Any, tuple[str, list[Any]]] = weakref.WeakKeyDictionary()
+
+
+def digest(
+    name: str, function: Any, args: Any, kwargs: Mapping[str, Any], is_reused: bool
+) -> tuple[str, list[Any]]:
+    """Also returns a mark for each object whose contents the digest leaves out."""
+    origin, unread = _origin(inspect.unwrap(function)) if is_reused else ("", [])
     reader = _Reader(is_reused)
-    text = reader.text([function, args, dict(sorted(kwargs.items()))], 0)
+    given = [getattr(function, "__self__", None), args]
+    text = reader.text([name, origin, given, dict(sorted(kwargs.items()))], 0)
+    return _hash(text), [*unread, *reader.unread]
+
+
+def _hash(text: str) -> str:
     return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:24]
+
+
+def _origin(function: Any) -> tuple[str, list[Any]]:
+    """Tell apart the functions that one factory has made."""
+    if not isinstance(function, FunctionType) or "<locals>" not in function.__qualname__:
+        return "", []
+    if function not in _captured:
+        reader = _Reader(True)
+        _captured[function] = _hash(reader.text(function, 0)), reader.unread
+    return _captured[function]
+
+
+def _cells(function: FunctionType) -> Iterator[Any]:
+    for cell in function.__closure__ or ():
+        with contextlib.suppress(ValueError):
+            yield cell.cell_contents
+
+
+class _Mark:
+    """Equal for the same object. It keeps no file or connection open."""
+
+    def __init__(self, value: Any) -> None:
+        self.address = id(value)
+        self.reference: Any = None
+        with contextlib.suppress(TypeError):
+            self.reference = weakref.ref(value)
+
+    def __eq__(self, other: object) -> bool:
+        is_same = isinstance(other, _Mark) and other.reference is self.reference
+        return is_same and getattr(other, "address", None) == self.address
+
+    def __hash__(self) -> int:
+        return self.address
 
 
 def preview(args: Any, kwargs: Mapping[str, Any]) -> str:
@@ -58,6 +109,7 @@ class _Reader:
     def __init__(self, is_thorough: bool) -> None:
         self.is_thorough, self.left = is_thorough, PARTS_MAX[is_thorough]
         self.open: set[int] = set()
+        self.unread: list[_Mark] = []
 
     def text(self, value: Any, depth: int) -> str:
         self.left -= 1
@@ -101,13 +153,21 @@ class _Reader:
             yield repr(value)
         elif name := library_class(cls.__module__, cls.__name__):
             yield _contents(value, name) if self.is_thorough else ""
+        elif isinstance(value, Decorated):
+            yield value.__name__
         elif callable(value) and hasattr(value, "__qualname__"):
             yield value.__qualname__
+            if cls is FunctionType and self.is_thorough and "<locals>" in value.__qualname__:
+                yield from self.each([value.__defaults__, value.__kwdefaults__, *_cells(value)], depth)
+        elif isinstance(value, os.PathLike):
+            yield self.text(os.fspath(value), depth)
         elif (fields := field_names(cls)) is not None:
             yield from self.each((getattr(value, it, None) for it in fields), depth)
         elif is_model(cls) or _is_own(cls.__module__) or cls.__name__ == "SimpleNamespace":
             slots = [getattr(value, it, None) for it in getattr(cls, "__slots__", ())]
             yield from self.each([getattr(value, "__dict__", None), slots], depth)
+        elif self.is_thorough:
+            self.unread.append(_Mark(value))
 
 
 def _contents(value: Any, name: str) -> str:

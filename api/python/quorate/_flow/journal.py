@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from .._runtime import Refused
-from . import Stopped, identity, results
+from . import AMBIGUOUS, Stopped, identity, results
 from .link import Link
 
 if TYPE_CHECKING:
@@ -43,6 +43,7 @@ class Journal:
             self.earlier += page
         self.positions = {call["spec"]["key"]: at for at, call in enumerate(self.earlier)}
         self.length = len(self.earlier)
+        self.ambiguous = {key.partition(AMBIGUOUS)[0] for key in self.positions if AMBIGUOUS in key}
         # The recorded calls that this attempt must still make, in their order.
         self.unclaimed = {key: at for key, at in self.positions.items() if self._is_due(at)}
         self.is_stopped = False
@@ -71,6 +72,9 @@ class Journal:
     def claim(self, call: Call) -> tuple[Any, BaseException | None] | None:
         """Return the recorded value or exception of a call, unless it must run."""
         self.check()
+        if call.is_ambiguous or call.digest in self.ambiguous:
+            self._refuse_ambiguous(call)
+            return None
         position = self.positions.get(call.key)
         if position is None:
             return None
@@ -87,9 +91,19 @@ class Journal:
         except Refused as error:
             self.diverge(f"the result of {self.describe(position)} cannot be read: {error}")
 
+    def _refuse_ambiguous(self, call: Call) -> None:
+        """Stop the flow if a recorded result may belong to this call. After a decision, it runs."""
+        first = self.positions.get(f"{call.digest}.1")
+        if first is not None and not self.earlier[first]["spec"]["is_optional"]:
+            self.diverge(
+                f"several calls of {self.describe(first)} differ only in an object of a library; "
+                "add an argument that tells them apart, such as a name"
+            )
+
     def is_early(self, call: Call) -> bool:
         """Whether a new call could be a recorded one with other arguments."""
-        return bool(self.unclaimed) and call.replay != "run" and call.key not in self.positions
+        is_new = call.key not in self.positions and not call.outer
+        return bool(self.unclaimed) and call.replay != "run" and is_new
 
     def describe(self, position: int) -> str:
         spec = self.earlier[position]["spec"]
@@ -99,6 +113,15 @@ class Journal:
         """Stop the flow if recorded calls are still unclaimed."""
         for position in list(self.unclaimed.values())[:1]:
             self.diverge(f"{event}, but has not called {self.describe(position)}")
+
+    def refuse_new(self, call: Call) -> None:
+        shown = f"{call.name}({identity.preview(call.args, call.kwargs)})"
+        if any(self.describe(it) == shown for it in list(self.unclaimed.values())):
+            self.diverge(
+                f"an argument of {shown}, or a variable that the task captures, has other contents "
+                "than before; a `reuse` task must not change one, not even to cache a token"
+            )
+        self.refuse(f"it calls {shown}")
 
     def diverge(self, text: str) -> NoReturn:
         self.check()
@@ -116,7 +139,8 @@ class Journal:
             "arguments": identity.preview(call.args, call.kwargs),
             "replay": call.replay,
             "on_lost": call.on_lost,
-            "is_optional": call.is_in_handler,
+            # A restart that reuses the outer call never makes the inner one.
+            "is_optional": call.is_in_handler or call.outer is not None,
         }
         with self.lock:
             self.check()

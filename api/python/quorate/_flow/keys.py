@@ -21,6 +21,7 @@ RENAMED = {
     "retry_delay_seconds": 'write retry={"limit": N, "delay": "10s"}',
     "timeout_seconds": 'write timeout="10m" on @flow',
     "log_prints": "remove it, because the log has all output",
+    "persist_result": 'remove it; replay="reuse" keeps a result across a restart',
     "cache_key_fn": 'remove it; replay="reuse" keeps a result across a restart',
     "cache_policy": 'remove it; replay="reuse" keeps a result across a restart',
 }

@@ -23,23 +23,23 @@ from .runner import Call, Runner
 RESULT_BYTES_MAX = 60 * 1024
 
 
-def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], shows: bool) -> None:
-    """With `shows`, the flow's value becomes the output `result`."""
+def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], shows: Any) -> None:
+    """With `shows`, the flow's value becomes the output `result`. With "exact", also that output."""
     journal = Journal(Link(os.environ.pop(_runtime.JOURNAL)), secrets)
     runner, pid = Runner(flow.settings, journal), os.getpid()
     _watch_signals(runner, journal)
     sys.excepthook = _report
     value = None
     try:
-        try:
-            journal.check()
-            with runner.active():
+        journal.check()
+        with runner.active():
+            try:
                 value = flow.__wrapped__(*args, **_with_own_defaults(flow, kwargs))
                 value = __import__("asyncio").run(value) if inspect.iscoroutine(value) else value
                 value = resolved(value)
-        except SystemExit as stop:
-            if stop.code not in (0, None) or os.getpid() != pid:
-                raise
+            except SystemExit as stop:
+                if stop.code not in (0, None) or os.getpid() != pid:
+                    raise
         journal.check()
         journal.refuse("it ends")
     finally:
@@ -49,7 +49,7 @@ def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], sh
                 _stop()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     if shows:
-        _show(value, secrets)
+        _show(value, secrets, shows == "exact")
 
 
 def _watch_signals(runner: Runner, journal: Journal) -> None:
@@ -110,9 +110,13 @@ def _of_user(trace: Any) -> Any:
     return kept
 
 
-def _show(value: Any, secrets: Sequence[str]) -> None:
+def _show(value: Any, secrets: Sequence[str], is_exact: bool) -> None:
     try:
-        text = _runtime.dumps({"result": encode(value)[1]})
+        exact, plain = encode(value)
+        both = {"result": plain, "exact": _runtime.dumps(exact).decode(errors="surrogateescape")}
+        text = _runtime.dumps(both) if is_exact else b""
+        if not 0 < len(text) <= RESULT_BYTES_MAX:
+            text = _runtime.dumps({"result": plain})
         if len(text) > RESULT_BYTES_MAX or text.decode(errors="ignore").encode() != text:
             raise _runtime.Refused(f"it is not JSON of up to {RESULT_BYTES_MAX // 1024} KiB")
         _runtime.refuse_secrets(text, secrets)

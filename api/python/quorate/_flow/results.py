@@ -23,6 +23,8 @@ OS_FIELDS = ("errno", "strerror", "filename", "filename2")
 class _Inlined(Files):
     """Keeps the files of tables in a temporary folder. A path is only a name."""
 
+    is_replayed = True
+
     def __init__(self, cleanup: contextlib.ExitStack) -> None:
         super().__init__("files", "")
         self.cleanup, self.root = cleanup, ""

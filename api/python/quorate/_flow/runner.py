@@ -13,7 +13,8 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from .. import _api
-from . import Stopped, identity, keys
+from .._types import SCALARS
+from . import AMBIGUOUS, Stopped, identity, keys
 from .futures import Future, Results, Threads, resolved
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ class Scope:
 
     def __init__(self, threads: int = THREADS_DEFAULT) -> None:
         self.counts: Counter[str] = Counter()
+        # By digest, the objects of the first call that it leaves out.
+        self.unread: dict[str, list[Any]] = {}
         self.threads = Threads(threads)
 
 
@@ -56,13 +59,21 @@ class Call:
         self.position, self.tries = -1, 0
         self.label: str = self.outer.label if self.outer else ""
         function = f"{task.__module__}:{getattr(task.__wrapped__, '__qualname__', '')}"
-        parts = [function, self.name, self.is_in_handler, self.outer and self.outer.key]
-        given = [getattr(task.__wrapped__, "__self__", None), args]
-        digest = identity.digest(ascii(parts), given, kwargs, self.replay == "reuse")
-        counts = (self.outer or runner).scope.counts
+        self.is_recorded = True
+        if self.outer:
+            # It is a part of the call around it, unless the task itself must not repeat.
+            self.replay, self.on_lost = task.settings.get("replay") or "run", task.settings.get("on_lost")
+            self.is_recorded = self.replay == "reuse" or self.on_lost == "hold"
+        place = self.outer and (self.outer.key, self.is_recorded and self.outer.tries)
+        name = ascii([function, self.name, self.is_in_handler, place])
+        self.digest, unread = identity.digest(name, task.__wrapped__, args, kwargs, self.replay == "reuse")
+        scope = (self.outer or runner).scope
         with runner.lock:
-            counts[digest] += 1
-            self.key: str = f"{digest}.{counts[digest]}"
+            scope.counts[self.digest] += 1
+            # Only their order would tell a restart which of these calls had which result.
+            self.is_ambiguous = bool(unread) and scope.unread.setdefault(self.digest, unread) != unread
+            separator = AMBIGUOUS if self.is_ambiguous else "."
+            self.key: str = f"{self.digest}{separator}{scope.counts[self.digest]}"
 
 
 def _take_needs(function: Any, kwargs: dict[str, Any]) -> Any:
@@ -70,6 +81,24 @@ def _take_needs(function: Any, kwargs: dict[str, Any]) -> Any:
     if "wait_for" not in kwargs or "wait_for" in inspect.signature(function).parameters:
         return ()
     return kwargs.pop("wait_for")
+
+
+def _check_shared(task: Any, args: Any, kwargs: dict[str, Any]) -> None:
+    """Refuse a second list of a map for a parameter that takes one value. Prefect would pair them."""
+    signature = inspect.signature(task.__wrapped__)
+    try:
+        given = signature.bind_partial(None, *args, **kwargs).arguments
+    except TypeError:
+        return
+    for name, value in list(given.items())[1:]:
+        parameter = signature.parameters[name]
+        hint = getattr(parameter.annotation, "__name__", parameter.annotation)
+        is_one = parameter.kind is not parameter.VAR_POSITIONAL and isinstance(hint, str)
+        if is_one and hint in (*SCALARS, "dict") and isinstance(value, (list, tuple, range)):
+            raise TypeError(
+                f"{task.__name__}.map varies only its first argument, but `{name}` is a {hint} and "
+                "gets a list; to pair lists, call submit for each item of zip(...)"
+            )
 
 
 class Runner:
@@ -111,6 +140,7 @@ class Runner:
     def map(self, task: Any, items: Iterable[Any], args: Any, kwargs: dict[str, Any]) -> Results:
         keys.check(task.__name__, task.settings)
         items = items.result() if isinstance(items, Future) else items
+        _check_shared(task, args, kwargs)
         size = task.settings.get("max_parallel") or self.scope.threads.size
         with Threads(size, bool(task.settings.get("fail_fast"))) as threads:
             futures = [self.submit(task, (it, *args), dict(kwargs), threads) for it in items]
@@ -199,7 +229,7 @@ class Runner:
             call.args, call.kwargs = resolved(call.args), resolved(call.kwargs)
         if self.journal:
             self.journal.check()
-        return None if call.outer else self.journal
+        return self.journal if call.is_recorded else None
 
     def turn(self, journal: Journal, call: Call) -> Iterator[float]:
         """Yield pauses while a new call waits for the recorded ones, or stop the flow."""
@@ -210,7 +240,7 @@ class Runner:
                 left, since = len(journal.unclaimed), time.monotonic()
             patience = BLOCKED_PATIENCE_SECONDS if Threads.blocked else PATIENCE_SECONDS
             if _is_alone() or time.monotonic() - since > patience:
-                journal.refuse(f"it calls {call.name}({identity.preview(call.args, call.kwargs)})")
+                journal.refuse_new(call)
             yield POLL_SECONDS
 
     @contextlib.contextmanager
@@ -227,7 +257,7 @@ class Runner:
                 error = raised
                 raise
             finally:
-                if self.journal and not call.outer and (ending or error is not None):
+                if self.journal and call.is_recorded and (ending or error is not None):
                     self.journal.end(call, ending[0] if ending else None, error)
                 error = None
 
