@@ -277,6 +277,19 @@ pub trait Backend: Send + Sync + 'static {
         Err(KeyError(format!("this server cannot decrypt {name}")))
     }
 
+    /// Reads a secret's source unless a recent value is known, so that [`unseal`](Self::unseal) and
+    /// [`signs`](Self::signs) have it. They report a failure.
+    async fn load_secret(&self, _name: &Name) {}
+
+    /// Reads a secret's source now, or decrypts the secret.
+    ///
+    /// # Errors
+    ///
+    /// If that fails.
+    async fn test_secret(&self, name: &Name, sealed: &Sealed) -> Result<(), KeyError> {
+        self.unseal(name, sealed).map(drop)
+    }
+
     /// Returns the token of an attempt under each cluster key. By default, there is no key.
     fn attempt_tokens(&self, _fence: quorate_model::Fence) -> Vec<String> {
         Vec::new()
@@ -306,6 +319,24 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// If this node has no key, or lacks the key that the secrets are encrypted with.
     fn rewrap(&self) -> Result<RewrapSecrets, KeyError>;
+
+    /// Lists the conditions that this node sees. By default, there are none.
+    fn conditions(&self) -> Vec<(quorate_model::Condition, quorate_wire::view::ConditionView)> {
+        Vec::new()
+    }
+
+    /// Checks the ID token of a CI job against the issuer and the audience, and returns its claims.
+    ///
+    /// # Errors
+    ///
+    /// If the token is invalid or the issuer cannot be reached. By default, none can be.
+    async fn verify_id_token(
+        &self,
+        _trust: &quorate_model::Trust,
+        _token: &str,
+    ) -> Result<serde_json::Map<String, serde_json::Value>, crate::ProviderError> {
+        Err(crate::ProviderError::Unavailable("this server contacts no issuer".to_owned()))
+    }
 
     /// Whether this node has the given encryption key.
     fn has_key(&self, key: KeyId) -> bool;

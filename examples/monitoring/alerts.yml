@@ -200,6 +200,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use the object store"
           action: "quorate cluster health shows the cause; files that only the store has are unavailable"
+      - alert: QuorateCondition
+        expr: |
+          max by (kind, namespace) (quorate_conditions{kind=~"certificate|secret_key|secret_store|token|no_worker"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the condition {{ $labels.kind }} needs an administrator"
+          action: "quorate cluster health names the problem and its fix"
       - alert: QuorateUploadsLate
         expr: quorate_object_store_lag_seconds > 1800
         labels: {severity: warning}

@@ -5,7 +5,7 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: quorate
     # The token sees only the namespaces that it lists:
-    # quorate token create prometheus --role viewer --all-namespaces > quorate.token
+    # quorate token create prometheus --metrics-only > quorate.token
     authorization: {credentials_file: quorate.token}
     # quorate cluster ca > quorate-ca.pem
     # Remove these two lines for servers on loopback or with --insecure.

@@ -75,6 +75,9 @@ pub(crate) struct RestoreArgs {
     /// Pause all workflows and runs, so that nothing starts until you resume them
     #[arg(long)]
     paused: bool,
+    /// Restore for inspection only: the node runs no tasks, sends no alerts and writes to no store
+    #[arg(long)]
+    drill: bool,
     #[command(flatten)]
     store: StoreArgs,
     #[command(flatten)]
@@ -244,7 +247,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
 
     use crate::daemon::cluster_key;
 
-    let RestoreArgs { file, data: folder, paused, store, output } = args;
+    let RestoreArgs { file, data: folder, paused, drill, store, output } = args;
     let file = store.fetch(file, S3Settings::default()).await?;
     let backup = inspect_file(file.path(), &file.name).await?;
     // Backups omit the cluster key, since many people may have access to them. The new one comes
@@ -255,7 +258,10 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
         make_private(&folder);
         cluster_key::generate_provisional(&folder)?;
     }
-    let restored = restore_as(file.path(), &folder, user(), paused).await?;
+    let restored = restore_as(file.path(), &folder, user(), paused || drill).await?;
+    if drill {
+        crate::daemon::drill::mark(&folder).context("could not mark the restore as a drill")?;
+    }
     let cluster = restored.cluster.to_string();
     let body = serde_json::json!({
         "cluster": &cluster, "knows": restored.knows, "begins": restored.begins,
@@ -271,7 +277,11 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
             local_time::show(Time(backup.at))
         ),
     );
-    if paused {
+    if drill {
+        eprint_line(
+            "this is a drill, so the real cluster can keep running; delete the folder later",
+        );
+    } else if paused {
         eprint_line("all workflows are paused; resume them with `quorate resume --restored`");
     } else {
         eprint_line(
@@ -285,6 +295,9 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
     }
     let key = cluster_key::file_in(&folder);
     eprint_line(format_args!("start the node: quorate server --data {}", folder.display()));
+    if drill {
+        return Ok(());
+    }
     eprint_line(format_args!(
         "to add nodes, start them with your configured cluster key, or else with --cluster-key {}",
         key.display()

@@ -226,6 +226,7 @@ async fn try_store_first(digest: TokenDigest, node: &Node) -> Result<(), Propose
     let create = Command::CreateToken(CreateToken {
         views_all: Default::default(),
         creator: Default::default(),
+        terms: Default::default(),
         name: FIRST.parse().expect("the first token's name is valid"),
         digest,
         role: Role::Admin,

@@ -11,6 +11,7 @@ mod client_access;
 pub(crate) mod cluster_key;
 pub(crate) mod config;
 mod drain;
+pub(crate) mod drill;
 mod formation;
 mod memory;
 mod object_store;
@@ -48,6 +49,7 @@ use quorate_server::metrics_history::MetricsHistory;
 use quorate_server::notifier::Notifier;
 use quorate_server::oidc;
 use quorate_server::retention::Retainer;
+use quorate_server::secret_sources::Sources;
 use quorate_server::services::{HiddenPaths, Services};
 use quorate_server::tls::HttpsError;
 use quorate_server::traces::{self, Tracer};
@@ -90,6 +92,9 @@ pub(crate) enum StartError {
     /// The settings of the directory are unreadable or invalid.
     #[error("cannot use the LDAP settings in {0}: {1}")]
     Ldap(PathBuf, String),
+    /// The settings of Vault are unreadable or invalid.
+    #[error("cannot use the Vault settings in {0}: {1}")]
+    Vault(PathBuf, String),
     /// The address is in use or does not belong to this machine.
     #[error("could not listen on {address}; choose another address with --listen")]
     Listen {
@@ -185,9 +190,10 @@ impl Server {
     ///
     /// Fails if the server cannot listen, join the cluster or open its storage.
     pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
+        let config = drill::restrict(config);
         prepare_process(&config);
         let identity = existing_identity(&config).await?;
-        let keyring = Arc::new(Keyring::new(config.key_source())?);
+        let keyring = Arc::new(keyring(&config)?);
         let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;
         let (sign_in, ldap) = (sign_in_options(&config)?, directory(&config)?);
         let (listener, address) = listen(&config).await?;
@@ -223,7 +229,7 @@ impl Server {
             samples.clone(),
         );
         let caps = Caps::new(config.max_live_runs, config.max_workflows);
-        let backend = Arc::new(backend.with_caps(caps));
+        let backend = Arc::new(backend.with_caps(caps).with_https(access.https.clone()));
         let (caps, saved) = (Arc::clone(&backend.caps), Arc::clone(&backend.saved));
 
         let tasks = TaskTracker::new();
@@ -238,12 +244,14 @@ impl Server {
         let https = access.https.as_ref().map(|https| https.server_config());
         tasks.spawn(backups::run(&config, None, Arc::clone(&backend), stop.clone()));
         object_store::spawn(&config, bucket, (&backend, &files), &tasks, &stop);
-        let acceptor = Acceptor::new(node.clone(), Arc::clone(&sessions), backend, app, https);
+        let acceptor =
+            Acceptor::new(node.clone(), Arc::clone(&sessions), backend.clone(), app, https);
         #[rustfmt::skip]
         let services = Services {
             node: node.clone(), election_timeout: config.election_timeout,
             listener, acceptor, sessions: Arc::clone(&sessions), notifier, caps, files, samples,
-            hidden: hidden_paths(&config)?,
+            hidden: hidden_paths(&config)?, backend,
+            audit_cursor: config.log_audit.then(|| config.data.join("audit.cursor")),
         };
         services.spawn(&tasks, &stop);
         tasks.spawn(access.maintain(&config, stop.clone()));
@@ -330,6 +338,13 @@ fn follow_keys(
     stop.run_until_cancelled_owned(cluster_key::follow(file, stored, node.security().clone()))
 }
 
+fn keyring(config: &Config) -> Result<Keyring, StartError> {
+    let (folder, vault) = (config.secrets_dir.clone(), config.vault.as_deref());
+    let sources = Sources::new(folder, vault, &config.http_allow)
+        .map_err(|why| StartError::Vault(config.vault.clone().unwrap_or_default(), why))?;
+    Ok(Keyring::new(config.key_source())?.with_sources(sources))
+}
+
 fn sign_in_options(config: &Config) -> Result<SignInOptions, StartError> {
     let mut provider: Option<Arc<dyn IdentityProvider>> = None;
     if let Some(file) = &config.oidc {
@@ -407,7 +422,9 @@ fn prepare_process(config: &Config) {
 }
 
 fn sessions(config: &Config, node: &Node, keyring: Arc<Keyring>) -> Sessions {
-    Sessions::new(node.clone(), keyring, config.lease).with_grace(config.disconnect_grace)
+    let mut sessions = Sessions::new(node.clone(), keyring, config.lease);
+    sessions.is_drill = drill::is_marked(&config.data);
+    sessions.with_grace(config.disconnect_grace)
 }
 
 async fn open(
@@ -466,7 +483,10 @@ fn notifier(
 ) -> Notifier {
     let (allowed, scripts) = (config.http_allow.clone(), config.alert_scripts.clone());
     let cluster = node.cluster().to_string();
-    Notifier::new(keyring, allowed, scripts, cluster, access.advertised_url.clone())
+    let mut notifier =
+        Notifier::new(keyring, allowed, scripts, cluster, access.advertised_url.clone());
+    notifier.is_drill = drill::is_marked(&config.data);
+    notifier
 }
 
 /// Configures the embedded worker. Its only seed is this node, which knows the leader.

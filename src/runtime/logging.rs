@@ -82,6 +82,21 @@ pub fn write_message(level: Level, text: &str) {
     write_json(level, "quorate", &anstream::adapter::strip_str(text).to_string());
 }
 
+/// Writes an object as one line, under the key `target`. No filter applies.
+pub fn write_record(target: &str, record: &serde_json::Value) {
+    let timestamp = format!("{:.6}", jiff::Timestamp::now());
+    let line = if is_json() {
+        let line = serde_json::json!({
+            "timestamp": timestamp, "level": "INFO", "message": format!("{target} record"),
+            "target": target, target: record,
+        });
+        format!("{line}\n")
+    } else {
+        format!("{timestamp}  INFO {target}: {}\n", escape::line(&record.to_string()))
+    };
+    drop(std::io::stderr().write_all(line.as_bytes()));
+}
+
 fn write_json(level: Level, target: &str, message: &str) {
     let timestamp = format!("{:.6}", jiff::Timestamp::now());
     let line = serde_json::json!({

@@ -66,6 +66,13 @@ pub fn toml<T: DeserializeOwned>(source: &str) -> Result<T, String> {
     })
 }
 
+/// Returns what to hide from tasks so that they cannot read a credential. Kubernetes links each file
+/// of a volume to a folder `..data` beside it, and replaces that folder with every update.
+pub fn volume_of(file: &Path) -> std::path::PathBuf {
+    let is_projected = file.read_link().is_ok_and(|target| target.starts_with("..data"));
+    file.parent().filter(|_| is_projected).unwrap_or(file).to_owned()
+}
+
 /// Joins the message of a diagnostic and its fix.
 pub fn describe(found: Diagnostic) -> String {
     found.help.into_iter().fold(found.message, |message, help| format!("{message}; {help}"))

@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_api::spec::text::unix_lines;
 use quorate_model::{KeyId, Name, Sealed};
@@ -19,6 +19,8 @@ use quorate_runtime::text_file;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
+
+use crate::secret_sources::Sources;
 
 /// The key length in bytes.
 const KEY_BYTES: usize = 32;
@@ -102,6 +104,9 @@ pub enum KeyError {
         /// The secret's name.
         name: Name,
     },
+    /// The source of a secret gave no value.
+    #[error("{0}")]
+    Source(String),
 }
 
 /// The source of the master keys.
@@ -124,6 +129,8 @@ pub enum KeySource {
 pub struct Keyring {
     source: KeySource,
     keys: Mutex<Vec<Key>>,
+    /// Supplies the secrets that are not stored.
+    pub(crate) sources: Arc<Sources>,
 }
 
 #[derive(Clone)]
@@ -146,7 +153,20 @@ impl Keyring {
     /// Fails if the keys are malformed, unreadable or accessible to other users.
     pub fn new(source: KeySource) -> Result<Self, KeyError> {
         let keys = Mutex::new(source.read()?);
-        Ok(Self { source, keys })
+        Ok(Self { source, keys, sources: Arc::default() })
+    }
+
+    /// Adds the stores from which secrets with a source are read.
+    #[must_use]
+    pub fn with_sources(self, sources: Sources) -> Self {
+        Self { sources: Arc::new(sources), ..self }
+    }
+
+    /// Reads the source of a secret, if it has one and no recent value is known.
+    pub(crate) async fn load(&self, name: &Name, sealed: &Sealed) {
+        if let Some(source) = sealed.source() {
+            self.sources.load(name, &source).await;
+        }
     }
 
     /// Returns the newest key, which is used for a cluster's first secret and for key rotation.
@@ -201,12 +221,15 @@ impl Keyring {
         Ok(Sealed { key: id, wrapped: self.key(id)?.wrap(name, data_key), body })
     }
 
-    /// Decrypts a secret.
+    /// Decrypts a secret, or returns the value that was last read from its source.
     ///
     /// # Errors
     ///
     /// Fails if this node does not have the key, or the secret was tampered with.
     pub fn open(&self, name: &Name, sealed: &Sealed) -> Result<Secret, KeyError> {
+        if let Some(source) = sealed.source() {
+            return self.sources.value(name, &source).map_err(KeyError::Source);
+        }
         let data_key = self.key(sealed.key)?.unwrap_key(name, &sealed.wrapped)?;
         let (nonce, mut body) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), sealed.body.clone());
         let opened = key(&data_key).open_in_place(nonce, associated_data(name), &mut body);
@@ -289,12 +312,16 @@ impl KeySource {
 pub fn read_keys(path: &Path) -> Result<String, KeyError> {
     let failed = |reason| KeyError::Read { path: path.to_owned(), reason };
     let mode = fs::metadata(path).map_err(failed)?.mode();
-    // Kubernetes and systemd provide secrets with mode 0440.
-    if mode & 0o077 != 0 && mode & 0o777 != 0o440 {
+    if !is_private(mode) {
         return Err(KeyError::Exposed { path: path.to_owned() });
     }
     let bytes = File::open(path).and_then(|file| text_file::bytes(file, text_file::BYTES_MAX));
     bytes.and_then(text_file::decode_verbatim).map_err(failed)
+}
+
+fn is_private(mode: u32) -> bool {
+    // Kubernetes and systemd provide secrets with mode 0440.
+    matches!((mode & 0o077, mode & 0o777), (0, _) | (_, 0o440))
 }
 
 /// Prepends a new key to a key file, creating the file if needed.
@@ -309,21 +336,29 @@ pub fn add_key(path: &Path) -> Result<KeyId, KeyError> {
     Ok(id(&bytes(key.reveal()).expect("a generated key is valid hex")))
 }
 
-/// Atomically replaces a key file with one that only its owner can read.
+/// Atomically writes a key file. An existing file keeps its owner, group and mode, so that the
+/// server can still read it after root has changed it. Only its owner can read a new file.
 ///
 /// # Errors
 ///
 /// Fails if the file cannot be written.
 pub fn write_keys(path: &Path, text: &str) -> Result<(), KeyError> {
-    let mut temporary = path.as_os_str().to_owned();
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let mut temporary = target.as_os_str().to_owned();
     temporary.push(".new");
     let write = || {
         // Remove any leftover from an interrupted write.
         drop(fs::remove_file(&temporary));
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         file.write_all(text.as_bytes())?;
+        if let Ok(before) = target.metadata() {
+            std::os::unix::fs::fchown(&file, Some(before.uid()), Some(before.gid()))?;
+            if is_private(before.mode()) {
+                file.set_permissions(before.permissions())?;
+            }
+        }
         file.sync_all()?;
-        fs::rename(&temporary, path)
+        fs::rename(&temporary, &target)
     };
     write().map_err(|reason| KeyError::Write { path: path.to_owned(), reason })
 }

@@ -18,10 +18,12 @@
 
 pub mod acceptor;
 mod api_access;
+mod audit_log;
 pub mod backend;
 pub mod backups;
 pub mod bundles;
 pub mod caps;
+pub mod conditions;
 pub mod copies;
 mod credential;
 mod dates;
@@ -42,6 +44,7 @@ mod provider_file;
 pub mod retention;
 pub(crate) mod run_metrics;
 mod safeguard;
+pub mod secret_sources;
 pub mod services;
 pub mod snapshot_backend;
 mod storage_relief;

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::acceptor::Acceptor;
-use crate::backend::FileStores;
+use crate::backend::{FileStores, NodeBackend};
 use crate::caps::Caps;
 pub use crate::file_triggers::HiddenPaths;
 use crate::leader::{self, Sessions};
@@ -39,6 +39,10 @@ pub struct Services {
     pub election_timeout: Duration,
     /// The paths that file triggers must not see.
     pub hidden: HiddenPaths,
+    /// Supplies the node's conditions.
+    pub backend: Arc<NodeBackend>,
+    /// With `--log-audit`, the file that holds the number of the last logged record.
+    pub audit_cursor: Option<std::path::PathBuf>,
 }
 
 impl Services {
@@ -63,6 +67,11 @@ impl Services {
             self.hidden,
             stop.clone(),
         ));
+        tasks
+            .spawn(stop.clone().run_until_cancelled_owned(self.backend.conditions.clone().watch()));
+        if let Some(cursor) = self.audit_cursor {
+            tasks.spawn(crate::audit_log::run(node.clone(), cursor, stop.clone()));
+        }
         let alerts = Arc::clone(&notifier);
         tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
         tasks.spawn(health_monitor::run(node, notifier, self.election_timeout, stop.clone()));

@@ -52,6 +52,7 @@ impl Place {
             | Subject::Schedule { .. }
             | Subject::Trigger { .. }
             | Subject::Workflow(_)
+            | Subject::Condition(_)
             | Subject::Node(_)
             | Subject::Channel(_) => None,
         }

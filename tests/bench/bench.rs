@@ -34,6 +34,7 @@ mod recovery;
 mod remote;
 mod report;
 mod schedules;
+mod secrets;
 mod security;
 mod servers;
 mod shapes;
@@ -173,6 +174,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W13" => object_store::large_artifact(scale).await,
         "W14" => copy::between_databases(scale).await,
         "W16" => local_run::repeated(scale),
+        "W18" => secrets::shared(scale).await,
         "W17" => flows::chain(scale).await,
         "W15" => python_tasks::cost(scale).await,
         "F1" => works::failover(scale).await,

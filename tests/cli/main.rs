@@ -9,6 +9,7 @@ mod artifacts;
 mod boundaries;
 mod bulk;
 mod caps;
+mod conditions;
 mod control;
 mod date_rules;
 mod dates;

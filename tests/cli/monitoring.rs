@@ -83,8 +83,12 @@ fn example_alerts_and_dashboard_use_existing_metrics() {
     let metrics = until("the worker reports", || Some(metrics(&server)).filter(has_report));
     assert_golden("../../examples/monitoring/metrics.md", &table(&metrics));
     let samples = metrics.lines().filter(|line| !line.starts_with('#'));
-    let exported: BTreeSet<&str> =
+    let mut exported: BTreeSet<&str> =
         samples.filter_map(|line| line.split([' ', '{']).next()).collect();
+    // A healthy node has no sample of it. `conditions.rs` checks one.
+    exported.extend(
+        metrics.contains("# TYPE quorate_conditions gauge").then_some("quorate_conditions"),
+    );
     for file in ["alerts.yml", "dashboard.json"] {
         let text = std::fs::read_to_string(format!("examples/monitoring/{file}")).unwrap();
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

@@ -294,3 +294,101 @@ fn trigger_whose_task_is_skipped_or_removed() {
             .then_some(())
     });
 }
+
+#[test]
+fn submitted_file_runs_a_triggered_date_in_its_zone() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    apply(&user, 3, "sales", &format!("{BERLIN}\nrun: 'true'"));
+    let report = file(&user, 3, "report", &format!("triggers: {{workflow: sales}}\n{SHOW}"));
+    for flags in ["", " --no-save"] {
+        user.run(&format!(
+            "quorate submit {report} --logical-time 2025-03-30T22:30:00Z --wait{flags}"
+        ))
+        .exits(0);
+        assert_eq!(take(&user, 1), ["report 2025-03-31 2025-03-30T00:30:00+01:00"]);
+    }
+    assert_eq!(json(&user, "get workflow/report")["version"], 1);
+}
+
+#[test]
+fn past_date_keeps_the_zone_and_the_interval_of_its_schedule() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let daily = |zone: &str| {
+        format!("timezone: {zone}\nschedule: {{cron: 0 2 * * *, end: 2025-12-31}}\n{SHOW}")
+    };
+    apply(&user, 3, "load", &daily("UTC"));
+    let parts = "--every 12h --from 2025-03-01T14:00 --to 2025-03-02T02:00";
+    user.run(&format!("quorate backfill load {parts} --wait")).exits(0);
+    take(&user, 2);
+    apply(&user, 3, "load", &daily("America/New_York"));
+    user.run("quorate backfill load --from 2025-03-01T12:00 --to 2025-03-03T12:00 --wait").exits(0);
+    let day = |day: u8| format!("load 2025-03-0{day} 2025-03-0{}T02:00:00+00:00", day - 1);
+    assert_eq!(take(&user, 2), [day(2), day(3)]);
+}
+
+#[test]
+fn date_of_an_all_trigger_keeps_its_day_and_is_repaired_with_its_interval() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    apply(&user, 3, "parts", "schedule: {cron: '0 0,12 * * *', end: 2025-12-31}\nrun: 'true'");
+    let joined = format!("triggers: {{all: [parts]}}\n{SHOW}");
+    apply(&user, 3, "day", &joined);
+    user.run("quorate backfill parts --from 2025-03-02 --to 2025-03-03 --wait").exits(0);
+    let first = take(&user, 2);
+    apply(&user, 3, "day", &format!("timezone: Europe/Paris\n{joined}"));
+    let noon = "--from 2025-03-02T12:00 --to 2025-03-02T12:01";
+    user.run(&format!("quorate repair parts {noon} --task main --downstream --yes --wait"))
+        .exits(0);
+    assert_eq!(take(&user, 2), first);
+}
+
+#[test]
+fn trigger_follows_a_task_that_is_marked_in_a_retry_and_then_renamed() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let sales = |task: &str| format!("{BERLIN}\ntasks: [{{id: {task}, run: 'false'}}]");
+    let report = |task: &str| format!("triggers: {{workflow: sales, task: {task}}}\n{SHOW}");
+    apply(&user, 3, "sales", &sales("load"));
+    apply(&user, 3, "report", &report("load"));
+    let run = user.run("quorate submit sales --logical-time 2025-03-31T00:30 -q").exits(0).word();
+    user.run(&format!("quorate wait {run}")).exits(3);
+    user.run(&format!("quorate retry {run} --mark-success load --yes --wait")).exits(0);
+    let expected = ["report 2025-03-31 2025-03-30T00:30:00+01:00"];
+    assert_eq!(take(&user, 1), expected);
+
+    apply(&user, 3, "sales", &sales("publish"));
+    apply(&user, 3, "report", &report("publish"));
+    user.run("quorate backfill report --at 2025-03-31 --wait").exits(0);
+    assert_eq!(take(&user, 1), expected);
+}
+
+#[test]
+fn edit_of_a_calendar_adds_no_past_date() {
+    let mut user = User::new();
+    let _server = Server::start(&mut user);
+    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    user.run(&format!("quorate calendar set days --exclude {today},{}", today + 1.day())).exits(0);
+    apply(&user, 3, "load", "schedule: {cron: '* * * * * *', calendar: days}\nrun: 'true'");
+    std::thread::sleep(std::time::Duration::from_millis(2_100));
+    let edited = Timestamp::now();
+    user.run("quorate calendar set days --exclude 2020-01-01").exits(0);
+    let dates = until("a date has run", || {
+        Some(json(&user, "dates load")["items"].as_array()?.clone()).filter(|all| !all.is_empty())
+    });
+    let at = |date: &Value| date["logical_time"].as_str().unwrap().parse::<Timestamp>().unwrap();
+    assert!(dates.iter().all(|date| at(date) > edited), "{dates:?}");
+}
+
+#[test]
+fn two_sources_of_intervals_must_be_declared() {
+    let user = User::new();
+    let both = format!("schedule: 0 22 * * *\ntriggers: {{workflow: sales}}\n{SHOW}");
+    let validate = |edition, text: &str| {
+        user.run(&format!("quorate validate {}", file(&user, edition, "both", text)))
+    };
+    validate(3, &both).exits(1).prints("each give it intervals");
+    validate(3, &format!("share_intervals: false\n{both}")).exits(0);
+    validate(2, &both).exits(0).has_no_remark();
+}

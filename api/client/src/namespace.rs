@@ -4,7 +4,7 @@ use quorate_model::{Member, Namespace, Role, SettingKind};
 use quorate_wire::page::Page;
 use quorate_wire::request::{
     CreateNamespaceRequest, GcRequest, GrantRequest, MemberRole, ScheduleSwitch, ShareRequest,
-    UpdateNamespaceRequest, WorkerChoice,
+    UpdateNamespaceRequest, VaultPath, WorkerChoice,
 };
 use quorate_wire::view::{GcView, NamespaceView, OwnedObject, ShareView};
 use reqwest::Method;
@@ -93,6 +93,17 @@ impl Client {
     ) -> Result<(), Error> {
         let request = Request::write(Method::PUT, format!("{}/workers", path(name)));
         let request = request.json(&WorkerChoice { reserved_only });
+        self.endpoints.bytes(request, self.deadline).await.map(drop)
+    }
+
+    /// Sets the path in Vault below which the secrets of a namespace may read.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn set_vault_path(&self, name: &Namespace, to: Option<&str>) -> Result<(), Error> {
+        let request = Request::write(Method::PUT, format!("{}/vault-path", path(name)));
+        let request = request.json(&VaultPath { path: to.map(str::to_owned) });
         self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 

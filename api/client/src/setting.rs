@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{VersionTag, WorkflowPattern};
-use quorate_wire::request::{Empty, SecretScope, SecretValue};
+use quorate_wire::request::{Empty, SecretReference, SecretScope, SecretValue};
 use quorate_wire::view::{
-    Calendar, Content, Environment, EnvironmentDefinition, Put, Secret, SecretKeyView, SettingView,
-    Variable,
+    Calendar, Content, Environment, EnvironmentDefinition, Put, Secret, SecretKeyView,
+    SecretTested, SettingView, Variable,
 };
 use reqwest::Method;
 use serde::Serialize;
@@ -117,6 +117,32 @@ impl Client {
         let scope = SecretScope { workflows: Some(workflows.to_vec()) };
         let request = Request::write(Method::PUT, path::<Secret>(name)).fields(&value, &scope);
         self.view(expecting(request, expected)).await
+    }
+
+    /// Makes a secret read its value from a source. `None` keeps its limit to some workflows.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn put_secret_source(
+        &self,
+        name: &str,
+        source: &quorate_model::SecretSource,
+        workflows: Option<&[WorkflowPattern]>,
+    ) -> Result<Put, Error> {
+        let reference = SecretReference { from: source.to_string() };
+        let scope = SecretScope { workflows: workflows.map(<[_]>::to_vec) };
+        let request = Request::write(Method::PUT, format!("{}/source", path::<Secret>(name)));
+        self.view(request.fields(&reference, &scope)).await
+    }
+
+    /// Checks that the responding node can read a secret.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn test_secret(&self, name: &str) -> Result<SecretTested, Error> {
+        self.view(Request::write(Method::POST, format!("{}/test", path::<Secret>(name)))).await
     }
 
     /// Re-encrypts all secrets with the responding node's newest key.

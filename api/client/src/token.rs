@@ -93,6 +93,32 @@ impl Client {
         self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
     }
 
+    /// Creates a token with further fields of the request, such as those of
+    /// [`TokenUse`](quorate_wire::request::TokenUse).
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn create_token_with(
+        &self,
+        options: &CreateTokenRequest,
+        fields: &serde_json::Value,
+    ) -> Result<NewToken, Error> {
+        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, fields)).await
+    }
+
+    /// Exchanges the ID token of a CI job for a short sign-in as the token `name`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn exchange_token(&self, name: &str, id_token: &str) -> Result<NewToken, Error> {
+        use quorate_wire::request::{ExchangeTokenRequest, Password};
+        let request =
+            Request::write(Method::POST, format!("/v1/tokens/{}/exchange", segment(name)));
+        self.view(request.json(&ExchangeTokenRequest { id_token: Password(id_token.into()) })).await
+    }
+
     /// Revokes a token.
     ///
     /// # Errors

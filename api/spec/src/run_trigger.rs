@@ -45,11 +45,14 @@ fn start_run(
     let is_all =
         found.definition().is_some_and(|it| matches!(it.source, EventSource::AllRuns { .. }));
     let mut zone = found.definition.zone_taken_from(&ended.definition).map(str::to_owned);
-    if is_all && found.definition.takes_zone() {
-        // The day must not depend on which upstream run ends last.
-        source.with_state(&mut |state| zone = state.zone_of(&found.definition).map(str::to_owned));
-    }
     let (dates, at) = (Dates::new(source), ended.run.logical_time);
+    if let Some(EventSource::AllRuns { window, .. }) = found.definition().map(|it| &it.source) {
+        // The day must not depend on which upstream run ends last.
+        let period = dates.period_of((&found.workflow, &found.definition), window, at)?;
+        let taken = period.map(|(_, zone)| zone).filter(|zone| *zone != found.definition.timezone);
+        zone =
+            taken.map(|zone| zone.unwrap_or_else(|| quorate_expression::ZONE_DEFAULT.to_owned()));
+    }
     if !is_all && !found.definition.takes_zone() {
         zone = dates.kept_zone((&found.workflow, &found.definition), at)?;
     }

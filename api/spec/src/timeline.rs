@@ -1,7 +1,7 @@
 //! The keys about a workflow's dates and their data intervals.
 
 use quorate_model::plan::mentions_interval;
-use quorate_model::workflow::Definition;
+use quorate_model::workflow::{Definition, EventSource, ExpectedResult, TriggerDefinition};
 use serde_json::json;
 
 use crate::diagnostic::Code;
@@ -44,8 +44,38 @@ pub(crate) fn resolve<'n>(
             reader.has_at(&edition::SHARED_INTERVALS, item.node.place);
         }
     }
+    let is_mixed = declared != Some(false) && reads_interval && has_two_timelines(definition);
+    if let Some(item) = fields.get("triggers").filter(|_| is_mixed) {
+        if !overlap && declared.is_none() {
+            reader.keep(|| Keep::key(fields.place, "share_intervals", json!(false)));
+        }
+        if declared.unwrap_or_else(|| reader.is_in(&edition::SHARED_INTERVALS)) {
+            let message = "this workflow reads its data interval, but a trigger and another source \
+                           each give it intervals, which can overlap";
+            let help = "keep one source, and use `all` or a `wait` task for the others; if each \
+                        source may have its own intervals, set `share_intervals: false`";
+            let place = item.node.place;
+            reader.report.error_with_help(Code::Conflict, place, &item.path, message.into(), help);
+        }
+    }
     // A schedule that starts in the past gives the past its newest times.
     let shares = declared.unwrap_or_else(|| reader.is_in(&edition::SHARED_INTERVALS))
         && !all.iter().any(|it| it.catch_up.is_from_start());
     definition.schedules.iter_mut().for_each(|it| it.shares_intervals.0 = shares);
+}
+
+/// Whether a trigger starts the same work as a schedule, or as a trigger on other workflows.
+fn has_two_timelines(definition: &Definition) -> bool {
+    let is_certain = |it: &TriggerDefinition| {
+        let is_failure =
+            matches!(it.source, EventSource::Runs { wanted: ExpectedResult::Failed, .. });
+        !is_failure && !it.source.upstreams().is_empty() && it.when.is_none()
+    };
+    let triggers = || definition.triggers.iter().filter(|it| is_certain(it));
+    triggers().any(|one| {
+        definition.schedules.iter().any(|it| it.params == one.params)
+            || triggers().any(|it| {
+                it.params == one.params && it.source.upstreams() != one.source.upstreams()
+            })
+    })
 }

@@ -501,6 +501,8 @@ catalog! {
         LowMemory = "low-memory", Warning;
         /// The disk or network of a server is slow enough that a failover may restart tasks.
         SlowNode = "slow-node", Warning;
+        /// A token expires soon, or queued tasks have no worker.
+        Condition = "condition", Warning;
         /// Offboarding keeps a token for which no person is recorded.
         UnownedToken = "unowned-token", Warning;
         /// Offboarding keeps something that the person created.

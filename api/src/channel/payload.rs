@@ -298,6 +298,7 @@ fn severity(kind: AlertKind) -> Severity {
         | AlertKind::DiskFreed
         | AlertKind::ChannelBack
         | AlertKind::Recovery
+        | AlertKind::ConditionEnded
         | AlertKind::NodeBack => Severity::Info,
         AlertKind::Deadline
         | AlertKind::LateStart
@@ -306,6 +307,7 @@ fn severity(kind: AlertKind) -> Severity {
         | AlertKind::Disk
         | AlertKind::Channel
         | AlertKind::Certificate
+        | AlertKind::Condition
         | AlertKind::Clock
         | AlertKind::NodeLost => Severity::Warning,
         AlertKind::Failure
@@ -378,6 +380,10 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
             "workers".to_owned()
         }
         Subject::ObjectStore(()) => "cluster".to_owned(),
+        Subject::Condition(condition) => {
+            set("condition", json!(condition.to_string()));
+            "cluster".to_owned()
+        }
     };
     if let Some(facts) = notice.facts.as_deref() {
         set("logical_time", json!(Time(facts.logical_time)));
@@ -469,7 +475,9 @@ fn labels(problem: AlertKind, alert: &Value, cluster: &str) -> Map<String, Value
     labels.insert("alertname".to_owned(), json!(format!("quorate_{}", problem.text())));
     labels.insert("cluster".to_owned(), json!(cluster));
     labels.insert("severity".to_owned(), json!(severity(problem).text()));
-    for name in ["workflow", "task", "schedule", "trigger", "worker", "channel", "namespace"] {
+    for name in
+        ["workflow", "task", "schedule", "trigger", "worker", "channel", "namespace", "condition"]
+    {
         let value = alert.get(name).map(|value| (name.to_owned(), value.clone()));
         labels.extend(value);
     }
@@ -486,7 +494,11 @@ fn lifetime(kind: AlertKind) -> DurationMs {
     // recovery alert, so it has to expire if that node restarts.
     let has_recovery = matches!(
         kind,
-        AlertKind::WorkerLost | AlertKind::NodeLost | AlertKind::Disk | AlertKind::Channel
+        AlertKind::WorkerLost
+            | AlertKind::NodeLost
+            | AlertKind::Disk
+            | AlertKind::Channel
+            | AlertKind::Condition
     );
     let days = if has_recovery { 30 } else { 1 };
     DurationMs(if kind == AlertKind::Test { 5 * 60_000 } else { days * DAY_MS })
@@ -512,6 +524,7 @@ fn sentence(notice: &Notification) -> String {
         Subject::Worker { worker, name } => t!("worker {name} ({id})", name, worker),
         Subject::Node(node) => t!("node {id}", node),
         Subject::Channel(channel) => t!("channel {name}", channel),
+        Subject::Condition(condition) => condition_subject(condition),
         Subject::Namespace(name) if notice.kind.is_problem() => {
             return t!("namespace {name} stores too much", name);
         }
@@ -535,6 +548,8 @@ fn sentence(notice: &Notification) -> String {
         AlertKind::LateStart => "started late",
         AlertKind::Overdue => "is overdue",
         AlertKind::Recovery => "has recovered from its failure",
+        AlertKind::Condition => "needs attention",
+        AlertKind::ConditionEnded => "no longer needs attention",
         AlertKind::Approval => "needs approval",
         AlertKind::WorkerLost => "is unreachable; its tasks are being reassigned",
         AlertKind::NoQuorum => "has no quorum; no runs can start and no changes can be made",
@@ -555,6 +570,17 @@ fn sentence(notice: &Notification) -> String {
         }
     };
     format!("{subject} {}", term(predicate))
+}
+
+fn condition_subject(condition: &quorate_model::Condition) -> String {
+    use quorate_model::Condition;
+    match condition {
+        Condition::Certificate(node) => t!("the HTTPS certificate of node {id}", node),
+        Condition::SecretKey(node) => t!("the secret key of node {id}", node),
+        Condition::SecretStore(node) => t!("the secret store of node {id}", node),
+        Condition::Token(name) => t!("token {name}", name),
+        Condition::NoWorker(name) => t!("the queue of namespace {name}", name),
+    }
 }
 
 fn schedule_sentence(

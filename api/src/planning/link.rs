@@ -74,6 +74,29 @@ impl Link {
         links
     }
 
+    /// Lists the links to the upstream dates in the data interval of an `all` trigger. These fire no
+    /// trigger for the date, so its first tasks count as waiting for them.
+    pub(crate) fn of_interval(definition: &Definition, zone: Option<&str>) -> Vec<Self> {
+        let mut links = Vec::new();
+        for trigger in &definition.triggers {
+            let Some(window) = quorate_model::plan::interval_window(definition, trigger) else {
+                continue;
+            };
+            let tasks = definition.tasks.iter().enumerate();
+            for (at, _) in
+                tasks.filter(|(_, it)| it.needs.is_empty() && it.hook.is_none() && !it.disabled)
+            {
+                links.extend(trigger.source.upstreams().iter().map(|upstream| Self {
+                    upstream: upstream.clone(),
+                    window: window.to_owned(),
+                    timezone: zone.map(str::to_owned),
+                    kind: LinkKind::Wait(at, None),
+                }));
+            }
+        }
+        links
+    }
+
     pub(crate) fn is_trigger(&self) -> bool {
         matches!(self.kind, LinkKind::Trigger(..))
     }

@@ -69,6 +69,12 @@ pub(crate) fn checked_rerun(
         outdated.check_once_only(&start, &wider, earlier)?;
         start.head_start = wider.head_start;
     }
+    start.marked.0 = app.with_state(|state| {
+        let triggers = || state.triggers_on(&earlier.run.workflow);
+        let id = |at: u32| earlier.definition.tasks.get(at as usize).map(|task| &task.id);
+        let is_followed = |at: &u32| triggers().any(|(_, spec)| spec.task.as_ref() == id(*at));
+        marks.keys().copied().filter(is_followed).collect()
+    });
     start.head_start.ended.retain(|it| it.journal.is_none() || keeps_results || !is_other);
     warnings.extend(repeats.list(app, &start)?);
     if scope == RerunScope::Failed {

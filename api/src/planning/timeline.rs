@@ -71,7 +71,8 @@ async fn last(
     });
     if is_stored && (schedule.is_none() || definition.schedules.len() == 1) {
         let name = name.clone();
-        return date::read(app, move |dates| Ok(dates.due(&name, UnixMs(0)..end, 1)?.pop())).await;
+        return date::read(app, move |dates| Ok(dates.expected(&name, UnixMs(0)..end, 1)?.pop()))
+            .await;
     }
     let all = &definition.schedules;
     let calendars = app.with_state(|state| state.calendars_for(&definition.namespace, all));

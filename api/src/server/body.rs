@@ -53,6 +53,23 @@ where
     Ok((part(first)?, part(second)?, part(third)?, part(fourth)?))
 }
 
+/// Like [`read_four`], with a fifth type.
+pub(crate) fn read_five<A, B, C, D, E>(body: &[u8]) -> Result<((A, B, C, D), E), ApiError>
+where
+    A: DeserializeOwned,
+    B: DeserializeOwned,
+    C: DeserializeOwned,
+    D: DeserializeOwned,
+    E: DeserializeOwned,
+{
+    let others = [names::<B>(), names::<C>(), names::<D>(), names::<E>()];
+    let [first, rest] = split(body, names::<A>(), &others.concat())?;
+    let [second, third, fourth, fifth] = others.map(|own| {
+        rest.clone().into_iter().filter(|(name, _)| own.contains(&name.as_str())).collect()
+    });
+    Ok(((part(first)?, part(second)?, part(third)?, part(fourth)?), part(fifth)?))
+}
+
 /// Parses a body and divides its fields between two types. Not generic, so it is compiled once.
 fn split(
     body: &[u8],

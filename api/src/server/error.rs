@@ -214,7 +214,9 @@ fn namespace_code(error: &NamespaceError) -> Code {
         NamespaceError::BadName(_) | NamespaceError::BadMember(_) | NamespaceError::Invalid(_) => {
             Code::Validation
         }
-        NamespaceError::NotGranted { .. } => Code::Forbidden,
+        NamespaceError::NotGranted { .. } | NamespaceError::OutsideVaultPath { .. } => {
+            Code::Forbidden
+        }
         NamespaceError::NotFound(_) => Code::NoSuchNamespace,
         NamespaceError::NoSuchMember(..) | NamespaceError::NoSuchGrant(_) => Code::NoSuchPermission,
         NamespaceError::Exists(_) => Code::NamespaceExists,

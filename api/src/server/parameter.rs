@@ -190,6 +190,7 @@ pub const PARAMETERS: &[Parameter] = &[
         "1..=1000",
         "Number of scheduled times to return, from 1 to 1,000. Default: 10.",
     ),
+    ("/v1/workflows?overdue", "bool", "List only the workflows that have an overdue date."),
     ("/v1/workflows?q", "String", "Filter by a substring of the name or description."),
     (
         "q",

@@ -66,6 +66,8 @@ macro_rules! internal_command {
             | Command::AdjustLease(_)
             | Command::UpdateJob(_)
             | Command::RecordCalls(_)
+            | Command::DeferTask(_)
+            | Command::RecordCondition(_)
             | Command::TakeOverJob(_)
             | Command::PreemptTask(_)
     };
@@ -104,6 +106,7 @@ impl Target {
             Command::DeleteSetting(delete) => named(&delete.name),
             Command::ShareSetting(share) => named(&share.name),
             Command::CreateToken(create) => named(&create.name),
+            Command::ExchangeToken(exchange) => named(&exchange.name),
             Command::RevokeToken(revoke) => named(&revoke.name),
             Command::CreateWorkerCredential(create) => named(&create.name),
             Command::RevokeWorkerCredential(revoke) => named(&revoke.name),

@@ -9,13 +9,15 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::RecordAudit;
-use quorate_model::{AuditAction, Command, LogIndex, Rejection, Reply, State};
+use quorate_model::{AuditAction, Command, Condition, LogIndex, Rejection, Reply, State};
 use quorate_wire::cluster::MetricsSample;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{AddMemberRequest, Empty, TransferLeadershipRequest};
 use quorate_wire::time::{Span, Time};
-use quorate_wire::view::{ClusterView, JoinedView, MemberView, MetricsSampleView, SecretKeyView};
+use quorate_wire::view::{
+    ClusterView, ConditionView, JoinedView, MemberView, MetricsSampleView, SecretKeyView,
+};
 
 use crate::backend::{Join, Joined, KeyError, ProposeError};
 use crate::server::body::invalid;
@@ -34,7 +36,11 @@ const SAMPLES_MAX: usize = 120;
 
 pub(super) async fn get(context: RequestContext) -> ApiResult {
     let query = context.query(&["hash"])?;
-    let with_hash = query.flag("hash")?;
+    Ok(Json(status(&context, query.flag("hash")?)).into_response())
+}
+
+/// Returns the status of this node, with the conditions that the caller may see.
+pub(super) fn status(context: &RequestContext, with_hash: bool) -> ClusterView {
     let mut view = ClusterView::of(context.app.backend.cluster());
     context.app.with_state(|state| {
         let LogIndex(applied) = state.applied();
@@ -59,7 +65,20 @@ pub(super) async fn get(context: RequestContext) -> ApiResult {
         .app
         .with_state(State::secret_key)
         .map(|key| SecretKeyView { id: key.to_string(), held: context.app.backend.has_key(key) });
-    Ok(Json(view).into_response())
+    view.conditions = ConditionView::of_status(&view);
+    for (condition, mut shown) in context.app.backend.conditions() {
+        if shown.namespace.as_ref().is_some_and(|it| context.caller.role_in(it.as_str()).is_none())
+        {
+            continue;
+        }
+        // Only an admin learns the names of tokens.
+        if matches!(&condition, Condition::Token(name) if !context.caller.is_admin_of(name)) {
+            "a token expires soon, or has expired; an admin sees which"
+                .clone_into(&mut shown.message);
+        }
+        view.conditions.push(shown);
+    }
+    view
 }
 
 pub(super) async fn copies(context: RequestContext) -> ApiResult {

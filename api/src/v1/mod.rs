@@ -43,6 +43,7 @@ mod share;
 mod start;
 mod task;
 mod token;
+mod token_exchange;
 mod trend;
 mod trigger;
 mod upgrade;
@@ -596,6 +597,15 @@ routes! {
         put_secret: put AUTHOR setting::put_secret(SecretValue, SecretScope) => 201 Put | 200 Put,
         /// Delete a secret permanently
         delete_secret: delete AUTHOR setting::delete::<Secret> => 204;
+    "/v1/secrets/{name}/source" Namespace:
+        /// Set a secret that is read from a file or from Vault
+        ///
+        /// Only the reference is stored. It replaces a stored value.
+        put_secret_source: put AUTHOR setting::put_secret_source(SecretReference, SecretScope)
+            => 201 Put | 200 Put;
+    "/v1/secrets/{name}/test" Namespace:
+        /// Check that this node can read a secret
+        test_secret: post OPERATOR setting::test_secret(Attribution) => 200 SecretTested;
     "/v1/calendars" Namespace:
         /// List calendars
         list_calendars: get VIEWER [Shared] setting::list::<Calendar>
@@ -780,6 +790,11 @@ routes! {
         ///
         /// Only a cluster admin can.
         put_namespace_workers: put ADMIN namespace::confine(WorkerChoice) => 204;
+    "/v1/namespaces/{namespace}/vault-path" Directory:
+        /// Set the path in Vault below which the secrets of a namespace may read
+        ///
+        /// Only a cluster admin can.
+        put_namespace_vault_path: put ADMIN namespace::set_vault_path(VaultPath) => 204;
     "/v1/namespaces/{namespace}/objects" Directory:
         /// List the objects that keep a namespace from being deleted
         ///
@@ -816,11 +831,16 @@ routes! {
         ///
         /// Its value is returned only in this response.
         create_token: post ADMIN
-            token::create(CreateTokenRequest, ReadScope, TokenNamespaces, TokenReach)
+            token::create(CreateTokenRequest, ReadScope, TokenNamespaces, TokenReach, TokenUse)
             => 201 NewToken;
     "/v1/tokens/{name}" Namespace:
         /// Revoke a token
         delete_token: delete ADMIN token::revoke => 204;
+    "/v1/tokens/{name}/exchange" Namespace:
+        /// Exchange the ID token of a CI job for a sign-in as this token
+        ///
+        /// The token must have an issuer. The sign-in lasts an hour, or until the token is revoked.
+        exchange_token: post ANYONE token_exchange::exchange(ExchangeTokenRequest) => 201 NewToken;
     "/v1/users" Account:
         /// List local users
         list_users: get ADMIN user::list => 200 Page<UserView>,

@@ -8,17 +8,18 @@ use bytes::Bytes;
 use quorate_model::command::{ChangeNamespace, NamespaceChange, NamespaceUpdate};
 use quorate_model::{
     AccountError, Command, Member, Name, Namespace, NamespaceError, NamespaceGrant, Rejection,
-    Role, State, WorkflowPattern,
+    Role, SourcePath, State, WorkflowPattern,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
     CreateNamespaceRequest, GrantRequest, MemberRole, ScheduleSwitch, UpdateNamespaceRequest,
-    WorkerChoice,
+    VaultPath, WorkerChoice,
 };
 use quorate_wire::view::NamespaceView;
 use tokio::time::{Instant, sleep};
 
+use crate::server::body::invalid;
 use crate::server::caller::{Caller, Selection};
 use crate::server::commit::Applied;
 use crate::server::error::ApiError;
@@ -130,6 +131,15 @@ pub(super) async fn confine(Path(name): Path<Namespace>, write: WriteRequest) ->
     let WorkerChoice { reserved_only } = write.read()?;
     write.context.caller.check_cluster_admin("choose the workers of a namespace")?;
     let done = commit(&write, &name, NamespaceChange::Confine(reserved_only)).await?;
+    Ok(done.on(StatusCode::NO_CONTENT))
+}
+
+pub(super) async fn set_vault_path(Path(name): Path<Namespace>, write: WriteRequest) -> ApiResult {
+    let VaultPath { path } = write.read()?;
+    write.context.caller.check_cluster_admin("set the Vault path of a namespace")?;
+    let path = path.map(|path| path.trim_end_matches('/').parse::<SourcePath>()).transpose();
+    let path = path.map_err(|why| invalid("path", why))?.map(|path| path.to_string());
+    let done = commit(&write, &name, NamespaceChange::SetVaultPath(path)).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 

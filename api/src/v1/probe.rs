@@ -1,10 +1,12 @@
 //! Version, health and metrics endpoints.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::http::{HeaderValue, header};
 use axum::response::IntoResponse;
 use quorate_wire::error::Code;
-use quorate_wire::view::VersionView;
+use quorate_wire::view::{ConditionView, VersionView};
 
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
@@ -52,10 +54,27 @@ pub(super) async fn metrics(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let headers = [(header::CONTENT_TYPE, HeaderValue::from_static(media))];
-    let text = context.app.refusals.metrics() + &context.app.backend.metrics();
+    let conditions = condition_metrics(&super::cluster::status(&context, false).conditions);
+    let text = context.app.refusals.metrics() + &conditions + &context.app.backend.metrics();
     let may_read =
         |line: &&str| namespaces_in(line).all(|name| context.caller.role_in(name).is_some());
     Ok((headers, text.split_inclusive('\n').filter(may_read).collect::<String>()).into_response())
+}
+
+fn condition_metrics(conditions: &[ConditionView]) -> String {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for ConditionView { kind, unhealthy, namespace, .. } in conditions {
+        let level = if *unhealthy { "bad" } else { "warning" };
+        let namespace = namespace.as_ref().map(|name| format!(",namespace=\"{name}\""));
+        let labels = format!("kind=\"{kind}\",level=\"{level}\"{}", namespace.unwrap_or_default());
+        *counts.entry(labels).or_default() += 1;
+    }
+    let name = "quorate_conditions";
+    let head = format!(
+        "# HELP {name} Problems that this node sees, as in `quorate cluster health`.\n\
+         # TYPE {name} gauge\n"
+    );
+    counts.iter().fold(head, |text, (labels, count)| format!("{text}{name}{{{labels}}} {count}\n"))
 }
 
 /// Returns the namespaces that the labels of a sample name, directly or through an object.

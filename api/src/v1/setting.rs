@@ -8,13 +8,16 @@ use axum::response::IntoResponse;
 use quorate_expression::DaySet;
 use quorate_model::command::DeleteSetting;
 use quorate_model::{
-    Command, Json, LogIndex, Name, PATTERNS_MAX, Setting, SettingKind, SettingValue, VersionTag,
+    Command, Json, LogIndex, Name, PATTERNS_MAX, Sealed, Setting, SettingKind, SettingValue,
+    VersionTag, WorkflowPattern, check_secret_length,
 };
 use quorate_spec::{check_identifier, check_variable};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::request::{SecretScope, SecretValue};
-use quorate_wire::view::{Calendar, Content, EnvironmentDefinition, SettingView, Variable};
+use quorate_wire::request::{Attribution, SecretReference, SecretScope, SecretValue};
+use quorate_wire::view::{
+    Calendar, Content, EnvironmentDefinition, Secret, SecretTested, SettingView, Variable,
+};
 
 use crate::resource::precondition::{Precondition, etag};
 use crate::resource::reveal;
@@ -25,12 +28,6 @@ use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
 use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
-
-/// Minimum length of a secret. Masking shorter values would clutter logs and hide nothing.
-const SECRET_BYTES_MIN: usize = 4;
-
-/// Maximum length of a secret: half of the size limit for a task's environment.
-const SECRET_BYTES_MAX: usize = 32 * 1024;
 
 pub(super) async fn list<T: Content>(context: RequestContext) -> ApiResult {
     let Paging { query, limit, position } = context.paging(&[])?;
@@ -100,21 +97,41 @@ pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> A
     let write = write.without_body_hash()?;
     write.context.query(&[])?;
     let (SecretValue { value }, SecretScope { workflows }) = write.fields()?;
-    if workflows.as_ref().is_some_and(|patterns| patterns.len() > PATTERNS_MAX) {
-        return Err(invalid("workflows", format!("at most {PATTERNS_MAX} patterns are allowed")));
-    }
-    if !(SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&value.len()) {
-        let bytes = value.len();
-        let why = format!(
-            "a secret must be {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, but this one has \
-             {bytes}; shorter values cannot be masked in logs"
-        );
-        return Err(invalid("value", why));
-    }
+    check_patterns(workflows.as_deref())?;
+    check_secret_length(&value).map_err(|why| invalid("value", why))?;
     write.context.app.backend.catch_up().await?;
     let sealed = write.context.app.backend.seal(&name, &value);
     put_limited(&write, name, sealed.map(SettingValue::Secret).map_err(ApiError::from), workflows)
         .await
+}
+
+pub(super) async fn put_secret_source(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    check_variable(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
+    let (SecretReference { from }, SecretScope { workflows }) = write.fields()?;
+    check_patterns(workflows.as_deref())?;
+    let source = from.parse().map_err(|why: String| invalid("from", why))?;
+    put_limited(&write, name, Ok(SettingValue::Secret(Sealed::from_source(&source))), workflows)
+        .await
+}
+
+fn check_patterns(workflows: Option<&[WorkflowPattern]>) -> Result<(), ApiError> {
+    if workflows.is_some_and(|patterns| patterns.len() > PATTERNS_MAX) {
+        return Err(invalid("workflows", format!("at most {PATTERNS_MAX} patterns are allowed")));
+    }
+    Ok(())
+}
+
+pub(super) async fn test_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let Attribution { .. } = write.read()?;
+    let RequestContext { app, caller, .. } = &write.context;
+    app.backend.catch_up().await?;
+    let secrets = app.with_state(|state| state.settings(SettingKind::Secret));
+    let found = secrets.get(&name).filter(|it| caller.may_see_setting(&name, &it.workflows));
+    let sealed = found.and_then(|it| it.value.sealed()).ok_or_else(|| no_such::<Secret>(&name))?;
+    let tested = app.backend.test_secret(&name, sealed).await;
+    tested.map_err(|error| ApiError::new(Code::Validation, error.to_string()))?;
+    let source = sealed.source().map(|source| source.to_string());
+    Ok(axum::Json(SecretTested { secret: name, source }).into_response())
 }
 
 pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {

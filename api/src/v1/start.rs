@@ -146,16 +146,21 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
     };
     let Document { name, definition, warnings } = document;
     let definition = Arc::new(definition);
-    let spec = Definition::clone(&definition);
-    let source = if is_saved {
-        WorkflowSource::Inline { name: name.clone(), definition: spec }
-    } else {
-        WorkflowSource::Unsaved { name: name.clone(), definition: spec }
-    };
     let is_dry = body.dry_run;
     let text = body.logical_time.as_deref();
     let start = match place(&write.context.app, (&name, &definition), None, text).await {
-        Ok(at) => plan_run((body, options, None), &write, source, &definition, at).await,
+        Ok(at) => {
+            let (name, timezone) = (name.clone(), Since(at.timezone.clone().filter(|_| is_saved)));
+            let in_zone = definition.in_zone(at.timezone.as_deref());
+            let executed = in_zone.as_ref().unwrap_or(&definition);
+            let source = if is_saved {
+                WorkflowSource::Inline { name, definition: Definition::clone(&definition) }
+            } else {
+                WorkflowSource::Unsaved { name, definition: executed.clone() }
+            };
+            let start = plan_run((body, options, None), &write, source, executed, at).await;
+            start.map(|start| StartRun { timezone, ..start })
+        }
         Err(failure) => Err(failure),
     };
     begin(&write, start, is_dry, name, warnings).await

@@ -20,7 +20,7 @@ use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
 
 use crate::resource::account::check_patterns;
-use crate::server::body::{invalid, read_four};
+use crate::server::body::{invalid, read_five};
 use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -50,11 +50,22 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
 
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (request, ReadScope { readable }, scope, TokenReach { all_namespaces }) =
-        read_four(write.text()?.as_bytes())?;
+    let ((request, ReadScope { readable }, scope, TokenReach { all_namespaces }), usage) =
+        read_five(write.text()?.as_bytes())?;
     let CreateTokenRequest { name, role, workflows, expires_in } = request;
     check_patterns(&workflows, &readable)?;
     let name = write.context.caller.resolve(&name);
+    let terms = super::token_exchange::terms(&write.context, usage)?;
+    if terms.is_metrics_only && (role != Role::Viewer || workflows.len() + readable.len() > 0) {
+        return Err(invalid(
+            "metrics_only",
+            "is only for a viewer token without workflow patterns",
+        ));
+    }
+    let scope: TokenNamespaces = scope;
+    let is_unconfined = name.namespace().is_default() && scope.namespaces.is_empty();
+    let all_namespaces = all_namespaces || (terms.is_metrics_only && is_unconfined);
+    let audience = terms.trust.as_ref().map(|trust| trust.audience.clone());
     let namespaces = Since(namespaces(&write.context.caller, &name, role, scope, all_namespaces)?);
     let lifetime = expires_in.map(|text| lifetime(&text)).transpose()?;
     let expires_at: Option<UnixMs> = lifetime.map(|lifetime| now().after(lifetime));
@@ -70,16 +81,19 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         namespaces,
         views_all: Since(all_namespaces),
         creator: Since(creator(&write.context)),
+        terms: Since(terms),
     };
     let done = write.commit(Ok(Command::CreateToken(create))).await?;
-    if done.replayed {
+    if done.replayed && audience.is_none() {
         let detail = format!(
             "token {name} was created by an earlier request with this idempotency key, and its \
              value cannot be shown again; revoke it and create a new one"
         );
         return Err(ApiError::new(Code::TokenExists, detail));
     }
-    let view = NewToken { name, role, token: text, expires_at: expires_at.map(Time) };
+    // Nobody may learn the value of a token that CI jobs sign in as.
+    let token = if audience.is_some() { String::new() } else { text };
+    let view = NewToken { name, role, token, audience, expires_at: expires_at.map(Time) };
     Ok(done.on((StatusCode::CREATED, Json(view))))
 }
 

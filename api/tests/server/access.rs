@@ -54,6 +54,7 @@ impl Site {
         self.bare.commit(Command::CreateToken(CreateToken {
             views_all: Default::default(),
             creator: Default::default(),
+            terms: Default::default(),
             name: name.parse().unwrap(),
             digest: TokenDigest::of(&text),
             role,
@@ -182,6 +183,7 @@ async fn expired_token_is_rejected() {
     site.bare.commit(Command::CreateToken(CreateToken {
         views_all: Default::default(),
         creator: Default::default(),
+        terms: Default::default(),
         name: "old".parse().unwrap(),
         digest: TokenDigest::of(&text),
         role: Role::Admin,

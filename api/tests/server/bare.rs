@@ -556,6 +556,19 @@ impl Backend for Bare {
         Ok(Sealed { key, wrapped: vec![1], body: value.bytes().rev().collect() })
     }
 
+    async fn test_secret(&self, _: &Name, _: &Sealed) -> Result<(), KeyError> {
+        Ok(())
+    }
+
+    /// The fake ID token is its subject.
+    async fn verify_id_token(
+        &self,
+        _: &quorate_model::Trust,
+        token: &str,
+    ) -> Result<serde_json::Map<String, serde_json::Value>, quorate_api::ProviderError> {
+        Ok([("sub".to_owned(), token.into())].into_iter().collect())
+    }
+
     /// The fake signature is the secret's name, reversed.
     fn signs(&self, secret: &Name, _: &[u8], tag: &[u8]) -> Result<bool, KeyError> {
         Ok(secret.as_str().bytes().rev().eq(tag.iter().copied()))

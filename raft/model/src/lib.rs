@@ -87,6 +87,7 @@ pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt, RESTORED_CH
 pub use types::checksum::{AttemptFiles, Checksum};
 pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, OnceOnly, Parent};
 pub use types::concurrency::{ConcurrencyTicket, DateOptions, Preemption, QUEUED_RUNS_MAX};
+pub use types::condition::Condition;
 pub use types::connection::{
     AttemptConnections, Connection, ConnectionUse, Endpoint, PinnedConnection,
 };
@@ -134,7 +135,8 @@ pub use types::schedule::{
     MAIN, Next, PausedInterval, PriorVersion, Schedule, ScheduleId, SkipReason, Tick, TickCounts,
     TickEnd, Upcoming,
 };
-pub use types::secret::{KeyId, Sealed, SecretPlace, SecretSlot};
+pub use types::secret::{KeyId, Sealed, SecretPlace, SecretSlot, check_secret_length};
+pub use types::secret_source::{SecretSource, SourcePath};
 pub use types::serial::Serial;
 pub use types::setting::{
     SETTING_BYTES_MAX, SETTINGS_MAX, Setting, SettingKind, SettingValue, Settings,
@@ -149,6 +151,7 @@ pub use types::timer::Timer;
 pub use types::token::{
     PATTERNS_MAX, Role, TOKENS_MAX, Token, TokenCreator, TokenDigest, WorkflowPattern,
 };
+pub use types::token_terms::{SIGN_IN_LIFETIME, TokenTerms, Trust};
 pub use types::trigger::{CHAIN_MAX, Refusal, TriggerName, TriggerState};
 pub use types::version_tag::VersionTag;
 pub use types::wait::{

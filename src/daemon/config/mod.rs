@@ -18,11 +18,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_raft::DiskUsage;
+use quorate_runtime::bucket::token_file_of;
 use quorate_runtime::http::LOOPBACK;
 use quorate_runtime::logging::LogFormat;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_runtime::text_file;
 use quorate_server::keyring::KeySource;
+use quorate_server::secret_sources;
 use quorate_worker::isolation::{EVERY_NAMESPACE, Policy};
 use quorate_worker::{WorkerOptions, remote};
 
@@ -182,6 +184,7 @@ impl Config {
         let keys = [
             self.cluster_key.as_ref(),
             self.secret_keys.as_ref(),
+            self.secrets_dir.as_ref(),
             self.tls_key.as_ref(),
             self.oidc.as_ref(),
             self.ldap.as_ref(),
@@ -190,7 +193,10 @@ impl Config {
             self.object_store_credentials.as_ref(),
         ];
         let given = self.hide.iter().chain([&self.data]);
-        given.chain(keys.into_iter().flatten()).cloned().chain(self.object_store_dir()).collect()
+        let named = self.vault.iter().flat_map(|file| secret_sources::private_paths(file));
+        let named = named.chain(self.object_store_credentials.as_deref().and_then(token_file_of));
+        let files = given.chain(keys.into_iter().flatten()).cloned();
+        files.chain(self.object_store_dir()).chain(named).collect()
     }
 
     /// Returns whether clients need a token, and nodes and workers need the cluster key.

@@ -156,6 +156,10 @@ settings! {
     cluster_key: PathBuf, example("/etc/quorate/cluster.key"), scope(Scope::Worker);
     /// File with the keys that encrypt secrets; must be the same on every node
     secret_keys: PathBuf, example("/etc/quorate/secret.keys");
+    /// Directory with a subdirectory of files for each namespace, for secrets with a `file:` source
+    secrets_dir: PathBuf, value_name("DIR"), example("/run/secrets/quorate");
+    /// Settings of a Vault server, for secrets with a `vault:` source; use the same on every node
+    vault: PathBuf, example("/etc/quorate/vault.toml");
     /// Require API tokens
     tokens: bool, unset("true, except with --dev on loopback"), example("true"),
         negated("Disable authentication; anyone who can reach this node has full access");
@@ -231,6 +235,8 @@ settings! {
         example("2Gi");
     /// Format of the log on stderr: text or json
     log_format: LogFormat = "text", scope(Scope::Worker);
+    /// Also write every audit record to the log
+    log_audit: bool = "false";
     // The two caps stop a runaway client, and are above the largest measured loads.
     /// Refuse new runs while this many are unfinished; use the same on every node
     max_live_runs: u64 = "250000";

@@ -10,14 +10,28 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 
 use super::transport::Cause;
+use super::web_identity::{Sts, WebIdentity};
 use crate::http::failure::Failure;
 use crate::text_file;
 
-const NAMES: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
+const NAMES: [&str; 6] = [
+    "aws_access_key_id",
+    "aws_secret_access_key",
+    "aws_session_token",
+    "web_identity_token_file",
+    "role_arn",
+    "sts_endpoint",
+];
 
 /// A file of `NAME=VALUE` lines. It is read for every request, so new keys need no restart.
 #[derive(Debug)]
-pub(super) struct KeyFile(pub(super) PathBuf);
+pub(super) struct KeyFile(pub(super) PathBuf, pub(super) Sts);
+
+/// The content of a [`KeyFile`].
+pub(super) enum Keys {
+    Fixed(AwsCredential),
+    WebIdentity(WebIdentity),
+}
 
 #[async_trait]
 impl CredentialProvider for KeyFile {
@@ -25,30 +39,45 @@ impl CredentialProvider for KeyFile {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let path = self.0.clone();
-        tokio::task::spawn_blocking(move || read(&path)).await?.map(Arc::new).map_err(|reason| {
-            let source = Box::new(Cause(Failure::permanent(reason)));
-            object_store::Error::Generic { store: "S3", source }
+        let keys = match tokio::task::spawn_blocking(move || read(&path)).await? {
+            Ok(Keys::Fixed(keys)) => Ok(Arc::new(keys)),
+            Ok(Keys::WebIdentity(identity)) => self.1.keys(identity).await,
+            Err(reason) => Err(Failure::permanent(reason)),
+        };
+        keys.map_err(|failure| object_store::Error::Generic {
+            store: "S3",
+            source: Box::new(Cause(failure)),
         })
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<AwsCredential, String> {
+/// Returns what to hide from tasks so that they cannot read the token that a key file names.
+pub fn token_file_of(path: &Path) -> Option<PathBuf> {
+    match read(path).ok()? {
+        Keys::Fixed(_) => None,
+        Keys::WebIdentity(identity) => Some(text_file::volume_of(&identity.token_file)),
+    }
+}
+
+pub(super) fn read(path: &Path) -> Result<Keys, String> {
     let load = || {
         let about = path.metadata().map_err(|error| error.to_string())?;
         if !about.is_file() {
             return Err("it is not a regular file".to_owned());
         }
+        let keys = parse(&text_file::read(path).map_err(|error| error.to_string())?);
         // Kubernetes and systemd provide secrets with mode 0440.
-        if about.mode() & 0o077 != 0 && about.mode() & 0o777 != 0o440 {
+        let is_exposed = about.mode() & 0o077 != 0 && about.mode() & 0o777 != 0o440;
+        if is_exposed && !matches!(keys, Ok(Keys::WebIdentity(_))) {
             return Err("other users can access it; run `chmod 600` on it".to_owned());
         }
-        parse(&text_file::read(path).map_err(|error| error.to_string())?)
+        keys
     };
     load().map_err(|reason| format!("cannot read the keys in {}: {reason}", path.display()))
 }
 
-fn parse(text: &str) -> Result<AwsCredential, String> {
-    let mut found = [None; 3];
+fn parse(text: &str) -> Result<Keys, String> {
+    let mut found = [None; NAMES.len()];
     for (name, value) in text.split(['\n', '\r']).filter_map(|line| line.split_once('=')) {
         let name = name.trim().trim_start_matches("export ").trim();
         let Some(at) = NAMES.iter().position(|it| it.eq_ignore_ascii_case(name)) else { continue };
@@ -56,12 +85,19 @@ fn parse(text: &str) -> Result<AwsCredential, String> {
             value.split_once(comment).map_or(value, |(before, _)| before.trim_end())
         });
         let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-        if found[at].replace(unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value)).is_some() {
+        // Only the keys count in a file that has them, so its other profiles may name roles.
+        let value = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value);
+        if found[at].replace(value).is_some() && at < 4 {
             return Err(format!("{} is set twice; keep only one profile", NAMES[at]));
         }
     }
     let required = |at: usize| found[at].ok_or_else(|| format!("add a line `{} = ...`", NAMES[at]));
-    checked(required(0)?, required(1)?, found[2])
+    match found {
+        [None, None, None, Some(file), _, sts] => {
+            WebIdentity::new(file, required(4)?, sts).map(Keys::WebIdentity)
+        }
+        [_, _, token, ..] => checked(required(0)?, required(1)?, token).map(Keys::Fixed),
+    }
 }
 
 /// Trims the keys, and refuses those that cannot be sent in a header.

@@ -6,10 +6,12 @@
 mod address;
 mod credentials;
 mod directory;
+mod listing;
 pub mod search;
 mod transport;
+mod web_identity;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -29,9 +31,11 @@ use tokio::task::spawn_blocking;
 use crate::http::failure::Failure;
 use crate::http::{EVERYWHERE, Proxies, Route, TlsOptions};
 pub use address::{Endpoint, StoreUrl};
+pub use credentials::token_file_of;
 use directory::Root;
 pub use directory::{Claim, PROGRESS, Standing};
-use transport::{Transport, explain};
+use listing::Lister;
+use transport::{Cause, Transport, explain};
 
 /// The size of every segment but the last. Stored data depends on this value.
 pub const SEGMENT_BYTES: u64 = 4 << 20;
@@ -66,7 +70,7 @@ pub struct Bucket {
 
 #[derive(Clone, Debug)]
 enum Backend {
-    S3(Arc<dyn ObjectStore>, Arc<Checksummed>),
+    S3(Arc<dyn ObjectStore>, Arc<Checksummed>, Arc<Prefixed>),
     Directory(PathBuf, Option<Arc<Claim>>),
 }
 
@@ -76,6 +80,34 @@ enum Backend {
 struct Checksummed {
     objects: Arc<dyn ObjectStore>,
     is_needed: AtomicBool,
+}
+
+/// Lists the objects below the prefix of an `s3://` URL.
+#[derive(Debug)]
+struct Prefixed {
+    lister: Lister,
+    /// Empty, or ends with a slash.
+    prefix: String,
+}
+
+impl Prefixed {
+    /// Streams the pages of a folder's listing.
+    fn pages(
+        &self,
+        folder: &str,
+        is_shallow: bool,
+    ) -> BoxStream<'static, Result<listing::Page, Failure>> {
+        let listing =
+            self.lister.list(&format!("{}{}", self.prefix, with_slash(&folder.into())), is_shallow);
+        let next = async |mut listing: listing::Listing| {
+            Ok(listing.next().await?.map(|page| (page, listing)))
+        };
+        stream::try_unfold(listing, next).boxed()
+    }
+}
+
+fn with_slash(path: &Path) -> String {
+    if path.as_ref().is_empty() { String::new() } else { format!("{path}/") }
 }
 
 /// Access to the objects for one operation.
@@ -139,11 +171,13 @@ impl Bucket {
                     let built = builder.build().map_err(|error| error.to_string())?;
                     Ok::<_, String>(Arc::new(PrefixStore::new(built, prefix.clone())))
                 };
-                let plain = builder(settings, bucket)?;
+                let lister = lister(settings, bucket)?;
+                let plain = builder(&lister, bucket);
                 let objects = build(plain.clone().with_checksum_algorithm(Checksum::SHA256))?;
                 Backend::S3(
                     build(plain)?,
                     Arc::new(Checksummed { objects, is_needed: false.into() }),
+                    Arc::new(Prefixed { lister, prefix: with_slash(&prefix) }),
                 )
             }
         };
@@ -162,7 +196,7 @@ impl Bucket {
 
     async fn access(&self, writes: bool) -> Result<Access, Failure> {
         let (path, claim) = match self.backend.clone() {
-            Backend::S3(objects, _) => return Ok(Access { objects, root: None, marker: None }),
+            Backend::S3(objects, ..) => return Ok(Access { objects, root: None, marker: None }),
             Backend::Directory(path, claim) => (path, claim),
         };
         let open = move || {
@@ -183,7 +217,7 @@ impl Bucket {
     /// Writes an object atomically and durably.
     pub async fn put(&self, key: &str, content: Bytes) -> Result<(), Failure> {
         let key = Path::from(key);
-        if let Backend::S3(plain, checksummed) = &self.backend {
+        if let Backend::S3(plain, checksummed, _) = &self.backend {
             return checksummed.put(&**plain, &key, content).await;
         }
         let access = self.access(true).await?;
@@ -254,6 +288,16 @@ impl Bucket {
 
     /// Streams the key and the size of every object under a folder, in no particular order.
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<(String, u64), Failure>> {
+        if let Backend::S3(_, _, prefixed) = &self.backend {
+            let (pages, prefix) = (prefixed.pages(folder, false), prefixed.prefix.clone());
+            let entries = pages.map_ok(move |page| {
+                let files = page.contents.into_iter().filter(|it| !it.key.ends_with('/'));
+                let files = files
+                    .filter_map(|it| Some(Ok((it.key.strip_prefix(&prefix)?.to_owned(), it.size))));
+                stream::iter(files.collect::<Vec<_>>())
+            });
+            return entries.try_flatten().boxed();
+        }
         let entry = |found: ObjectMeta| (found.location.into(), found.size);
         let (bucket, folder) = (self.clone(), Path::from(folder));
         let listed = async move {
@@ -271,6 +315,13 @@ impl Bucket {
 
     /// Lists the names of the folders directly under a folder.
     pub async fn folders(&self, folder: &str) -> Result<Vec<String>, Failure> {
+        if let Backend::S3(_, _, prefixed) = &self.backend {
+            let pages: Vec<_> = prefixed.pages(folder, true).try_collect().await?;
+            let folders = pages.iter().flat_map(|page| &page.common_prefixes);
+            let names = folders.filter_map(|it| it.prefix.trim_end_matches('/').rsplit('/').next());
+            // The older call may repeat a folder at the start of the next page.
+            return Ok(names.map(str::to_owned).collect::<BTreeSet<_>>().into_iter().collect());
+        }
         let access = self.access(false).await?;
         let found = access.objects.list_with_delimiter(Some(&folder.into())).await;
         let found = found.map_err(|error| access.explain(error))?;
@@ -288,7 +339,10 @@ impl Bucket {
             };
             return spawn_blocking(remove).await.map_err(explain)?;
         }
-        let keys = access.objects.list(Some(&folder.into())).map_ok(|found| found.location);
+        let keys = self.list(folder).map(|found| {
+            let failed = |failure| Error::Generic { store: "S3", source: Box::new(Cause(failure)) };
+            Ok(Path::parse(found.map_err(failed)?.0)?)
+        });
         let mut deleted = access.objects.delete_stream(keys.boxed());
         while let Some(result) = deleted.next().await {
             access.existing(result)?;
@@ -297,12 +351,12 @@ impl Bucket {
     }
 }
 
-fn builder(settings: &S3Settings, bucket: &str) -> Result<AmazonS3Builder, String> {
+fn lister(settings: &S3Settings, bucket: &str) -> Result<Lister, String> {
     let endpoint = Endpoint::new(settings.endpoint.as_deref(), settings.region.as_deref(), bucket)?;
     let keys = settings.credentials.clone().ok_or(
         "an s3:// URL needs keys; pass --object-store-credentials with a file that sets \
-         aws_access_key_id and aws_secret_access_key (AWS_* variables and instance roles are not \
-         used)",
+         aws_access_key_id and aws_secret_access_key, or web_identity_token_file and role_arn \
+         (AWS_* variables and instance roles are not used)",
     )?;
     credentials::read(&keys)?;
     let trust = TlsOptions::with_ca(settings.ca.as_ref().map(|ca| ca.display().to_string()));
@@ -310,14 +364,20 @@ fn builder(settings: &S3Settings, bucket: &str) -> Result<AmazonS3Builder, Strin
         trust.config().map_err(|failure| failure.message().to_owned())?;
     }
     let route = Route { allowed: EVERYWHERE.into(), trust, proxies: Proxies::of_node() };
-    Ok(AmazonS3Builder::new()
-        .with_credentials(Arc::new(credentials::KeyFile(keys)))
-        .with_http_connector(Transport::new(&endpoint, route))
+    let sts = web_identity::Sts::new(settings.endpoint.as_deref(), &endpoint, route.clone());
+    let keys = Arc::new(credentials::KeyFile(keys, sts));
+    Ok(Lister { transport: Transport::new(&endpoint, route), endpoint, keys })
+}
+
+fn builder(Lister { endpoint, transport, keys }: &Lister, bucket: &str) -> AmazonS3Builder {
+    AmazonS3Builder::new()
+        .with_credentials(Arc::clone(keys))
+        .with_http_connector(transport.clone())
         .with_bucket_name(bucket)
         // The endpoint includes the bucket's name, so the client must not add it.
         .with_virtual_hosted_style_request(true)
         .with_endpoint(endpoint.base())
         .with_region(&endpoint.region)
         // Not every compatible service has it.
-        .with_disable_bulk_delete(true))
+        .with_disable_bulk_delete(true)
 }

@@ -1,17 +1,14 @@
 //! Finds the objects that match an `s3://` pattern, for file sensors and triggers.
-//!
-//! This module reads listings itself. `object_store` fails a whole listing for one key with `//`,
-//! and cannot tell the folder marker `in/done/` from the file `in/done`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use jiff::Timestamp;
-use object_store::aws::{AwsAuthorizer, AwsCredential};
-use object_store::client::HttpRequestBody;
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use object_store::StaticCredentialProvider;
 use quorate_model::UnixMs;
 use serde::Deserialize;
 
+use super::listing::{Lister, Object};
 use super::transport::{Transport, explain};
 use super::{Endpoint, address, credentials};
 use crate::glob::{Directories, FILES_MAX, Hidden, Pattern};
@@ -43,26 +40,6 @@ pub struct Match {
     pub etag: Option<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Page {
-    is_truncated: bool,
-    next_continuation_token: Option<String>,
-    encoding_type: Option<String>,
-    #[serde(default)]
-    contents: Vec<Object>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Object {
-    key: String,
-    size: u64,
-    last_modified: String,
-    #[serde(default)]
-    e_tag: String,
-}
-
 impl Access {
     /// Returns the matches of `s3://BUCKET/PATTERN` by their URLs.
     pub async fn find(
@@ -75,10 +52,12 @@ impl Access {
         let (bucket, relative) = address::split(text).map_err(Failure::permanent)?;
         let pattern = Pattern::new(relative, directories).map_err(Failure::permanent)?;
         let route = Route { allowed, trust: TlsOptions::with_ca(self.ca.clone()), proxies };
-        let lister = self.lister(bucket, relative, route).map_err(Failure::permanent)?;
-        let (mut found, mut position) = (BTreeMap::new(), String::new());
+        let lister = self.lister(bucket, route).map_err(Failure::permanent)?;
+        let prefix = relative.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
+        let (mut found, mut listing) = (BTreeMap::new(), lister.list(prefix, false));
         for _ in 0..PAGES_MAX {
-            let (page, mut excluded) = (Box::pin(lister.page(&position)).await?, None);
+            let Some(page) = listing.next().await? else { break };
+            let mut excluded = None;
             for object in &page.contents {
                 excluded = visit(&pattern, bucket, object, &mut found)?;
             }
@@ -90,12 +69,12 @@ impl Access {
             // Skipping the rest of a folder makes a large archive beside the matches cost one page.
             let past = excluded.map(|folder| format!("{folder}{}", char::MAX));
             let past = past.filter(|past| page.contents.last().is_some_and(|it| it.key < *past));
-            position = match (past, &page.next_continuation_token) {
-                _ if !page.is_truncated => return Ok(found),
-                (Some(past), _) => parameter("start-after", &past),
-                (None, Some(token)) => parameter("continuation-token", token),
-                (None, None) => return Err(Failure::permanent("the service lacks ListObjectsV2")),
-            };
+            if let Some(past) = past {
+                listing.skip_to(past);
+            }
+        }
+        if listing.is_complete() {
+            return Ok(found);
         }
         Err(Failure::permanent(format!(
             "{text:?} spans more than {PAGES_MAX} pages of keys; put a longer prefix before its \
@@ -103,52 +82,12 @@ impl Access {
         )))
     }
 
-    fn lister(&self, bucket: &str, pattern: &str, route: Route) -> Result<Lister, String> {
+    fn lister(&self, bucket: &str, route: Route) -> Result<Lister, String> {
         let endpoint = Endpoint::new(self.endpoint.as_deref(), self.region.as_deref(), bucket)?;
         let (id, key) = (self.access_key_id.reveal(), self.secret_access_key.reveal());
         let keys = credentials::checked(id, key, self.session_token.as_ref().map(Secret::reveal))?;
-        let prefix = pattern.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
-        let prefix = parameter("prefix", prefix);
-        let url = format!("{}?list-type=2&encoding-type=url{prefix}", endpoint.url);
-        Ok(Lister {
-            transport: Transport::new(&endpoint, route),
-            region: endpoint.region,
-            keys,
-            url,
-        })
-    }
-}
-
-fn parameter(name: &str, value: &str) -> String {
-    format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
-}
-
-struct Lister {
-    transport: Transport,
-    region: String,
-    keys: AwsCredential,
-    url: String,
-}
-
-impl Lister {
-    async fn page(&self, position: &str) -> Result<Page, Failure> {
-        let request = hyper::Request::get(format!("{}{position}", self.url));
-        let mut request = request.body(HttpRequestBody::empty()).map_err(explain)?;
-        let signer = AwsAuthorizer::new(&self.keys, "s3", &self.region);
-        signer.try_authorize(&mut request, None).map_err(explain)?;
-        let body = self.transport.send(request).await?.into_body();
-        let mut page: Page = quick_xml::de::from_reader(&body[..]).map_err(|_| {
-            Failure::permanent(format!(
-                "{:?} sent no S3 listing; check the endpoint",
-                self.transport
-            ))
-        })?;
-        if page.encoding_type.as_deref() == Some("url") {
-            for Object { key, .. } in &mut page.contents {
-                *key = percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned();
-            }
-        }
-        Ok(page)
+        let keys = Arc::new(StaticCredentialProvider::new(keys));
+        Ok(Lister { transport: Transport::new(&endpoint, route), endpoint, keys })
     }
 }
 

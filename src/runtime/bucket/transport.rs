@@ -48,6 +48,13 @@ pub(super) fn explain(error: impl Error + 'static) -> Failure {
     cause.map_or_else(|| Failure::permanent(error.to_string()), |cause| cause.0.clone())
 }
 
+/// Whether the service has said that it lacks a call.
+pub(super) fn is_not_implemented(failure: &Failure) -> bool {
+    failure.details().iter().any(|(name, _)| *name == NOT_IMPLEMENTED)
+}
+
+const NOT_IMPLEMENTED: &str = "not_implemented";
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ErrorBody {
@@ -128,6 +135,9 @@ impl Transport {
         Err(match code.as_str() {
             "ExpiredToken" | "RequestTimeTooSkewed" | "RequestTimeout" => {
                 Failure::transient(message)
+            }
+            _ if status == StatusCode::NOT_IMPLEMENTED => {
+                Failure::permanent(message).with_details(vec![(NOT_IMPLEMENTED, code)])
             }
             _ => Failure::of_status(status, message),
         })

@@ -21,6 +21,7 @@ use super::{Network, TlsOptions};
 const IDLE_MAX: Duration = Duration::from_secs(15);
 
 /// The rules for reaching a server.
+#[derive(Clone)]
 pub struct Route {
     /// Networks allowed in addition to the default egress policy.
     pub allowed: Vec<Network>,

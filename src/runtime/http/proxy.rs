@@ -23,13 +23,13 @@ const NO_PROXY: &str = "no_proxy";
 const OF_WORKER: &str = "QUORATE_WORKER_";
 
 /// The proxy settings of a process. They may hold passwords, so they do not implement `Debug`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Proxies {
     node: Variables,
     task: Variables,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Variables {
     http: Option<String>,
     https: Option<String>,

@@ -36,14 +36,17 @@ use tokio_util::sync::CancellationToken;
 use super::backups::BackupStatus;
 use super::bundles::Bundles;
 use super::caps::Caps;
+use super::conditions::Conditions;
 use super::copies::Copies;
 use super::keyring::{self, Keyring};
 use super::leader::Sessions;
 use super::metrics;
 use super::metrics_history::MetricsHistory;
 use super::notifier::{Batch, Destination, Notifier};
+use super::oidc::Issuers;
 use super::retention::Retainer;
 use super::run_metrics::RunMetrics;
+use super::tls::Https;
 
 /// Timeout of a write or a linearizable read. It is longer than an election and shorter than the
 /// client's timeout.
@@ -100,6 +103,8 @@ pub struct NodeBackend {
     pub backups: BackupStatus,
     /// The artifacts of tasks that ran on another node. Only a local run sets them.
     pub saved: Arc<OnceLock<SavedArtifacts>>,
+    pub(crate) conditions: Conditions,
+    issuers: Issuers,
 }
 
 impl NodeBackend {
@@ -116,6 +121,12 @@ impl NodeBackend {
     ) -> Self {
         let run_metrics = RunMetrics::begin(&node);
         Self {
+            conditions: Conditions {
+                node: node.clone(),
+                keyring: Arc::clone(&keyring),
+                https: None,
+            },
+            issuers: Issuers::new(notifier.allowed.clone()),
             node,
             sessions,
             keyring,
@@ -130,6 +141,13 @@ impl NodeBackend {
             backups: BackupStatus::default(),
             saved: Arc::default(),
         }
+    }
+
+    /// Sets the certificates whose expiry is watched.
+    #[must_use]
+    pub fn with_https(mut self, https: Option<Arc<Https>>) -> Self {
+        self.conditions.https = https;
+        self
     }
 
     /// Sets the caps on runs and workflows.
@@ -229,6 +247,10 @@ impl Backend for NodeBackend {
     }
 
     async fn add_member(&self, join: Join) -> Result<Joined, ProposeError> {
+        if self.sessions.is_drill {
+            let reason = "this cluster is a restore drill, which has only one node";
+            return Err(ProposeError::Membership(reason.to_owned()));
+        }
         let joined = self.node.announce(&join.address, join.voter, MEMBERSHIP_DEADLINE).await;
         let joined = joined.map_err(propose_error)?;
         Ok(Joined { node: joined.node, cluster: joined.cluster.to_string() })
@@ -318,6 +340,21 @@ impl Backend for NodeBackend {
         Ok(self.keyring.open(name, sealed).map_err(|error| key_error(&error))?.reveal().to_owned())
     }
 
+    async fn load_secret(&self, name: &Name) {
+        if let Some(sealed) = self.node.with_state(|state| state.secret(name.as_str()).cloned()) {
+            self.keyring.load(name, &sealed).await;
+        }
+    }
+
+    async fn test_secret(&self, name: &Name, sealed: &Sealed) -> Result<(), KeyError> {
+        let tested = match sealed.source() {
+            Some(source) => self.keyring.sources.test(name, &source).await,
+            None => self.keyring.open(name, sealed).map(drop).map_err(|it| it.to_string()),
+        };
+        let node = self.node.id();
+        tested.map_err(|why| KeyError(format!("cannot read secret {name} on node {node}: {why}")))
+    }
+
     fn attempt_tokens(&self, fence: Fence) -> Vec<String> {
         let keys = self.node.security().keys();
         keys.iter().map(|key| crate::api_access::sign(&self.node, key, fence)).collect()
@@ -348,7 +385,7 @@ impl Backend for NodeBackend {
         let rewrap = |kind| -> Result<BTreeMap<_, _>, KeyError> {
             let mut wrapped = BTreeMap::new();
             for (name, setting) in self.node.with_state(|state| state.settings(kind)).iter() {
-                let Some(sealed) = setting.value.sealed() else { continue };
+                let Some(sealed) = setting.value.encrypted() else { continue };
                 let data_key =
                     self.keyring.rewrap(key, name, sealed).map_err(|error| key_error(&error))?;
                 wrapped.insert(name.clone(), (setting.changed.index, data_key));
@@ -357,6 +394,18 @@ impl Backend for NodeBackend {
         };
         let connections = quorate_model::format::Since(rewrap(SettingKind::Connection)?);
         Ok(RewrapSecrets { key, wrapped: rewrap(SettingKind::Secret)?, connections })
+    }
+
+    fn conditions(&self) -> Vec<(quorate_model::Condition, quorate_api::view::ConditionView)> {
+        self.conditions.views()
+    }
+
+    async fn verify_id_token(
+        &self,
+        trust: &quorate_model::Trust,
+        token: &str,
+    ) -> Result<crate::oidc::Claims, quorate_api::ProviderError> {
+        self.issuers.verify(trust, token).await
     }
 
     fn has_key(&self, key: KeyId) -> bool {

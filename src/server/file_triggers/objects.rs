@@ -29,18 +29,24 @@ impl Lister {
         path: &str,
         settings: &Json,
     ) -> Result<Vec<Arrival>, Failure> {
-        let access = self.access(node, workflow, settings).map_err(Failure::permanent)?;
+        let access = self.access(node, workflow, settings).await.map_err(Failure::permanent)?;
         let found =
             access.find(path, Directories::WithSlash, self.allowed.clone(), Proxies::of_node());
         Ok(found.await?.into_iter().map(arrival).collect())
     }
 
-    fn access(&self, node: &Node, workflow: &Name, settings: &Json) -> Result<Access, String> {
+    async fn access(
+        &self,
+        node: &Node,
+        workflow: &Name,
+        settings: &Json,
+    ) -> Result<Access, String> {
         let mut settings: BTreeMap<String, String> =
             serde_json::from_str(settings.as_str()).map_err(|error| error.to_string())?;
         for value in settings.values_mut() {
             let Some(name) = quorate_expression::secrets(value).next() else { continue };
             let (name, sealed) = node.with_state(|state| find_secret(state, workflow, name))?;
+            self.keyring.load(&name, &sealed).await;
             let secret = self.keyring.open(&name, &sealed).map_err(|error| error.to_string())?;
             secret.reveal().clone_into(value);
         }

@@ -11,6 +11,7 @@ use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
 use super::child_cap::ChildCap;
+use super::sessions::sources::PATIENCE;
 use super::{Sessions, children, propose, waits};
 use crate::caps::Caps;
 
@@ -27,10 +28,12 @@ pub(super) async fn run(
 ) {
     let mut applied = node.applied();
     let mut arrivals = sessions.arrivals();
+    let mut reads = sessions.source_reads();
     loop {
         let turn = sessions.planning.lock().await;
         applied.borrow_and_update();
         arrivals.borrow_and_update();
+        reads.borrow_and_update();
         let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
         let mut cap = ChildCap::new(&caps);
         let (draft, releases) = node.with_state(|state| {
@@ -38,7 +41,11 @@ pub(super) async fn run(
             let draft = draft(state, &available, &outdated, &mut cap).with_cache(&turn);
             (draft, changed_releases(state, &available, &outdated))
         });
-        let mut planned = evaluate(draft).await;
+        let planned = evaluate(draft).await;
+        let count = planned.len();
+        let mut planned: Vec<_> =
+            planned.into_iter().filter_map(|it| sessions.await_sources(it)).collect();
+        let is_reading = planned.len() < count;
         planned.extend(releases);
         let commands = waits::add_history(&node, planned).await;
         let commands = children::reuse_finished_tasks(&node, commands).await;
@@ -48,6 +55,7 @@ pub(super) async fn run(
                 () = stop.cancelled() => return,
                 changed = applied.changed() => if changed.is_err() { return },
                 changed = arrivals.changed() => if changed.is_err() { return },
+                _ = tokio::time::timeout(PATIENCE, reads.changed()), if is_reading => {}
             }
             continue;
         }

@@ -22,6 +22,7 @@ mod reconcile;
 mod renewals;
 mod repeats;
 mod roll_call;
+pub(super) mod sources;
 mod sql;
 mod stalls;
 
@@ -72,6 +73,10 @@ pub struct Sessions {
     /// Held from the start of a plan until it is applied, so that no two plans use the same slot.
     pub(super) planning: tokio::sync::Mutex<ParseCache>,
     import_orders: ImportOrders,
+    /// Whether the node belongs to a restore drill, and so admits no worker.
+    pub is_drill: bool,
+    /// Notified when an order is parked.
+    parking: tokio::sync::Notify,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +89,8 @@ struct Open {
     awaited: BTreeSet<WorkerId>,
     /// The attempts that stalled workers have given up, until that is committed.
     returning: BTreeSet<Dispatch>,
+    /// The orders that wait for the [`sources`] of their secrets.
+    parked: BTreeMap<Dispatch, quorate_model::Effect>,
     /// Keyed by the worker too, so that no worker can answer a read that was sent to another.
     reads: BTreeMap<(WorkerId, u64), oneshot::Sender<Result<Chunk, ReadError>>>,
     /// The number of tasks that were found to have run twice.
@@ -144,7 +151,7 @@ impl Sessions {
     pub fn new(node: Node, keyring: Arc<Keyring>, lease: Duration) -> Self {
         let lease = DurationMs(u64::try_from(lease.as_millis()).unwrap_or(u64::MAX));
         let arrivals = watch::Sender::new(0);
-        let (open, planning, import_orders) = Default::default();
+        let (open, planning, import_orders, parking) = Default::default();
         Self {
             node,
             keyring,
@@ -155,6 +162,8 @@ impl Sessions {
             arrivals,
             planning,
             import_orders,
+            is_drill: false,
+            parking,
         }
     }
 

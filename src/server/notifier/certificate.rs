@@ -22,7 +22,10 @@ impl Notifier {
         to: &Destination,
         before: UnixMs,
     ) -> Result<Option<UnixMs>, String> {
-        let (options, masks) = self.open(to)?;
+        if self.is_drill {
+            return Ok(None);
+        }
+        let (options, masks) = self.open(to).await?;
         let expiry = tokio::time::timeout(TIMEOUT, self.fetch_expiry(to, &options, before)).await;
         let expiry = expiry.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
         expiry.map_err(|reason| masks.text(&reason))

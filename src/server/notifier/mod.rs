@@ -57,6 +57,8 @@ pub struct Notifier {
     cluster: String,
     /// The base URL for links, unless a channel overrides it.
     console: String,
+    /// Whether the node belongs to a restore drill, and so contacts no channel.
+    pub is_drill: bool,
 }
 
 /// A channel, with the secrets that it references.
@@ -75,6 +77,11 @@ impl Destination {
         let secrets = named.filter_map(|secret| state.channel_secret(&name.namespace(), secret));
         let secrets = secrets.map(|(name, sealed)| (name.clone(), sealed.clone())).collect();
         Some(Self { name: name.clone(), channel, secrets })
+    }
+
+    /// Returns the channel's secrets that have a source.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (&Name, quorate_model::SecretSource)> {
+        self.secrets.iter().filter_map(|(name, sealed)| Some((name, sealed.source()?)))
     }
 
     /// Returns how often the receiver needs the firing alerts again, if it does.
@@ -117,7 +124,7 @@ impl Notifier {
         cluster: String,
         console: String,
     ) -> Self {
-        Self { keyring, allowed, scripts, cluster, console }
+        Self { keyring, allowed, scripts, cluster, console, is_drill: false }
     }
 
     /// Returns a message's idempotency key, prefixed with the cluster id.
@@ -175,8 +182,14 @@ impl Notifier {
         is_ordered: bool,
         progress: &mut Progress,
     ) -> Outcome {
+        if self.is_drill {
+            return Outcome::Dropped {
+                reason: "a restore drill sends no notifications".to_owned(),
+            };
+        }
         let outcome = match self
             .open(to)
+            .await
             .and_then(|open| Ok((Kind::named(to.channel.kind.as_str())?, open)))
         {
             Ok((kind, (options, masks))) => {
@@ -222,7 +235,8 @@ impl Notifier {
 
     /// Returns a channel's options with secrets filled in, and the masks that hide those secrets
     /// and the credentials that were set as plain values.
-    fn open(&self, to: &Destination) -> Result<(BTreeMap<String, String>, Masks), String> {
+    async fn open(&self, to: &Destination) -> Result<(BTreeMap<String, String>, Masks), String> {
+        join_all(to.secrets.iter().map(|(name, sealed)| self.keyring.load(name, sealed))).await;
         let (mut options, mut secrets) = (BTreeMap::new(), Vec::new());
         for (name, text) in &to.channel.options {
             let mut filled = String::new();

@@ -9,8 +9,10 @@ use serde_json::{Map, Value};
 /// The tolerated difference between the clocks of the provider and this node, in seconds.
 const CLOCK_SKEW_SECONDS: f64 = 60.0;
 
+pub(super) const WRONG_AUDIENCE: &str = "its audience is not the configured client_id";
+
 /// The claims of a token.
-pub(super) type Claims = Map<String, Value>;
+pub(crate) type Claims = Map<String, Value>;
 
 /// A provider's public keys (RFC 7517).
 #[derive(Debug, Deserialize)]
@@ -45,7 +47,8 @@ struct Header {
 pub(super) struct Expected<'a> {
     pub(super) issuer: &'a str,
     pub(super) client_id: &'a str,
-    pub(super) nonce: &'a str,
+    /// `None` for the token of a CI job, which no sign-in has asked for.
+    pub(super) nonce: Option<&'a str>,
     /// The current time, in seconds since the Unix epoch.
     pub(super) now: f64,
 }
@@ -87,7 +90,7 @@ fn check_claims(claims: &Claims, expected: Expected<'_>) -> Result<(), &'static 
     // A token for several audiences must name this client as the party that it was issued to.
     let is_ours = claims.get("azp").map_or(audiences.len() == 1, |party| party == client_id);
     if !is_ours || !audiences.iter().any(|audience| audience == client_id) {
-        return Err("its audience is not the configured client_id");
+        return Err(WRONG_AUDIENCE);
     }
     if time("exp").is_none_or(|at| at + CLOCK_SKEW_SECONDS <= now) {
         return Err("it has expired; check the clocks of this node and the provider");
@@ -95,7 +98,7 @@ fn check_claims(claims: &Claims, expected: Expected<'_>) -> Result<(), &'static 
     if time("nbf").is_some_and(|at| at - CLOCK_SKEW_SECONDS > now) {
         return Err("it is not valid yet; check the clocks of this node and the provider");
     }
-    if text("nonce") != Some(nonce) {
+    if nonce.is_some() && text("nonce") != nonce {
         return Err("its nonce belongs to another sign-in");
     }
     text("sub").filter(|subject| !subject.is_empty()).map(drop).ok_or("it has no subject")
@@ -151,8 +154,12 @@ mod tests {
 
     use super::*;
 
-    const EXPECTED: Expected<'_> =
-        Expected { issuer: "https://id.example", client_id: "quorate", nonce: "n", now: 1_000.0 };
+    const EXPECTED: Expected<'_> = Expected {
+        issuer: "https://id.example",
+        client_id: "quorate",
+        nonce: Some("n"),
+        now: 1_000.0,
+    };
 
     fn pair(seed: u8) -> Ed25519KeyPair {
         Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()

@@ -6,6 +6,7 @@
 mod config;
 mod id_token;
 mod identity;
+mod issuers;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,8 +27,10 @@ use tokio::sync::{Mutex, Semaphore};
 use url::form_urlencoded::Serializer;
 
 use config::{OidcConfig, secure_url};
-use id_token::{Claims, Expected, KeySet};
+pub(crate) use id_token::Claims;
+use id_token::{Expected, KeySet};
 use identity::{identify, is_complete};
+pub(crate) use issuers::Issuers;
 
 /// The timeout of one request to the provider.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -202,7 +205,7 @@ impl Provider {
         let keys: KeySet = parse(&metadata.jwks_uri, &response, &[])?;
         let OidcConfig { issuer, client_id, .. } = &self.config;
         let now = Duration::from_millis(quorate_api::time::now().0).as_secs_f64();
-        let expected = Expected { issuer, client_id, nonce, now };
+        let expected = Expected { issuer, client_id, nonce: Some(nonce), now };
         let claims = id_token::validate(&tokens.id_token, &keys, expected)
             .map_err(|why| ProviderError::Invalid(format!("invalid ID token: {why}")))?;
         let is_complete = is_complete(&self.config, &claims);

@@ -93,7 +93,7 @@ impl CertificateFiles {
     }
 }
 
-fn validity(pair: &CertifiedKey) -> Option<(UnixTime, UnixTime)> {
+pub(super) fn validity(pair: &CertifiedKey) -> Option<(UnixTime, UnixTime)> {
     certificate_validity(pair.cert.first()?)
 }
 

@@ -165,6 +165,12 @@ impl Https {
         Fingerprint::of_certificate(issued.filter(|_| given.is_none())?.cert.get(1)?)
     }
 
+    /// Returns when the operator's certificate expires. The node renews its own in time.
+    pub(crate) fn expires_at(&self) -> Option<quorate_model::UnixMs> {
+        let (_, until) = files::validity(self.served.lock().given.as_ref()?)?;
+        Some(quorate_model::UnixMs(until.as_secs().saturating_mul(1_000)))
+    }
+
     /// Writes the CA certificates to `file`, now and whenever they change.
     pub fn publish_ca(&self, file: PathBuf) {
         self.write_ca(&file);

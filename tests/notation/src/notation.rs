@@ -161,6 +161,7 @@ fn set(line: &str, task: &mut TaskDefinition, option: &str) -> Result<(), String
         "wait" => task.delay = DurationMs(number()?),
         "timeout" => task.timeout = Some(DurationMs(number()?)),
         "lost" => task.on_lost = serde_json::from_value(json!(value)).map_err(|e| e.to_string())?,
+        "journal" => task.conduct.0.has_journal = value == "true",
         "grace" => task.disconnect_grace.0 = Some(DurationMs(number()?)),
         "masterless" => {
             task.on_master_loss =

@@ -27,3 +27,4 @@ pub mod site;
 pub mod size;
 pub mod skip;
 pub mod user;
+pub mod vault;

@@ -19,6 +19,8 @@ pub struct Minio {
     process: Option<Running>,
     pub address: SocketAddr,
     pub endpoint: String,
+    /// Further settings, which apply from the next [`resume`](Self::resume).
+    pub env: Vec<(&'static str, String)>,
     folder: tempfile::TempDir,
 }
 
@@ -32,7 +34,7 @@ impl Minio {
         program().exists().then_some(())?;
         let (address, folder) = (ports::reserve(Ipv4Addr::LOCALHOST), tempfile::tempdir().unwrap());
         let endpoint = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
-        let mut minio = Self { process: None, address, endpoint, folder };
+        let mut minio = Self { process: None, address, endpoint, env: Vec::new(), folder };
         fs::create_dir(minio.folder.path().join("certs")).unwrap();
         if let Some((certificate, key)) = tls {
             fs::write(minio.certificate(), certificate).unwrap();
@@ -60,6 +62,7 @@ impl Minio {
             ("MINIO_DOMAIN", "s3.localhost"),
         ]);
         command.envs([("MINIO_ROOT_USER", KEY_ID), ("MINIO_ROOT_PASSWORD", KEY)]);
+        command.envs(self.env.iter().cloned());
         self.process = Some(Running::of(&mut command));
     }
 

@@ -42,7 +42,8 @@ pub(super) struct Workflow {
 
 impl Workflow {
     fn new(name: Name, version: u32, definition: Arc<Definition>, zone: Option<String>) -> Self {
-        let links = Link::in_zone(&definition, zone.as_deref());
+        let mut links = Link::in_zone(&definition, zone.as_deref());
+        links.extend(Link::of_interval(&definition, zone.as_deref()));
         Self { name, version, links, definition, taken_zone: None, zone }
     }
 
@@ -359,7 +360,11 @@ fn readers(
     mut times: BTreeSet<UnixMs>,
 ) -> Result<Vec<Date>, ApiError> {
     if link.is_trigger() {
-        let starts: BTreeSet<UnixMs> = times.iter().map(|&at| link.span(at, at).start).collect();
+        let mut starts = BTreeSet::new();
+        for &at in &times {
+            let period = dates.period_of((&reader.name, &reader.definition), &link.window, at);
+            starts.extend(period.map_err(unreadable)?.map(|(period, _)| period.start));
+        }
         let get = |at| dates.get(&reader.name, at).map_err(unreadable);
         return starts.into_iter().map(get).collect();
     }

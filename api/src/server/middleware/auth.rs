@@ -51,7 +51,14 @@ impl Credential {
         if let Some(session) = state.login_session(digest) {
             return Some(Self::Session(Arc::clone(session)));
         }
-        state.token(digest).map(|(name, token)| Self::Token(name.clone(), Box::new(token.clone())))
+        if let Some((name, token)) = state.token(digest) {
+            return Some(Self::Token(name.clone(), Box::new(token.clone())));
+        }
+        let (name, token, until) = state.token_of_sign_in(digest)?;
+        Some(Self::Token(
+            name.clone(),
+            Box::new(Token { expires_at: Some(until), ..token.clone() }),
+        ))
     }
 
     fn roles(&self, state: &quorate_model::State) -> Roles {
@@ -99,7 +106,7 @@ async fn authorize(
         Some(role) if is_attempt => {
             attempt::caller(&app, &text.unwrap_or_default(), from, role).await?
         }
-        Some(_) => Caller::of(&app, text, from).await?,
+        Some(_) => Caller::of(&app, text, from, rule.path).await?,
         None => Caller { asker: Actor { who: String::new(), from }, ..Caller::default() },
     };
     let (asker, (mut parts, body)) = (caller.asker.clone(), request.into_parts());
@@ -145,8 +152,13 @@ fn while_valid(app: Arc<AppState>, digest: TokenDigest, roles: Roles, body: Body
 }
 
 impl Caller {
-    /// Authenticates the token `text`, sent from the address `from`.
-    async fn of(app: &Arc<AppState>, text: Option<String>, from: String) -> Result<Self, ApiError> {
+    /// Authenticates the token `text`, sent from the address `from` to the route `path`.
+    async fn of(
+        app: &Arc<AppState>,
+        text: Option<String>,
+        from: String,
+        path: &str,
+    ) -> Result<Self, ApiError> {
         let AuthMode::Tokens(own) = app.auth_mode else {
             let asker = Actor { who: String::new(), from };
             return Ok(Self { asker, roles: roles::of_cluster_admin(), ..Self::default() });
@@ -172,6 +184,12 @@ impl Caller {
         let has_expired = found.has_expired();
         let known = Self { roles: app.with_state(|state| found.roles(state)), ..Self::default() };
         match found {
+            Credential::Token(name, token) if has_expired && token.terms.trust.is_some() => {
+                Err(reject(format!("the sign-in as {name} has expired; exchange a new ID token")))
+            }
+            Credential::Token(name, token) if token.terms.is_metrics_only && path != "/metrics" => {
+                Err(ApiError::new(Code::Forbidden, format!("token {name} may read only /metrics")))
+            }
             Credential::Token(name, _) if has_expired => {
                 Err(reject(format!("token {name} has expired; ask an admin to create a new one")))
             }

@@ -27,8 +27,13 @@ const OF_CLUSTER: [&str; 11] = [
 ];
 
 /// The operations on a namespace that its own admin may not perform.
-const FOR_CLUSTER_ADMINS: [&str; 4] =
-    ["delete_namespace", "list_namespace_objects", "put_namespace_workers", "put_share"];
+const FOR_CLUSTER_ADMINS: [&str; 5] = [
+    "delete_namespace",
+    "list_namespace_objects",
+    "put_namespace_vault_path",
+    "put_namespace_workers",
+    "put_share",
+];
 
 /// The fake backend signs with the reversed name of the secret, here `sales::HOOK`.
 const SIGNATURE: &str = "sha256=4b4f4f483a3a73656c6173";

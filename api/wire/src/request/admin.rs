@@ -49,6 +49,14 @@ pub struct SecretValue {
     pub value: String,
 }
 
+/// The source of a secret whose value is not stored in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretReference {
+    /// `file:KEY` or `vault:PATH#FIELD`.
+    pub from: String,
+}
+
 /// Omits the value, so that it never reaches a log.
 impl fmt::Debug for SecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

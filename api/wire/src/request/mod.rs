@@ -30,8 +30,8 @@ pub use account::{
     CreateSessionRequest, CreateUserRequest, Password, SetPasswordRequest, UpdateUserRequest,
 };
 pub use admin::{
-    Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, ReadScope, SecretScope,
-    SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,
+    Actor, AddMemberRequest, PutChannelRequest, PutPoolRequest, ReadScope, SecretReference,
+    SecretScope, SecretValue, TransferLeadershipRequest, UpdateWorkflowRequest,
 };
 pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
 pub use connection::{ConnectionAccess, TestConnectionRequest};
@@ -41,8 +41,9 @@ pub use deploy::{
 };
 pub use import::{ImportDateRequest, ResumeScheduleRequest};
 pub use namespace::{
-    CreateNamespaceRequest, DefaultAccess, GcRequest, GrantRequest, MemberRole, ScheduleSwitch,
-    ShareRequest, TokenNamespaces, TokenReach, UpdateNamespaceRequest, WorkerChoice,
+    CreateNamespaceRequest, DefaultAccess, ExchangeTokenRequest, GcRequest, GrantRequest,
+    MemberRole, ScheduleSwitch, ShareRequest, TokenNamespaces, TokenReach, TokenUse,
+    UpdateNamespaceRequest, VaultPath, WorkerChoice,
 };
 pub use repair::{RepairCell, RepairRequest};
 pub use run::{

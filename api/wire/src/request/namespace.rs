@@ -112,3 +112,35 @@ pub struct TokenReach {
     /// Make a viewer of every namespace, including future ones. Only a cluster admin can.
     pub all_namespaces: bool,
 }
+
+/// Restricts a new token to metrics, or lets CI jobs sign in as it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TokenUse {
+    /// Allow only `/metrics`. Needs the role `viewer`. In `default`, it covers every namespace.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub metrics_only: bool,
+    /// URL of the issuer whose ID tokens can be exchanged. The token then has no value of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// Values that the claims of an ID token must have. One must identify the repository.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub claims: BTreeMap<String, String>,
+}
+
+/// The proof of a CI job's identity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ExchangeTokenRequest {
+    /// The job's ID token, of at most 16 KiB.
+    pub id_token: super::Password,
+}
+
+/// The part of Vault that the secrets of a namespace may read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct VaultPath {
+    /// Path as `vault kv` takes it, such as `secret/sales`. Null allows nothing.
+    pub path: Option<String>,
+}

@@ -78,6 +78,9 @@ pub struct ClusterView {
     /// Until when retention leaves a recent outage or jump of the log's time out of every age.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_waits_until: Option<Time>,
+    /// The problems that this node sees, the gravest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<super::ConditionView>,
     /// The number of active runs.
     pub runs_live: usize,
     /// The number of tasks waiting for a worker.
@@ -124,6 +127,7 @@ impl ClusterView {
             bundle_max_size: None,
             log_ahead_ms: None,
             retention_waits_until: None,
+            conditions: Vec::new(),
             runs_live: 0,
             tasks_queued: 0,
             workers_live: 0,

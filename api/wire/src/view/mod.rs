@@ -15,6 +15,7 @@ mod change;
 mod channel;
 mod child;
 mod cluster;
+mod condition;
 mod connection;
 mod copies;
 mod date;
@@ -70,6 +71,7 @@ pub use child::{CauseView, ChildView, ParentView};
 pub use cluster::{
     ClusterView, HistoryDamageView, JoinedView, MemberView, SecretKeyView, VersionView,
 };
+pub use condition::{ConditionView, is_wrong_clock, rounded as rounded_span};
 pub use connection::{Connection, ConnectionView, CredentialsView};
 pub use copies::CopiesView;
 pub use date::{DateRunView, DateTaskView, DateView, DayDatesView, StaleInputView};
@@ -102,7 +104,8 @@ pub use schedule::{
 pub use search::{HitView, SearchKind};
 pub use serial::SerialView;
 pub use setting::{
-    Calendar, Content, Environment, EnvironmentDefinition, Secret, SettingView, Variable,
+    Calendar, Content, Environment, EnvironmentDefinition, Secret, SecretTested, SettingView,
+    Variable,
 };
 pub use tally::TaskTally;
 pub use task::{

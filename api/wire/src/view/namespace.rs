@@ -28,6 +28,9 @@ pub struct NamespaceView {
     /// Whether its tasks run only on the workers that are reserved for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserved_only: bool,
+    /// Path in Vault below which its secrets may read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vault_path: Option<String>,
     /// Role of the caller in the namespace.
     pub role: Role,
     /// Number of stored workflows.
@@ -56,6 +59,7 @@ impl NamespaceView {
             usage: state.namespace_usage(name),
             project_bytes: None,
             reserved_only: *record.is_confined,
+            vault_path: record.vault_path.0.clone(),
             role,
             workflows: name.entries(state.workflows()).count(),
             schedules: record.schedules_off.is_none(),

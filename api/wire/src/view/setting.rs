@@ -107,8 +107,22 @@ impl Content for EnvironmentDefinition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Secret {
-    /// ID of the key that encrypts the secret.
+    /// ID of the key that encrypts the secret. Empty if the secret has a source.
     pub key: String,
+    /// Where the value is read from, such as `vault:secret/sales/db#password`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+}
+
+/// A secret that a node could read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SecretTested {
+    /// Name of the secret.
+    pub secret: Name,
+    /// Where the value was read from. Absent if it is stored in the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
 }
 
 impl Content for Secret {
@@ -117,7 +131,10 @@ impl Content for Secret {
 
     fn of(value: &SettingValue) -> Option<Self> {
         match value {
-            SettingValue::Secret(sealed) => Some(Self { key: sealed.key.to_string() }),
+            SettingValue::Secret(sealed) => Some(Self {
+                key: value.encrypted().map(|it| it.key.to_string()).unwrap_or_default(),
+                source: sealed.source().map(|source| source.to_string()),
+            }),
             SettingValue::Variable(_)
             | SettingValue::Environment(_)
             | SettingValue::EnvironmentWithSetup { .. }

@@ -517,6 +517,9 @@ fn waits_for(
     let plain = |text: &str| Some(vec![MessagePart::text(text)]);
     let timed = |text: &str, time| Some(vec![MessagePart::text(text), time]);
     match &task.status {
+        TaskStatus::Delayed { .. } | TaskStatus::Awaiting if task.deferral.is_some() => {
+            plain(task.deferral.as_deref()?)
+        }
         TaskStatus::Waiting(_) if run.waits_for_quota() || run.waits_for_writer().is_some() => {
             plain(&super::run::queued_reason(run, definition))
         }

@@ -21,6 +21,18 @@ pub struct TokenView {
     /// Whether the token is a viewer of every namespace, including future ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_namespaces: bool,
+    /// Whether the token reads only `/metrics`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub metrics_only: bool,
+    /// Issuer of the ID tokens that CI jobs exchange for a sign-in as this token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// Audience that those ID tokens must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
+    /// Claims that those ID tokens must have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub claims: BTreeMap<String, String>,
     /// The person or token that created it. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub created_by: String,
@@ -51,7 +63,12 @@ impl TokenView {
     /// Builds the view from the stored state.
     pub fn of(name: &Name, token: &Token, now: UnixMs) -> Self {
         let Token { role, workflows, expires_at, created, used_at, readable, .. } = token;
+        let trust = token.terms.trust.as_ref();
         Self {
+            metrics_only: token.terms.is_metrics_only,
+            issuer: trust.map(|it| it.issuer.clone()),
+            audience: trust.map(|it| it.audience.clone()),
+            claims: trust.map(|it| it.claims.clone()).unwrap_or_default(),
             name: name.clone(),
             role: *role,
             namespaces: token.namespaces.0.clone(),
@@ -77,8 +94,11 @@ pub struct NewToken {
     pub name: Name,
     /// Role that the token grants.
     pub role: Role,
-    /// Secret value of the token. It cannot be retrieved again.
+    /// Secret value of the token. It cannot be retrieved again. Empty if the token has an issuer.
     pub token: String,
+    /// Audience that CI jobs must request for their ID tokens, if the token has an issuer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
     /// When the token expires. Absent if it never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,

@@ -288,6 +288,7 @@ fn other_audience<'s>(state: &'s State, kind: AlertKind, about: &Subject) -> Vec
             state.workers.get(worker).is_some_and(|it| state.scope_of(it).includes(name))
         }
         Subject::Namespace(own) => own == *name,
+        Subject::Condition(condition) => condition.namespace().as_ref() == Some(*name),
         // A certificate is that of a channel's server.
         Subject::Node(_) | Subject::ObjectStore(()) => kind != AlertKind::Certificate,
         Subject::Run { .. }

@@ -57,6 +57,7 @@ impl Command {
             Self::ChangeNamespace(change) => change.audit_action(),
             Self::RewrapSecrets(rewrap) => AuditAction::new("rotate", "secret-key", &rewrap.key),
             Self::CreateToken(create) => AuditAction::new("create", "token", &create.name),
+            Self::ExchangeToken(it) => AuditAction::new("sign-in", "token", &it.name),
             Self::RevokeToken(revoke) => AuditAction::new("revoke", "token", &revoke.name),
             Self::CreateWorkerCredential(create) => credential_action("create", &create.name),
             Self::RevokeWorkerCredential(revoke) => credential_action("revoke", &revoke.name),
@@ -115,6 +116,8 @@ impl Command {
             | Self::AdjustLease(_)
             | Self::UpdateJob(_)
             | Self::RecordCalls(_)
+            | Self::DeferTask(_)
+            | Self::RecordCondition(_)
             | Self::TakeOverJob(_)
             | Self::PreemptTask(_) => return None,
         })

@@ -118,9 +118,10 @@ pub(crate) fn start_task(
 /// Continues a task after its start delay or retry delay.
 pub(crate) fn wake(state: &mut State, output: &mut Output, task: TaskId) {
     let found = state.task_mut(task);
-    // A sensor between checks has already passed the steps before its first attempt.
-    let is_delayed =
-        matches!(found.status, TaskStatus::Delayed { .. }) && found.attempts_begun == Attempt(0);
+    // A sensor between checks, like a deferred task, has passed the steps before its first attempt.
+    let is_delayed = matches!(found.status, TaskStatus::Delayed { .. })
+        && found.attempts_begun == Attempt(0)
+        && found.deferral.is_none();
     let Some((definition, graph)) = dag_of(state, task.run) else { return };
     match definition.tasks.get(task.position()) {
         Some(spec) if is_delayed => {
@@ -189,6 +190,7 @@ pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status
     wait::unset_deadline(state, task);
     let found = state.task_mut(task);
     found.status = status;
+    found.deferral.0 = None;
     // A sensor's wait counts from its first check.
     found.ready = found.ready.filter(|_| is_sensor).or(Some(stamp));
     wait::set_deadline(state, task);
@@ -308,6 +310,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     let end = if end == TaskEnd::Cancelled && found.is_in_doubt() { TaskEnd::Lost } else { end };
     found.status = TaskStatus::Ended(end);
     found.ended = Some(stamp);
+    found.deferral.0 = None;
     // A cancelled task keeps its reused work for the next rerun.
     found.origin = found.origin.filter(|_| end == TaskEnd::Cancelled);
     run.tasks_open = run.tasks_open.saturating_sub(1);

@@ -121,5 +121,9 @@ features! {
         ChosenTargets: "A switch counts as a success for the task that it chose, under every rule",
         Recoveries: "The `recovery` event",
         Flows: "Flows, and the journals of their calls",
+        CalendarHistory: "A calendar keeps its earlier days",
+        SecretSources: "Secrets that have a source",
+        Conditions: "The `condition` event",
+        TokenTerms: "Tokens for CI jobs, and tokens that read only metrics",
     }
 }

@@ -56,7 +56,7 @@ pub use connection::{
 };
 pub use dates::{
     DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PlannedDates,
-    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, window_ranges,
+    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, interval_window, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
@@ -87,7 +87,7 @@ pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
 pub use retention_policy::{RetentionLimits, RetentionPolicy};
 pub use schedule::{DueSchedule, Fire, TICK_DECISIONS_MAX, due_schedules, tick_decisions};
 pub use secret::{
-    SECRET_VARIABLE_PREFIX, check_secret, find_secret, secrets_named_by, stored_secret,
+    SECRET_VARIABLE_PREFIX, check_secret, find_secret, secrets_named_by, sources_of, stored_secret,
 };
 pub use ticks::Ticks;
 pub use trigger::{ResolvedTrigger, due_triggers, event_for, event_of_run, event_seen_from};

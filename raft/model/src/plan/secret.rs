@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::connection::with_current_credentials;
 use crate::state::State;
-use crate::types::id::{Json, Name};
-use crate::types::secret::Sealed;
+use crate::types::id::{Json, Name, TaskId};
+use crate::types::secret::{Sealed, SecretSlot};
+use crate::types::secret_source::SecretSource;
 use crate::types::setting::{Setting, SettingKind};
+use crate::types::task::Rendered;
 use crate::types::workflow::{Action, Definition, EventSource, ParamKind, Term};
 
 /// Starts the name of a secret that tasks with `api_access` read and write as a variable.
@@ -49,6 +52,21 @@ pub fn stored_secret(state: &State, workflow: &Name, name: &Name) -> Result<Seal
     }
     let gone = || format!("secret {name} was deleted; set it with `quorate secret set {name}`");
     state.secret(name.as_str()).cloned().ok_or_else(gone)
+}
+
+/// Returns the secrets of an attempt that have a source, including those of its connections.
+#[must_use]
+pub fn sources_of(state: &State, task: TaskId, rendered: &Rendered) -> Vec<(Name, SecretSource)> {
+    let Some(run) = state.runs().get(&task.run) else { return Vec::new() };
+    let own = rendered.secrets.iter().filter_map(|SecretSlot { secret, .. }| {
+        let source = state.secret(secret.as_str())?.source()?;
+        stored_secret(state, &run.workflow, secret).is_ok().then(|| (secret.clone(), source))
+    });
+    let connections = rendered.connections.as_deref();
+    let connections = connections.map(|all| with_current_credentials(state, &run.workflow, all));
+    let pinned = connections.into_iter().flat_map(|all| all.pinned.into_values());
+    let passwords = pinned.filter_map(|it| it.secret);
+    own.chain(passwords.filter_map(|(name, sealed)| Some((name, sealed.source()?)))).collect()
 }
 
 fn check_available(workflow: &Name, secret: &Name, setting: &Setting) -> Result<(), String> {

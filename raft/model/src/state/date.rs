@@ -153,15 +153,16 @@ fn triggers_read(run: &Run, definition: &Definition) -> Vec<DateInput> {
         let is_other = matches!(&run.trigger, Trigger::Schedule { .. })
             || matches!(&run.trigger, Trigger::Event { trigger, .. } if *trigger != spec.name);
         let Some((window, _)) = spec.reads() else { continue };
-        for workflow in spec.source.upstreams().iter().filter(|_| !is_other).cloned() {
-            let window = window.to_owned();
-            inputs.push(DateInput {
-                workflow,
+        for workflow in spec.source.upstreams().iter().filter(|_| !is_other) {
+            let windows =
+                [window].into_iter().chain(crate::plan::interval_window(definition, spec));
+            inputs.extend(windows.map(|window| DateInput {
+                workflow: workflow.clone(),
                 task: spec.task.0.clone(),
-                window,
+                window: window.to_owned(),
                 is_optional: true,
                 is_call: false,
-            });
+            }));
         }
     }
     inputs

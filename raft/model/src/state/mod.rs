@@ -203,6 +203,8 @@ pub struct State {
     pub(crate) rollback: Since<5, Option<Rollback>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) watchlist: Since<5, Watchlist>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) conditions: Since<5, BTreeSet<crate::types::condition::Condition>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

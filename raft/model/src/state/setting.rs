@@ -123,7 +123,7 @@ impl State {
     pub(crate) fn sealed_settings(&self) -> impl Iterator<Item = (&Name, &Sealed)> {
         let kinds = [SettingKind::Secret, SettingKind::Connection].into_iter();
         let all = kinds.filter_map(|kind| self.settings.get(&kind)).flat_map(|all| all.iter());
-        all.filter_map(|(name, setting)| Some((name, setting.value.sealed()?)))
+        all.filter_map(|(name, setting)| Some((name, setting.value.encrypted()?)))
     }
 
     /// All settings of a kind.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::format::{Since, since};
+use crate::types::condition::Condition;
 use crate::types::failure::FailedTask;
 use crate::types::id::{MessageId, Name, RunId, UnixMs, WorkerId};
 use crate::types::namespace::Namespace;
@@ -76,6 +77,11 @@ pub enum AlertKind {
     Overdue,
     /// A workflow that failed or was overdue has recovered.
     Recovery,
+    /// A certificate or a token expires, secrets cannot be read, or queued tasks have no worker.
+    /// Subscribing to `certificate` includes this.
+    Condition,
+    /// The problem of a `condition` alert has ended.
+    ConditionEnded,
 }
 
 /// Not derived, because a format marker would change the JSON form of a unit variant.
@@ -89,7 +95,7 @@ impl Serialize for AlertKind {
         }
         if *self == Self::Copies {
             since::<3, _, _>(&Variant(*self), serializer)
-        } else if matches!(self, Self::Overdue | Self::Recovery) {
+        } else if *self >= Self::Overdue {
             since::<5, _, _>(&Variant(*self), serializer)
         } else {
             Variant(*self).serialize(serializer)
@@ -122,7 +128,7 @@ impl AlertKind {
 
     /// Returns the kinds that can be subscribed to.
     pub fn subscribable() -> impl Iterator<Item = Self> + Clone {
-        Self::ALL.into_iter().chain([Self::Overdue, Self::Recovery])
+        Self::ALL.into_iter().chain([Self::Overdue, Self::Recovery, Self::Condition])
     }
 
     /// Returns the name used in files and in the API.
@@ -155,6 +161,8 @@ impl AlertKind {
             Self::Copies => "copies",
             Self::Overdue => "overdue",
             Self::Recovery => "recovery",
+            Self::Condition => "condition",
+            Self::ConditionEnded => "condition_ended",
         }
     }
 
@@ -167,6 +175,7 @@ impl AlertKind {
             Self::DiskFreed => Some(Self::Disk),
             Self::ChannelBack => Some(Self::Channel),
             Self::NodeBack => Some(Self::NodeLost),
+            Self::ConditionEnded => Some(Self::Condition),
             Self::Start
             | Self::Success
             | Self::Failure
@@ -187,6 +196,7 @@ impl AlertKind {
             | Self::StatesDiffer
             | Self::Overdue
             | Self::Recovery
+            | Self::Condition
             | Self::Copies => None,
         }
     }
@@ -206,6 +216,7 @@ impl AlertKind {
                 | Self::NodeLost
                 | Self::StatesDiffer
                 | Self::Copies
+                | Self::Condition
                 | Self::Test
         )
     }
@@ -224,6 +235,7 @@ impl AlertKind {
         asked.contains(&trouble)
             || (matches!(self, Self::Timeout | Self::Overdue) && asked.contains(&Self::Failure))
             || (self == Self::Copies && asked.contains(&Self::Disk))
+            || (trouble == Self::Condition && asked.contains(&Self::Certificate))
     }
 }
 
@@ -332,6 +344,9 @@ pub enum Subject {
     /// The dates of a workflow.
     #[serde(serialize_with = "since::<5, _, _>")]
     Workflow(Name),
+    /// A lasting problem.
+    #[serde(serialize_with = "since::<5, _, _>")]
+    Condition(Condition),
 }
 
 /// Records that an alert about a run was queued on a channel.

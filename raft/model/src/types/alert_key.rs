@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::types::alert::{AlertKind, Notification, Subject};
+use crate::types::condition::Condition;
 use crate::types::id::{Name, WorkerId};
 use crate::types::namespace::Namespace;
 use crate::types::schedule::ScheduleId;
@@ -27,6 +28,7 @@ enum KeySubject<'a> {
     Channel(&'a Name),
     Namespace(&'a Namespace),
     ObjectStore,
+    Condition(&'a Condition),
 }
 
 impl Notification {
@@ -46,6 +48,7 @@ impl Notification {
             Subject::Channel(channel) => KeySubject::Channel(channel),
             Subject::Namespace(name) => KeySubject::Namespace(name),
             Subject::ObjectStore(()) => KeySubject::ObjectStore,
+            Subject::Condition(condition) => KeySubject::Condition(condition),
         };
         AlertKey { kind, about }
     }
@@ -62,6 +65,7 @@ impl Notification {
             | Subject::Node(_)
             | Subject::Channel(_)
             | Subject::Namespace(_)
+            | Subject::Condition(_)
             | Subject::ObjectStore(()) => None,
         }
     }
@@ -88,6 +92,7 @@ impl fmt::Display for AlertKey<'_> {
             KeySubject::Node(node) => write!(f, "node-{node}"),
             KeySubject::Namespace(name) => write!(f, "namespace-{name}"),
             KeySubject::ObjectStore => f.write_str("object-store"),
+            KeySubject::Condition(condition) => write!(f, "{condition}"),
         }
     }
 }

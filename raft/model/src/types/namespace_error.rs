@@ -85,4 +85,19 @@ pub enum NamespaceError {
         /// Its value.
         limit: u64,
     },
+    /// A secret would read a path in Vault that its namespace does not have.
+    #[error(
+        "secret {secret} reads {path} in Vault, but namespace {0} may read {1}; a cluster admin \
+         sets that with `quorate namespace set {0} --vault-path PATH`",
+        secret.namespace_str(),
+        allowed.as_ref().map_or("nothing there".to_owned(), |path| format!("only below {path}"))
+    )]
+    OutsideVaultPath {
+        /// The stored name of the secret.
+        secret: Name,
+        /// The path that it reads.
+        path: String,
+        /// The path of the namespace.
+        allowed: Option<String>,
+    },
 }

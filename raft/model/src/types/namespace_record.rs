@@ -8,10 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
 use crate::types::account::{Identity, is_valid_claim};
-use crate::types::id::{LogIndex, NameError, UnixMs};
+use crate::types::id::{LogIndex, Name, NameError, UnixMs};
 use crate::types::intervention::Pause;
 use crate::types::namespace::Namespace;
 use crate::types::namespace_error::NamespaceError;
+use crate::types::secret::Sealed;
+use crate::types::secret_source::SecretSource;
 use crate::types::task::LogStamp;
 use crate::types::token::{Role, WorkflowPattern};
 
@@ -53,6 +55,9 @@ pub struct NamespaceRecord {
     /// The latest request to free its files on the workers.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub collection: Since<4, Option<Collection>>,
+    /// The path in Vault below which its secrets may read. Without one, they may read nothing.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub vault_path: Since<5, Option<String>>,
 }
 
 /// A request to free the unused files of a namespace. A worker that was down catches up on it.
@@ -75,7 +80,18 @@ impl NamespaceRecord {
         created: LogStamp { index: LogIndex(0), at: UnixMs(0) },
         is_confined: Since(false),
         collection: Since(None),
+        vault_path: Since(None),
     };
+
+    /// Refuses a secret of this namespace that reads outside [`vault_path`](Self::vault_path).
+    pub(crate) fn check_source(&self, name: &Name, sealed: &Sealed) -> Result<(), NamespaceError> {
+        let Some(SecretSource::Vault { path, .. }) = sealed.source() else { return Ok(()) };
+        if self.vault_path.as_ref().is_some_and(|allowed| path.is_within(allowed)) {
+            return Ok(());
+        }
+        let (secret, path) = (name.clone(), path.to_string());
+        Err(NamespaceError::OutsideVaultPath { secret, path, allowed: self.vault_path.0.clone() })
+    }
 
     /// Returns the highest role that a person has as a member, directly or through a group.
     #[must_use]

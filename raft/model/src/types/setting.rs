@@ -143,6 +143,12 @@ impl SettingValue {
         }
     }
 
+    /// Like [`sealed`](Self::sealed), but not for a secret that has a source.
+    #[must_use]
+    pub fn encrypted(&self) -> Option<&Sealed> {
+        self.sealed().filter(|sealed| sealed.is_encrypted())
+    }
+
     pub(crate) fn sealed_mut(&mut self) -> Option<&mut Sealed> {
         if let Self::Secret(sealed) = self {
             return Some(sealed);
@@ -199,13 +205,16 @@ pub struct Setting {
     /// The edits of an environment.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) history: Since<5, Option<Box<EnvironmentHistory>>>,
+    /// The earlier values of a calendar, oldest first, each with the time of its replacement.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) earlier_calendars: Since<5, Vec<(crate::UnixMs, crate::Calendar)>>,
 }
 
 /// The first version of a setting that no log entry has stored.
 impl From<SettingValue> for Setting {
     fn from(value: SettingValue) -> Self {
-        let (changed, workflows, shared_with, history) = Default::default();
-        Self { value, version: 1, changed, workflows, shared_with, history }
+        let (changed, workflows, shared_with, history, earlier_calendars) = Default::default();
+        Self { value, version: 1, changed, workflows, shared_with, history, earlier_calendars }
     }
 }
 

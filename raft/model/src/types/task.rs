@@ -96,6 +96,9 @@ pub struct Task {
     /// The calls of a flow.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub journal: Since<5, Option<Box<Journal>>>,
+    /// What the task waits for, while the leader keeps it out of the queue.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub deferral: Since<5, Option<Box<str>>>,
 }
 
 impl Task {
@@ -129,6 +132,7 @@ impl Task {
             received: Since(None),
             keeps_results: Since(false),
             journal: Since(None),
+            deferral: Since(None),
         }
     }
 

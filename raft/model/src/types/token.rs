@@ -217,6 +217,12 @@ pub struct Token {
     /// The creator of the token.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub creator: Since<4, TokenCreator>,
+    /// How the token may be used.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub terms: Since<5, crate::types::token_terms::TokenTerms>,
+    /// The sign-ins of CI jobs, oldest first, each with its end.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub sign_ins: Since<5, Vec<(TokenDigest, UnixMs)>>,
 }
 
 /// The origin of a token. A field is empty if it is unknown.

@@ -1,8 +1,7 @@
 //! `cluster reset-clock`: recovers from a wrong time that the cluster has accepted.
 
 use quorate_client::Client;
-use quorate_model::DurationMs;
-use quorate_wire::time::Span;
+use quorate_wire::view::rounded_span as rounded;
 
 use crate::render::stdio::eprint_line;
 use crate::session::confirm::confirm;
@@ -21,9 +20,4 @@ pub(super) async fn reset(global: &Global, client: &Client, force: bool) -> anyh
     client.reset_clock(force).await?;
     eprint_line(format_args!("set the log's time back by {ahead}"));
     Ok(())
-}
-
-/// A clock difference, to the second once it is longer than that.
-pub(super) fn rounded(ms: u64) -> Span {
-    Span(DurationMs(if ms < 1_000 { ms } else { ms.saturating_add(500) / 1_000 * 1_000 }))
 }

@@ -11,11 +11,12 @@ use quorate_client::Client;
 use quorate_spec::Warning;
 use quorate_wire::cluster::MemberMeasurements;
 use quorate_wire::time::{Span, Time};
-use quorate_wire::view::{ClusterView, CopiesView, MemberView};
+use quorate_wire::view::{
+    ClusterView, ConditionView, CopiesView, MemberView, is_wrong_clock, rounded_span as rounded,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::clock::rounded;
 use super::worker_health::WorkerHealth;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
 use crate::render::stdio::{eprint_line, eprint_warning, stdout};
@@ -28,9 +29,6 @@ const NODE_DEADLINE: Duration = Duration::from_secs(3);
 
 /// The largest healthy replication lag, in entries: about what a busy cluster writes in a burst.
 const BEHIND_MAX: u64 = 10_000;
-
-/// The clock offset from which a node is unhealthy, in milliseconds.
-const OFFSET_MAX_MS: u64 = 60_000;
 
 /// The slowest fsync and round trip that the default settings support, in microseconds. The manual
 /// states 1 s and 200 ms, and a measurement at that limit is a little higher.
@@ -85,24 +83,17 @@ struct Health {
     clock_offset_ms: Option<i64>,
     /// Until when retention leaves a jump of the log's time out of every age.
     retention_waits_until: Option<Time>,
-    /// Whether the log's time is ahead of the clocks.
-    #[serde(skip)]
-    is_log_ahead: bool,
-    /// Whether the member cannot use the object store.
-    #[serde(skip)]
-    is_store_failing: bool,
-    /// Whether the cluster was rolled back.
-    #[serde(skip)]
-    is_rolled_back: bool,
-    /// Whether the member's disk is stalled.
-    #[serde(skip)]
-    is_stalled: bool,
-    /// Whether the member cannot connect to its leader.
-    #[serde(skip)]
-    is_cut_off: bool,
+    /// The problems that the node sees, including warnings.
+    conditions: Vec<ConditionView>,
     /// Whether the member can acknowledge entries.
     #[serde(skip)]
     is_available: bool,
+}
+
+impl Health {
+    fn has(&self, kind: &str) -> bool {
+        self.conditions.iter().any(|condition| condition.kind == kind)
+    }
 }
 
 /// Checks the health of every member, and reports how many more failures the cluster tolerates.
@@ -142,6 +133,11 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
                  not count the jump until {until}"
             ));
         }
+        let all = found.iter().flat_map(|member| &member.conditions);
+        let shared = all.filter(|it| it.namespace.is_some()).map(|it| &it.message);
+        for message in shared.collect::<std::collections::BTreeSet<_>>() {
+            eprint_warning(Warning::Condition, message);
+        }
         workers.problems.iter().chain(&workers.notes).for_each(eprint_line);
         workers.warnings.iter().for_each(|(name, line)| eprint_warning(*name, line));
         copies.iter().flat_map(CopiesView::problems).for_each(eprint_line);
@@ -161,21 +157,23 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
     let is_wrong = |node: &Health| has_wrong_clock(node.clock_offset_ms);
     let is_right = |node: &&Health| node.voter && node.clock_offset_ms.is_some() && !is_wrong(node);
-    let hint = if found.iter().any(|node| node.is_rolled_back) {
+    let hint = if found.iter().any(|node| node.has("rollback")) {
         "no task starts; put the latest data back, or stop the servers and run `quorate recover \
          --force-new-cluster --paused` on one"
-    } else if found.iter().any(|node| node.is_stalled) {
+    } else if found.iter().any(|node| node.has("disk_stalled")) {
         "check the disk; the node continues by itself when its write completes"
-    } else if found.iter().any(|node| node.is_cut_off) {
+    } else if found.iter().any(|node| node.has("cut_off")) {
         "allow connections from that node to the advertised addresses of the others"
-    } else if found.iter().any(|node| node.is_log_ahead) {
+    } else if found.iter().any(|node| node.has("log_ahead")) {
         "if the clocks are right, run `quorate cluster reset-clock`; schedules wait until then"
     } else if found.iter().any(is_wrong) && found.iter().filter(is_right).count() <= voters / 2 {
         "no quorum of clocks agrees, so any of them may be the wrong one; check them all"
     } else if found.iter().all(|node| node.healthy || is_wrong(node)) {
         "synchronize the clocks, for example with NTP"
-    } else if found.iter().all(|node| node.healthy || node.is_store_failing) {
+    } else if found.iter().all(|node| node.healthy || node.has("object_store")) {
         "check the object store and its keys; runs continue, and uploads are retried"
+    } else if found.iter().all(|it| it.healthy || it.has("certificate") || it.has("secret_key")) {
+        "correct the file on each of these nodes; a node reads it again without a restart"
     } else {
         "run `quorate help operations` to see how to replace a lost node"
     };
@@ -183,7 +181,7 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
 }
 
 fn has_wrong_clock(offset_ms: Option<i64>) -> bool {
-    offset_ms.is_some_and(|ms| ms.unsigned_abs() >= OFFSET_MAX_MS)
+    offset_ms.is_some_and(is_wrong_clock)
 }
 
 /// Warns about a disk or a distance that can make a failover outlast the default lease.
@@ -293,11 +291,7 @@ async fn check(
         round_trip_us: view.and_then(round_trip_us),
         clock_offset_ms: own.and_then(|own| own.clock_offset_ms),
         retention_waits_until: view.and_then(|view| view.retention_waits_until),
-        is_log_ahead: view.is_some_and(|view| view.log_ahead_ms.is_some()),
-        is_store_failing: view.is_some_and(|view| view.object_store_problem.is_some()),
-        is_rolled_back: view.is_some_and(|view| view.rollback.is_some()),
-        is_stalled: view.is_some_and(|view| view.storage.state == "stalled"),
-        is_cut_off: view.is_some_and(|view| view.quorate && view.cut_off),
+        conditions: view.map(conditions).unwrap_or_default(),
         is_available,
     })
 }
@@ -326,46 +320,20 @@ async fn node(global: &Global, member: &MemberView) -> anyhow::Result<Client> {
     Ok(client.with_deadline(NODE_DEADLINE))
 }
 
-/// Returns the problem that a node's own status shows, if any.
+/// Returns a node's conditions. A node of an earlier release lists none, but has the fields.
+fn conditions(view: &ClusterView) -> Vec<ConditionView> {
+    if view.conditions.is_empty() {
+        ConditionView::of_status(view)
+    } else {
+        view.conditions.clone()
+    }
+}
+
+/// Returns what makes a node unhealthy, if anything.
 fn node_problem(view: &ClusterView, committed: u64) -> Option<String> {
     let behind = committed.saturating_sub(view.applied_index);
-    let offset_ms = measured(view, view.node).and_then(|own| own.clock_offset_ms);
-    if view.storage.state == "stalled" {
-        Some(format!(
-            "disk is stalled: a write has waited for {}",
-            rounded(view.storage.sync_max_ms)
-        ))
-    } else if view.rollback.is_some() {
-        view.rollback.clone()
-    } else if !view.quorate {
-        Some("no quorum: a majority of the voters must be reachable".to_owned())
-    } else if view.cut_off {
-        Some("cannot connect to the leader, and so serves no requests".to_owned())
-    } else if view.storage.state != "ok" {
-        Some(format!("disk is {}", view.storage.state))
-    } else if view.agreement.different_at.is_some() {
-        Some("state has diverged from the other nodes".to_owned())
-    } else if let Some(damage) = &view.history_damage {
-        Some(damage.loss.as_ref().map_or_else(
-            || "repairing its history".to_owned(),
-            |loss| {
-                let held =
-                    if damage.holds_decisions { ", so waits and triggers are on hold" } else { "" };
-                format!("history has lost {loss}{held}; see `quorate cluster accept-loss`")
-            },
-        ))
-    } else if let Some(ahead) = view.log_ahead_ms {
-        Some(format!("the log's time is {} ahead of the clocks", rounded(ahead)))
-    } else if let Some(ms) = offset_ms.filter(|_| has_wrong_clock(offset_ms)) {
-        let direction = if ms > 0 { "ahead of" } else { "behind" };
-        Some(format!("clock is {} {direction} the cluster's time", rounded(ms.unsigned_abs())))
-    } else if behind > BEHIND_MAX {
-        Some(format!("lagging by {behind} log entries"))
-    } else {
-        view.object_store_problem
-            .as_ref()
-            .map(|cause| format!("cannot use the object store: {cause}"))
-    }
+    let own = conditions(view).into_iter().find(|it| it.unhealthy).map(|it| it.message);
+    own.or_else(|| (behind > BEHIND_MAX).then(|| format!("lagging by {behind} log entries")))
 }
 
 /// Prints diagnostics from every node as one JSON document.
@@ -417,7 +385,13 @@ impl Item for Health {
     }
 
     fn cells(&self, _: u64) -> Vec<Cell> {
-        let health = if self.healthy { "good" } else { "bad" };
+        let own = self.conditions.iter().filter(|it| it.namespace.is_none());
+        let warnings: Vec<&str> = own.map(|it| it.message.as_str()).collect();
+        let (health, problem) = match (self.healthy, &warnings[..]) {
+            (false, _) => ("bad", self.trouble.clone()),
+            (true, []) => ("good", String::new()),
+            (true, _) => ("warning", warnings.join("; ")),
+        };
         let offset =
             |ms: i64| format!("{}{}", if ms < 0 { '-' } else { '+' }, rounded(ms.unsigned_abs()));
         let or_unknown = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned()).into();
@@ -428,7 +402,7 @@ impl Item for Health {
             or_unknown(self.sync_us.map(millis)),
             or_unknown(self.round_trip_us.map(millis)),
             or_unknown(self.clock_offset_ms.map(offset)),
-            self.trouble.clone().into(),
+            problem.into(),
         ]
     }
 }

@@ -133,6 +133,9 @@ pub struct SetArgs {
         value_parser = PossibleValuesParser::new(["any", "reserved"]).map(|word| word == "reserved")
     )]
     reserved_only: Option<bool>,
+    /// Path in Vault below which its secrets may read, such as secret/sales, or none
+    #[arg(long, value_name = "PATH")]
+    vault_path: Option<String>,
     #[command(flatten)]
     of: NameArgs,
 }
@@ -242,6 +245,9 @@ impl SetArgs {
         if let Some(enabled) = self.schedules {
             client.switch_schedules(name, enabled).await?;
         }
+        if let Some(path) = self.vault_path.as_deref() {
+            client.set_vault_path(name, Some(path).filter(|path| *path != "none")).await?;
+        }
         if let Some(reserved_only) = self.reserved_only {
             client.confine_namespace(name, reserved_only).await?;
             let is_own =
@@ -281,7 +287,7 @@ pub(crate) async fn namespace(global: &Global, verb: NamespaceVerb) -> anyhow::R
         NamespaceVerb::Set(args) => {
             if args.request() != UpdateNamespaceRequest::default() {
                 client.update_namespace(&args.of.name, &args.request()).await?;
-            } else if args.schedules.or(args.reserved_only).is_none() {
+            } else if args.schedules.or(args.reserved_only).is_none() && args.vault_path.is_none() {
                 let hint =
                     "pass --description, --weight, --schedules or a quota such as --max-slots";
                 return Err(Failure::new(Exit::Usage, "nothing to change").hint(hint).into());
@@ -422,6 +428,7 @@ fn print(out: &mut dyn Write, view: &NamespaceView, shares: &[ShareView]) -> io:
     if view.reserved_only {
         field("Workers", &"only those reserved for it")?;
     }
+    view.vault_path.iter().try_for_each(|path| field("Vault", path))?;
     quotas(view).try_for_each(|quota| field("Quota", &quota))?;
     for (member, role) in &view.members {
         field("Member", &format!("{member} is {role}"))?;

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 
 use anyhow::Context as _;
 use console::Term;
-use quorate_model::WorkflowPattern;
+use quorate_model::{SecretSource, WorkflowPattern};
 use quorate_runtime::text_file;
 use quorate_wire::view::{Secret, SecretKeyView, SettingView};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use super::setting::{self, RmArgs, version};
 use super::token::patterns;
 use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
 use crate::render::rows::age;
-use crate::render::stdio::stdout;
+use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::executor::block_on;
 use crate::session::exit::{Exit, Failure};
@@ -27,8 +27,15 @@ pub const VALUE_HINT: &str = "the value is never an argument: run `quorate secre
 /// Subcommands of `quorate secret` that use the API.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum SecretVerb {
-    /// Set a secret from standard input or a hidden prompt
+    /// Set a secret from standard input or a hidden prompt, or name its source
     Set(SetArgs),
+    /// Check that the contacted node can read a secret, without printing it
+    Test {
+        /// Secret name
+        name: String,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// List secrets, without their values
     Ls(OutputArgs),
     /// Delete secrets
@@ -50,6 +57,9 @@ pub enum SecretVerb {
 pub struct SetArgs {
     /// Secret name, which is also its environment variable in tasks, such as PG_URL
     name: String,
+    /// Read the value when a task needs it, from file:KEY or vault:PATH#FIELD
+    #[arg(long, value_name = "SOURCE")]
+    from: Option<String>,
     /// Allow only a workflow name or a prefix such as 'sales-*' (repeatable) [default: keep the
     /// current limit]
     #[arg(long = "workflow", value_name = "PATTERN")]
@@ -84,6 +94,9 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
     match verb {
         SecretVerb::Set(args) => {
             check_name(&args.name)?;
+            if let Some(from) = &args.from {
+                return block_on(set_source(global, &args, from));
+            }
             // Prompt before connecting, so that no timeout runs while the user types.
             let (name, command) = (&args.name, format!("secret set {}", args.name));
             let flags = global.namespace.iter().map(|one| format!(" --namespace {one}"));
@@ -100,6 +113,14 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
                 Ok(Exit::Done)
             })
         }
+        SecretVerb::Test { name, output } => block_on(async {
+            check_name(&name)?;
+            let tested = connect::client(global).await?.test_secret(&name).await?;
+            let from = tested.source.as_deref().unwrap_or("the cluster");
+            eprint_line(format_args!("secret {name} can be read from {from}"));
+            print_id(&mut stdout(), &output, "secret", &name, &tested)?;
+            Ok(Exit::Done)
+        }),
         SecretVerb::Ls(output) => block_on(async {
             setting::ls::<Secret>(&connect::client(global).await?, &output).await
         }),
@@ -118,6 +139,17 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
         }),
         SecretVerb::Keys(output) => block_on(keys(global, output)),
     }
+}
+
+async fn set_source(global: &Global, args: &SetArgs, from: &str) -> anyhow::Result<Exit> {
+    let invalid = |why| Failure::new(Exit::Usage, format!("invalid --from: {why}"));
+    let source: SecretSource = from.parse().map_err(invalid)?;
+    let is_limited = args.all_workflows || !args.workflows.is_empty();
+    let workflows = is_limited.then_some(&args.workflows[..]);
+    let client = connect::client(global).await?;
+    let put = client.put_secret_source(&args.name, &source, workflows).await?;
+    print_id(&mut stdout(), &args.output, "secret", &args.name, &put)?;
+    Ok(Exit::Done)
 }
 
 /// Reads a sensitive value from a hidden prompt or stdin. Arguments are not an option, because
@@ -231,7 +263,8 @@ impl Item for NodeKey {
 
 impl Item for SettingView<Secret> {
     const KIND: &'static str = "secret";
-    const HEADINGS: &'static [&'static str] = &["SECRET", "VERSION", "UPDATED", "WORKFLOWS", "KEY"];
+    const HEADINGS: &'static [&'static str] =
+        &["SECRET", "VERSION", "UPDATED", "WORKFLOWS", "SOURCE", "KEY"];
     const WIDE: usize = 1;
 
     fn id(&self) -> String {
@@ -245,6 +278,7 @@ impl Item for SettingView<Secret> {
             version(self),
             age(self.updated_at, now_ms),
             patterns(&self.workflows),
+            self.content.source.clone().unwrap_or_else(|| "stored".to_owned()).into(),
             key.into(),
         ]
     }

@@ -1,18 +1,22 @@
 //! `token`: manages API tokens.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use quorate_client::CreateTokenRequest;
 use quorate_model::{Name, Role, WorkflowPattern};
 use quorate_wire::page::Page;
-use quorate_wire::view::TokenView;
+use quorate_wire::request::TokenUse;
+use quorate_wire::view::{NewToken, TokenView};
+use serde_json::json;
 
+use super::secret::prompt_secret;
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, print_done, print_id, print_list};
 use crate::render::rows::age;
-use crate::render::stdio::stdout;
+use crate::render::stdio::{eprint_line, stdout};
 use crate::session::connect::{self, now_ms};
-use crate::session::exit::Exit;
+use crate::session::exit::{Exit, Failure};
 use crate::session::namespace;
 use crate::session::options::Global;
 
@@ -25,6 +29,13 @@ pub enum TokenVerb {
     Ls(OutputArgs),
     /// Revoke tokens immediately
     Revoke(RevokeArgs),
+    /// Exchange a CI job's ID token, on standard input, for a token that lasts an hour
+    Exchange {
+        /// Name of a token that was created with --issuer
+        name: String,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Generate a token for `quorate server --admin-token-file`, without contacting a cluster
     Generate,
 }
@@ -42,15 +53,24 @@ pub struct CreateArgs {
     /// Token name, shown in lists and in the audit trail
     name: Name,
     /// Role: viewer, operator, author or admin
-    #[arg(long)]
-    role: Role,
+    #[arg(long, required_unless_present = "metrics_only")]
+    role: Option<Role>,
+    /// Allow only /metrics, as Prometheus needs; covers every namespace unless one is selected
+    #[arg(long, conflicts_with_all = ["workflows", "readable"])]
+    metrics_only: bool,
+    /// Let CI jobs of this OpenID Connect issuer sign in as the token, which then has no value
+    #[arg(long, value_name = "URL", requires = "claims")]
+    issuer: Option<String>,
+    /// Claim that a job's ID token must have, such as repository=acme/etl (repeatable)
+    #[arg(long = "claim", value_name = "KEY=VALUE", requires = "issuer", value_parser = claim)]
+    claims: Vec<(String, String)>,
     /// Restrict changes to a workflow name or a prefix such as 'sales-*' (repeatable)
     #[arg(long = "workflow", value_name = "PATTERN")]
     workflows: Vec<WorkflowPattern>,
     /// Restrict reading to a workflow name or prefix, plus those of --workflow (repeatable)
     #[arg(long = "read", value_name = "PATTERN")]
     readable: Vec<WorkflowPattern>,
-    /// Make a viewer of every namespace, including future ones, as monitoring needs
+    /// Make a viewer of every namespace, including future ones
     #[arg(long)]
     all_namespaces: bool,
     /// Token lifetime, such as 90d or 12h [default: valid until revoked]
@@ -80,21 +100,21 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     let mut out = stdout();
     match verb {
         TokenVerb::Create(args) => {
-            let CreateArgs { name, role, workflows, readable, expires, output, .. } = args;
-            let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
-            let made = match &namespace::listed(global)?[..] {
-                _ if args.all_namespaces => {
-                    namespace::refuse_flag(global, "--all-namespaces covers every namespace")?;
-                    let client = connect::cluster_client(global).await?;
-                    client.create_token_in_all(&request, &readable).await?
-                }
-                [] | [_] => client.await?.create_limited_token(&request, &readable).await?,
-                several => {
-                    let client = connect::cluster_client(global).await?;
-                    let namespaces = several.iter().cloned().collect();
-                    client.create_token_in(&request, &readable, &namespaces).await?
-                }
+            let made = create(global, &args).await?;
+            let Some(audience) = &made.audience else {
+                print_id(&mut out, &args.output, "token", &made.token, &made)?;
+                return Ok(out.flush().map(|()| Exit::Done)?);
             };
+            print_id(&mut out, &args.output, "audience", audience, &made)?;
+            eprint_line(format_args!(
+                "in the job, request an ID token for this audience, and pipe it to `quorate token \
+                 exchange {}`",
+                made.name
+            ));
+        }
+        TokenVerb::Exchange { name, output } => {
+            let id_token = prompt_secret("the ID token", &format!("token exchange {name}"))?;
+            let made = client.await?.exchange_token(&name, &id_token).await?;
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {
@@ -112,6 +132,40 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     }
     out.flush()?;
     Ok(Exit::Done)
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+async fn create(global: &Global, args: &CreateArgs) -> anyhow::Result<NewToken> {
+    let CreateArgs { name, role, workflows, readable, expires, issuer, claims, .. } = args.clone();
+    let (count, claims) = (claims.len(), BTreeMap::from_iter(claims));
+    if claims.len() < count {
+        let failure = Failure::new(Exit::Usage, "a claim is given twice");
+        return Err(failure.hint("create one token for each value").into());
+    }
+    // Only the fields in use are sent, so that a server of an earlier release accepts the request.
+    let mut fields = json!(TokenUse { metrics_only: args.metrics_only, issuer, claims });
+    if !readable.is_empty() {
+        fields["readable"] = json!(readable);
+    }
+    let client = match &namespace::listed(global)?[..] {
+        _ if args.all_namespaces => {
+            namespace::refuse_flag(global, "--all-namespaces covers every namespace")?;
+            fields["all_namespaces"] = json!(true);
+            connect::cluster_client(global).await?
+        }
+        [] | [_] => connect::client(global).await?,
+        several => {
+            fields["namespaces"] = json!(several);
+            connect::cluster_client(global).await?
+        }
+    };
+    let role = role.unwrap_or(Role::Viewer);
+    let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
+    Ok(client.create_token_with(&request, &fields).await?)
 }
 
 /// Shows a list of patterns, in which none means all workflows.
@@ -132,8 +186,9 @@ impl Item for TokenView {
         "READS",
         "NAMESPACES",
         "CREATOR",
+        "ISSUER",
     ];
-    const WIDE: usize = 0;
+    const WIDE: usize = 1;
 
     fn id(&self) -> String {
         self.name.to_string()
@@ -150,7 +205,7 @@ impl Item for TokenView {
         let expires = if self.expired { Cell::from("expired") } else { Cell::maybe(expires_at) };
         vec![
             self.id().into(),
-            self.role.text().into(),
+            if self.metrics_only { "metrics" } else { self.role.text() }.into(),
             patterns(workflows),
             self.used_at.map_or_else(|| "never".into(), |at| age(at, now_ms)),
             age(self.created_at, now_ms),
@@ -158,6 +213,7 @@ impl Item for TokenView {
             patterns(&readable),
             if self.all_namespaces { "all".into() } else { super::user::groups_cell(&namespaces) },
             Cell::maybe(Some(&self.created_by).filter(|name| !name.is_empty())),
+            Cell::maybe(self.issuer.as_ref()),
         ]
     }
 }

@@ -30,6 +30,11 @@ impl Sessions {
         principal: Option<Principal>,
     ) {
         let principal = principal.as_ref();
+        // Not even a report is taken, because the worker would forget a result of the real cluster.
+        if self.is_drill {
+            let reason = "this cluster is a restore drill, which runs no tasks".to_owned();
+            return drop(link.outgoing.send(ToWorker::Refused { reason, forget_id: false }).await);
+        }
         let Some(term) = self.open().term.clone() else {
             return self.redirect_to_leader(&link).await;
         };

@@ -46,9 +46,13 @@ struct Open {
 impl Open {
     fn of(pinned: &PinnedConnection, keyring: &Keyring) -> Result<Self, String> {
         let open = |name: &Name, sealed: &Sealed| {
-            keyring
-                .open(name, sealed)
-                .map_err(|error| format!("the leader cannot decrypt it: {error}"))
+            keyring.open(name, sealed).map_err(|error| {
+                if sealed.is_encrypted() {
+                    format!("the leader cannot decrypt it: {error}")
+                } else {
+                    format!("the leader cannot read secret {name}: {error}")
+                }
+            })
         };
         let mut credentials = Credentials::default();
         if let Some(sealed) = &pinned.connection.sealed {

@@ -47,6 +47,9 @@ impl Sessions {
         });
         let Some(draft) = draft.map(|draft| draft.with_cache(cache)) else { return Vec::new() };
         let assigned = tokio::time::timeout(RENDER_MAX, planner::evaluate(draft)).await;
-        self.add_grace(assigned.unwrap_or_default(), &outdated)
+        // The planner defers a task whose secrets are not at hand.
+        let assigned = assigned.into_iter().flatten().filter_map(|it| self.await_sources(it));
+        let assigned = assigned.filter(|it| !matches!(it, Command::DeferTask(_)));
+        self.add_grace(assigned.collect(), &outdated)
     }
 }

@@ -32,9 +32,11 @@ impl Sessions {
         mut effects: broadcast::Receiver<Arc<Effects>>,
         stop: CancellationToken,
     ) {
+        let mut parked = std::pin::pin!(self.send_parked());
         loop {
             let next = tokio::select! {
                 () = stop.cancelled() => return,
+                () = &mut parked => return,
                 next = effects.recv() => next,
             };
             match next {
@@ -70,6 +72,7 @@ impl Sessions {
             // A worker cannot stop a job without its start order, which it may never have had.
             (start_task(state, cluster, effect), stop_order(state, effect, session.format))
         });
+        let start = start.filter(|start| !(start.may_have_source() && self.park(effect)));
         let start = start.map(|start| self.unseal(start, session.format, session.epoch));
         let start = start.map(|start| self.withhold_if_foreign(session.principal.as_ref(), start));
         if start.is_some() {
@@ -165,6 +168,12 @@ struct SealedStart {
     has_api_access: bool,
     connections: Option<AttemptConnections>,
     origin: Option<ScriptOrigin>,
+}
+
+impl SealedStart {
+    fn may_have_source(&self) -> bool {
+        self.connections.is_some() || self.sealed.values().flatten().any(|it| !it.is_encrypted())
+    }
 }
 
 /// Builds the message for a stop effect. The stop of an orphan waits for the take-over.

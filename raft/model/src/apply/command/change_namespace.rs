@@ -19,6 +19,7 @@ use crate::types::namespace_record::{
 };
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
+use crate::types::setting::SettingKind;
 use crate::types::token::Role;
 
 const DESCRIPTION_BYTES_MAX: usize = 1_024;
@@ -57,6 +58,9 @@ pub enum NamespaceChange {
     /// Frees its project files, and its files on the workers, that nothing uses.
     #[serde(serialize_with = "crate::format::since::<4, _, _>")]
     Collect(CollectFiles),
+    /// Sets or removes [`NamespaceRecord::vault_path`]. No secret may be left outside it.
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    SetVaultPath(Option<String>),
 }
 
 /// Selects the files that [`NamespaceChange::Collect`] frees.
@@ -120,6 +124,10 @@ impl ChangeNamespace {
                 update.apply(&mut record)?;
             }
             NamespaceChange::Confine(is_confined) => record.is_confined.0 = is_confined,
+            NamespaceChange::SetVaultPath(path) => {
+                record.vault_path.0 = path;
+                check_sources(state, &name, &record)?;
+            }
             NamespaceChange::Collect(CollectFiles { older_than, old_versions }) => {
                 let unused_since = UnixMs(state.now().0.saturating_sub(older_than.0));
                 project_files::collect(state, &name, unused_since, old_versions);
@@ -170,11 +178,31 @@ impl ChangeNamespace {
             NamespaceChange::Revoke(grant) => ("revoke", of_grant(grant)),
             NamespaceChange::Confine(true) => ("confine", String::new()),
             NamespaceChange::Confine(false) => ("unconfine", String::new()),
+            NamespaceChange::SetVaultPath(path) => {
+                ("set-vault-path", path.iter().flat_map(|path| ["/", path]).collect())
+            }
             NamespaceChange::Collect(_) => ("gc", String::new()),
             NamespaceChange::SwitchSchedules(true) => ("resume", String::new()),
             NamespaceChange::SwitchSchedules(false) => ("pause", String::new()),
         };
         AuditAction::new(verb, "namespace", &format!("{}{detail}", self.name))
+    }
+}
+
+fn check_sources(
+    state: &State,
+    name: &Namespace,
+    record: &NamespaceRecord,
+) -> Result<(), NamespaceError> {
+    let secrets = state.settings(SettingKind::Secret);
+    let mut own = name.entries(&secrets);
+    let is_outside = |secret, sealed| record.check_source(secret, sealed).is_err();
+    match own.find(|(secret, it)| it.value.sealed().is_some_and(|it| is_outside(secret, it))) {
+        // Stored text: part of format 5, do not reword.
+        Some((secret, _)) => invalid(format!(
+            "secret {secret} reads outside the new path; first delete it, or give it another source"
+        )),
+        None => Ok(()),
     }
 }
 

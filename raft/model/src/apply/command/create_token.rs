@@ -39,12 +39,15 @@ pub struct CreateToken {
     /// As in [`Token::creator`].
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub creator: Since<4, TokenCreator>,
+    /// As in [`Token::terms`].
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub terms: Since<5, crate::types::token_terms::TokenTerms>,
 }
 
 impl CreateToken {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         let Self { name, digest, role, workflows, expires_at, readable, namespaces, .. } = self;
-        let (views_all, creator) = (self.views_all, self.creator);
+        let (views_all, creator, terms) = (self.views_all, self.creator, self.terms);
         state.check_namespaces(&*namespaces)?;
         let patterns = workflows.len().max(readable.len());
         if patterns > PATTERNS_MAX || (role == Role::Admin && patterns > 0) {
@@ -75,6 +78,8 @@ impl CreateToken {
             namespaces,
             views_all,
             creator,
+            terms,
+            sign_ins: Since::default(),
         };
         state.tokens.insert(name, token);
         Ok(Reply::Done)

@@ -20,6 +20,7 @@ mod create_token;
 mod create_user;
 mod create_worker_credential;
 mod decide_task;
+mod defer_task;
 mod delete_bundles;
 mod delete_pool;
 pub(super) mod delete_run;
@@ -28,6 +29,7 @@ mod delete_user;
 mod delete_workflow;
 mod drop_message;
 mod end_lease;
+mod exchange_token;
 mod expire_runs;
 mod fail_task;
 mod fire_trigger;
@@ -47,6 +49,7 @@ mod raise_alert;
 mod record_audit;
 mod record_calls;
 mod record_clock_drift;
+mod record_condition;
 mod record_delivery;
 mod record_overdue;
 mod record_rollback;
@@ -118,6 +121,7 @@ pub use create_token::CreateToken;
 pub use create_user::CreateUser;
 pub use create_worker_credential::CreateWorkerCredential;
 pub use decide_task::DecideTask;
+pub use defer_task::DeferTask;
 pub use delete_bundles::DeleteBundles;
 pub use delete_pool::DeletePool;
 pub use delete_run::DeleteRun;
@@ -126,6 +130,7 @@ pub use delete_user::DeleteUser;
 pub use delete_workflow::DeleteWorkflow;
 pub use drop_message::DropMessage;
 pub use end_lease::EndLease;
+pub use exchange_token::ExchangeToken;
 pub use expire_runs::ExpireRuns;
 pub use fail_task::FailTask;
 pub use fire_trigger::FireTrigger;
@@ -145,6 +150,7 @@ pub use raise_alert::RaiseAlert;
 pub use record_audit::RecordAudit;
 pub use record_calls::{CallChange, RecordCalls};
 pub use record_clock_drift::RecordClockDrift;
+pub use record_condition::RecordCondition;
 pub use record_delivery::RecordDelivery;
 pub use record_overdue::RecordOverdue;
 pub use record_rollback::RecordRollback;
@@ -401,6 +407,15 @@ pub enum Command {
     /// See [`RecordCalls`].
     #[serde(serialize_with = "crate::format::since::<5, _, _>")]
     RecordCalls(RecordCalls),
+    /// See [`DeferTask`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    DeferTask(DeferTask),
+    /// See [`RecordCondition`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    RecordCondition(RecordCondition),
+    /// See [`ExchangeToken`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    ExchangeToken(ExchangeToken),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -547,6 +562,9 @@ impl Command {
             Self::SetWorkerOutdated(c) => c.apply(state, output),
             Self::SetWorkerKinds(c) => c.apply(state, output),
             Self::UpdateJob(c) => c.apply(state, output),
+            Self::RecordCondition(c) => Ok(c.apply(state)),
+            Self::ExchangeToken(c) => c.apply(state),
+            Self::DeferTask(c) => c.apply(state, output),
             Self::RecordCalls(c) => c.apply(state, output),
             Self::TakeOverJob(c) => c.apply(state, output),
             Self::AbandonJob(c) => c.apply(state, output),

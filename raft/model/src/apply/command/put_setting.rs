@@ -14,6 +14,9 @@ use crate::types::setting::{SETTING_BYTES_MAX, Setting, SettingKind, SettingValu
 use crate::types::token::WorkflowPattern;
 use crate::types::version_tag::VersionTag;
 
+/// The earlier values that a calendar keeps. The oldest one stands for the times before it too.
+const EARLIER_CALENDARS_MAX: usize = 32;
+
 /// Creates or updates a setting. An unchanged value keeps its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSetting {
@@ -37,6 +40,10 @@ impl PutSetting {
         if bytes > SETTING_BYTES_MAX {
             let (bytes, bytes_max) = (bytes as u64, SETTING_BYTES_MAX as u64);
             return Err(Rejection::SettingTooLarge { kind, name, bytes, bytes_max });
+        }
+        if let Some(sealed) = value.sealed() {
+            let record = state.namespace(name.namespace_str());
+            record.map_or(Ok(()), |record| record.check_source(&name, sealed))?;
         }
         let settings = state.settings(kind);
         let found = settings.get(&name);
@@ -63,8 +70,11 @@ impl PutSetting {
         let history = Since(
             edited.and_then(|old| EnvironmentHistory::after(old, &value, state.stamp().index)),
         );
+        let edited = found.filter(|_| state.has(Feature::CalendarHistory));
+        let earlier_calendars =
+            Since(edited.map_or_else(Vec::new, |it| calendars_after(it, state)));
         drop(settings);
-        if let (Some(sealed), Some(key)) = (value.sealed(), state.secret_key())
+        if let (Some(sealed), Some(key)) = (value.encrypted(), state.secret_key())
             && sealed.key != key
         {
             return Err(Rejection::OtherKey { key, other: sealed.key });
@@ -72,7 +82,8 @@ impl PutSetting {
 
         let (version, changed) = (current.saturating_add(1), state.stamp());
         let settings = Arc::make_mut(state.settings.entry(kind).or_default());
-        let setting = Setting { value, version, changed, workflows, shared_with, history };
+        let setting =
+            Setting { value, version, changed, workflows, shared_with, history, earlier_calendars };
         let tag = setting.tag();
         settings.insert(name.clone(), setting);
         if kind == SettingKind::Channel {
@@ -81,4 +92,16 @@ impl PutSetting {
         state.on_calendar_changed(kind, &name);
         Ok(Reply::SettingPut { tag, changed: true })
     }
+}
+
+/// Returns the earlier values of a calendar that is being replaced.
+fn calendars_after(old: &Setting, state: &State) -> Vec<(crate::UnixMs, crate::Calendar)> {
+    let SettingValue::Calendar(days) = &old.value else { return Vec::new() };
+    let dropped = (old.earlier_calendars.len() + 1).saturating_sub(EARLIER_CALENDARS_MAX);
+    old.earlier_calendars
+        .iter()
+        .skip(dropped)
+        .cloned()
+        .chain([(state.now(), days.clone())])
+        .collect()
 }

@@ -42,7 +42,7 @@ impl RaiseAlert {
             | AlertKind::Test | AlertKind::Channel | AlertKind::WorkerBack | AlertKind::QuorumBack
             | AlertKind::DiskFreed | AlertKind::ChannelBack | AlertKind::Certificate
             | AlertKind::Clock | AlertKind::StatesDiffer | AlertKind::Copies | AlertKind::Overdue
-            | AlertKind::Recovery => false,
+            | AlertKind::Recovery | AlertKind::Condition | AlertKind::ConditionEnded => false,
         };
         if is_known {
             return Ok(Reply::Done);

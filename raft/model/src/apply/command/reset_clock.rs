@@ -233,6 +233,8 @@ impl Shift {
     fn credentials(self, state: &mut State) {
         for token in state.tokens.values_mut() {
             token.expires_at.iter_mut().for_each(|at| self.since(token.created.at, at));
+            // The job of a sign-in that was dated ahead exchanges its ID token again.
+            token.sign_ins.0.retain(|(_, until)| *until <= self.to.after(crate::SIGN_IN_LIFETIME));
             token.used_at.iter_mut().chain([&mut token.created.at]).for_each(|at| self.past(at));
         }
         for session in state.accounts.0.sessions.values_mut().map(Arc::make_mut) {

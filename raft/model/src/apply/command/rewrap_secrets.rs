@@ -33,7 +33,7 @@ impl RewrapSecrets {
         let kinds = [(SettingKind::Secret, wrapped), (SettingKind::Connection, connections.0)];
         for (kind, wrapped) in &kinds {
             let settings = state.settings(*kind);
-            let set = settings.iter().filter(|(_, setting)| setting.value.sealed().is_some());
+            let set = settings.iter().filter(|(_, setting)| setting.value.encrypted().is_some());
             let set = set.map(|(name, setting)| (name, setting.changed.index));
             if !set.eq(wrapped.iter().map(|(name, (index, _))| (name, *index))) {
                 return Err(Rejection::SecretsChanged);

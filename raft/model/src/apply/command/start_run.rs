@@ -79,6 +79,12 @@ pub struct StartRun {
     /// See [`Run::explicit_defaults`].
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub explicit_defaults: Since<4, Box<[Name]>>,
+    /// The zone of the date, if the run must not have that of the file which it stores.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub timezone: Since<5, Option<String>>,
+    /// The tasks that a user has marked as succeeded, and whose triggers therefore fire.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub marked: Since<5, Vec<u32>>,
 }
 
 /// The inputs of a run that depend on its logical date. Like all templates, they are evaluated
@@ -176,6 +182,8 @@ impl StartRun {
             options: Since::default(),
             is_foreign_call: Since(false),
             explicit_defaults: Since::default(),
+            timezone: Since(None),
+            marked: Since::default(),
         }
     }
 
@@ -273,6 +281,7 @@ impl StartRun {
         let Self {
             run, source: _, params, vars, labels, priority, trigger, logical_time, concurrency_key,
             head_start, note, must_queue: _, earlier_serial: serial, options, is_foreign_call,
+            timezone, marked,
             explicit_defaults,
         } = self;
         if state.runs.contains_key(&run) {
@@ -293,7 +302,8 @@ impl StartRun {
         let gives_way = is_preemptible(priority);
         let must_queue = Since(admitted?);
 
-        let (workflow, version, definition) = retain_definition(state, output, self.source, stored);
+        let (workflow, version, definition) =
+            retain_definition(state, output, (self.source, timezone.0), stored);
         let number = state.groups.next_number();
         let turn = Some(ConcurrencyTicket {
             key: concurrency_key,
@@ -319,6 +329,9 @@ impl StartRun {
             new.note(Intervention { act: InterventionKind::Amend, by, reason, mark: created });
         }
         propagate::create_run(state, output, run, new, *options);
+        for &index in marked.iter() {
+            state.queue_task_triggers(crate::TaskId { run, index });
+        }
         Ok(Reply::RunStarted { run, version })
     }
 }
@@ -397,13 +410,19 @@ fn look_up<'a>(
 fn retain_definition(
     state: &mut State,
     output: &mut Output,
-    source: WorkflowSource,
+    (source, zone): (WorkflowSource, Option<String>),
     stored: Option<Arc<Definition>>,
 ) -> (Name, u32, DefinitionId) {
     let (name, version) = match source {
         WorkflowSource::Stored { name, version } => (name, version),
         WorkflowSource::Inline { name, definition } => {
+            let in_zone = definition.in_zone(zone.as_deref());
             let (tag, _) = put(state, output, &name, definition);
+            if let Some(definition) = in_zone {
+                let id = definition.id();
+                state.hold_definition(id, || definition);
+                return (name, tag.version, id);
+            }
             (name, tag.version)
         }
         WorkflowSource::Executed { name, version, definition } => {

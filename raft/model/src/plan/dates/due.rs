@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::timetable::INHERITED_DEPTH_MAX;
-use super::{Dates, sources, window_ranges};
+use super::{Dates, sources};
 use crate::types::date::{Date, DateState};
 use crate::types::id::{Name, UnixMs};
 use crate::types::task::TaskEnd;
-use crate::types::workflow::{EventSource, ExpectedResult, TriggerDefinition};
+use crate::types::workflow::{Definition, EventSource, ExpectedResult, TriggerDefinition};
 
 /// The most lookups of upstream workflows in one query.
 const STEPS_MAX: usize = 200_000;
@@ -121,8 +121,7 @@ impl Dates<'_> {
                     self.due_by_task((workflow, task), range, limit, walk)?
                 }
                 (EventSource::AllRuns { workflows, window }, _) => {
-                    let zone = self.read(|state| state.zone_of(&latest).map(str::to_owned));
-                    self.due_periods(workflows, (window, zone.as_deref()), (range, limit), walk)?
+                    self.due_periods((name, &latest), (workflows, window), (range, limit), walk)?
                 }
             });
         }
@@ -158,13 +157,13 @@ impl Dates<'_> {
     /// Returns the starts of the periods in which each scheduled upstream workflow is due.
     fn due_periods(
         &self,
-        workflows: &[Name],
-        (window, zone): (&str, Option<&str>),
+        of: (&Name, &Definition),
+        (workflows, window): (&[Name], &str),
         (range, limit): (Range<UnixMs>, usize),
         walk: &mut Walk,
     ) -> Result<Vec<UnixMs>, String> {
-        let period_of = |at| window_ranges(window, at, at, zone).pop();
-        let last = period_of(UnixMs(range.end.0.saturating_sub(1)));
+        let period_of = |at| self.period_of(of, window, at).map(|it| it.map(|(period, _)| period));
+        let last = period_of(UnixMs(range.end.0.saturating_sub(1)))?;
         let (mut end, mut scheduled) = (last.map_or(range.end, |it| it.end), Vec::new());
         for workflow in workflows {
             let is_due = !self.due_through(workflow, UnixMs(0)..end, 1, walk)?.is_empty();
@@ -174,7 +173,8 @@ impl Dates<'_> {
         let (mut starts, mut passed) = (Vec::new(), 0);
         while starts.len() < limit && passed < limit * 31 + PASSED_OVER_MAX {
             let newest = self.due_through(first, range.start..end, 1, walk)?.pop();
-            let period = newest.and_then(period_of).filter(|it| it.start >= range.start);
+            let period = newest.map(period_of).transpose()?.flatten();
+            let period = period.filter(|it| it.start >= range.start);
             let Some(period) = period else { break };
             let mut is_due = true;
             for other in others {

@@ -13,8 +13,15 @@ use super::{Dates, instant, sources, window_ranges};
 use crate::plan::interval::scheduled_interval_start;
 use crate::types::backfill::BackfillTime;
 use crate::types::date::Date;
+use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, UnixMs};
 use crate::types::workflow::{Definition, EventSource, ScheduleDefinition};
+
+/// The length of the longest day, in milliseconds.
+const PERIOD_MAX_MS: u64 = 26 * 3_600_000;
+
+/// The newest dates among which the period that holds a time is sought.
+const PERIOD_CANDIDATES: usize = 8;
 
 /// The data interval and the time zone of a date.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,8 +51,8 @@ impl Dates<'_> {
         Ok(Frame { timezone: self.kept_zone(of, at)?.or(taken), ..frame })
     }
 
-    /// Returns the zone in which a date has run, if a workflow of edition 3 would now give it
-    /// another. A run in the new zone could have another day, and so write another partition.
+    /// Returns the zone in which a date has run or was due, if a workflow of edition 3 would now give
+    /// it another. A run in the new zone could have another day, and so write another partition.
     ///
     /// # Errors
     ///
@@ -58,11 +65,56 @@ impl Dates<'_> {
         if !definition.conventions.shares_timezone {
             return Ok(None);
         }
-        let date = self.get(name, at)?;
-        let recorded =
-            date.runs.last().map(|it| it.outline.timezone.as_deref().unwrap_or(ZONE_DEFAULT));
+        let earlier = self.earlier_zone(name, &self.get(name, at)?);
         let own = definition.timezone.as_deref().unwrap_or(ZONE_DEFAULT);
-        Ok(recorded.filter(|zone| *zone != own).map(str::to_owned))
+        Ok(earlier.filter(|zone| zone != own))
+    }
+
+    /// Returns the zone in which a date has run, or else that of the version which gave it its time.
+    fn earlier_zone(&self, name: &Name, date: &Date) -> Option<String> {
+        let named = |zone: &Option<String>| zone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned();
+        if let Some(run) = date.runs.last() {
+            return Some(named(&run.outline.timezone));
+        }
+        let live = self.live(name);
+        let timetable = live.timetable.as_ref().filter(|_| live.owner.as_ref() == Some(name))?;
+        let stored = timetable.decided_at(date.at)?;
+        let number = self.read(|state| {
+            let mut versions = state.version_outlines(name).enumerate();
+            let (age, found) = versions.find(|(_, it)| it.version.created_at <= stored)?;
+            (age > 0 && !found.schedules.is_empty()).then_some(found.number)
+        })?;
+        // Unpacking an old version is slow, and a backfill asks for each of its dates.
+        let mut zones = live.zones.borrow_mut();
+        let unpack = || self.read(|it| Some(named(&it.version_definition(name, number)?.timezone)));
+        zones.entry(number).or_insert_with(unpack).clone()
+    }
+
+    /// Returns the period of an `all` trigger that holds an upstream time, and its zone. A period
+    /// that has run keeps its bounds, so a new zone does not make it run again.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn period_of(
+        &self,
+        (name, definition): (&Name, &Definition),
+        window: &str,
+        at: UnixMs,
+    ) -> Result<Option<(Range<UnixMs>, Option<String>)>, String> {
+        let in_zone = |zone: Option<String>| {
+            Some((window_ranges(window, at, at, zone.as_deref()).pop()?, zone))
+        };
+        let usual = in_zone(self.read(|state| state.zone_of(definition).map(str::to_owned)));
+        if !definition.conventions.shares_timezone || window == "same" {
+            return Ok(usual);
+        }
+        let recent = UnixMs(at.0.saturating_sub(PERIOD_MAX_MS))..instant(at).end;
+        let kept = self.with_runs(name, recent, PERIOD_CANDIDATES)?.into_iter().find_map(|date| {
+            let run = date.runs.iter().rfind(|run| run.since < date.at)?;
+            in_zone(run.outline.timezone.clone()).filter(|(period, _)| period.start == date.at)
+        });
+        Ok(kept.or(usual))
     }
 
     /// Returns the start of the interval of a triggered date, if its workflow has had another source
@@ -94,11 +146,19 @@ impl Dates<'_> {
             // A name makes no difference if all schedules share their intervals.
             all.iter().any(|other| other.name != it.name && !other.shares_with(it))
         });
-        let mut since = recorded_since(&date, chosen.map(|spec| &spec.head(all).name));
+        let head = chosen.map(|spec| &spec.head(all).name);
+        // `backfill --every` may have given the date a run with another interval.
+        let is_regular =
+            definition.conventions.checks_types && all.iter().all(|it| *it.shares_intervals);
+        let mut since = recorded_since(&date, head, |run| !(is_regular && *run.is_requested));
         if since.is_none() {
             since = self.scheduled_since((name, definition), at, chosen)?;
         }
+        let since = since.or_else(|| recorded_since(&date, head, |_| true));
         let recorded = date.runs.last().map(|run| run.outline.timezone.clone());
+        let is_kept = definition.conventions.shares_timezone;
+        let recorded =
+            recorded.or_else(|| is_kept.then(|| self.earlier_zone(name, &date))?.map(Some));
         let usual = || self.read(|state| state.zone_of(definition).map(str::to_owned));
         let upstream = if since.is_none() || recorded.is_none() && definition.takes_zone() {
             let zone = recorded.clone().unwrap_or_else(usual);
@@ -178,6 +238,24 @@ impl Dates<'_> {
         Ok(without_interval)
     }
 
+    /// Returns the task that a trigger needs of an upstream date. If that date is older than the task's
+    /// name, this is the task that triggered the reader's date.
+    pub(super) fn followed_task(
+        &self,
+        (name, at): (&Name, UnixMs),
+        task: Option<&Name>,
+        (upstream, date): (&Name, &Date),
+    ) -> Result<Option<Name>, String> {
+        if task.is_none_or(|task| date.task(task.as_str()).is_some()) {
+            return Ok(task.cloned());
+        }
+        let own = self.get(name, at)?;
+        let inputs =
+            own.runs.iter().rev().filter(|run| run.is_triggered).flat_map(|it| &it.triggers);
+        let fired = inputs.into_iter().find(|input| input.workflow == *upstream);
+        Ok(fired.map_or(task, |input| input.task.as_ref()).cloned())
+    }
+
     /// Returns the start of the period that holds the earliest interval of an `all` trigger's dates.
     pub(in crate::plan) fn period_since(
         &self,
@@ -233,9 +311,13 @@ impl Dates<'_> {
     }
 }
 
-/// Returns the interval of the date's newest run that has one.
-fn recorded_since(date: &Date, schedule: Option<&Name>) -> Option<UnixMs> {
-    let runs = date.runs.iter().rev();
+/// Returns the interval of the date's newest run that has one and counts.
+fn recorded_since(
+    date: &Date,
+    schedule: Option<&Name>,
+    counts: impl Fn(&RunRecord) -> bool,
+) -> Option<UnixMs> {
+    let runs = date.runs.iter().rev().filter(|run| counts(run));
     let own = runs.filter(|run| schedule.is_none_or(|name| run.schedule.as_ref() == Some(name)));
     own.map(|run| run.since).find(|&since| since < date.at)
 }

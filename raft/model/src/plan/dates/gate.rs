@@ -402,7 +402,12 @@ impl Dates<'_> {
                 gaps.push(Some(reader.gap(None, workflow, from, DateState::Missing)));
             }
             for date in required.iter().filter(|date| !reader.is_planned(workflow, date.at)) {
-                let state = date.settled_state_of(spec.task.as_ref());
+                let task = self.followed_task(
+                    (reader.workflow, reader.at),
+                    spec.task.as_ref(),
+                    (workflow, date),
+                )?;
+                let state = date.settled_state_of(task.as_ref());
                 let has_ended = !matches!(state, DateState::Running | DateState::Missing);
                 if state != DateState::Succeeded && !(has_ended && wanted == ExpectedResult::Ended)
                 {

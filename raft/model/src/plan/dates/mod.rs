@@ -5,6 +5,7 @@
 
 mod cause;
 mod due;
+mod eras;
 mod frame;
 mod gate;
 mod last_run;
@@ -34,7 +35,7 @@ use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::run::{ArchivedRun, Run, RunEnd};
 use crate::types::standing::Standing;
-use crate::types::workflow::Definition;
+use crate::types::workflow::{Definition, EventSource, TriggerDefinition};
 pub use frame::Frame;
 pub use gate::{PlannedDates, Reader};
 pub use moves::MovedDay;
@@ -46,6 +47,11 @@ pub(super) use timetable::Timetable;
 /// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
 /// to hold the last date that was due.
 pub const PREVIOUS: &str = "previous";
+
+/// The periods of an `all` trigger, each with the window of the upstream dates in its data interval.
+/// That is the period before the logical date, with its end and without its start.
+const INTERVAL_WINDOWS: [(&str, &str); 2] =
+    [("same_day", "interval_day"), ("same_hour", "interval_hour")];
 
 /// The newest dates among which a run is sought that shows a version to have been in use.
 const USED_DATES_MAX: usize = 20;
@@ -145,6 +151,8 @@ struct Live {
     owner: Option<Name>,
     exists: bool,
     resets: Vec<Reset>,
+    /// The zones of the old versions that were looked up.
+    zones: RefCell<BTreeMap<u32, Option<String>>>,
 }
 
 impl<'a> Dates<'a> {
@@ -396,6 +404,7 @@ impl<'a> Dates<'a> {
                 timetable: owner.map(|owner| Timetable::of(state, owner)),
                 owner: owner.cloned(),
                 exists: stored.is_some(),
+                zones: RefCell::default(),
             }
         });
         live.runs.sort_by_key(|found| found.run.logical_time);
@@ -449,12 +458,27 @@ pub fn window_ranges(
     if window == PREVIOUS {
         return vec![instant(since)];
     }
+    if let Some((period, _)) = INTERVAL_WINDOWS.iter().find(|(_, it)| *it == window) {
+        let before = UnixMs(at.0.saturating_sub(1));
+        let periods = window_ranges(period, before, before, timezone).into_iter();
+        return periods.map(|period| instant(period.start).end..instant(at).end).collect();
+    }
     if let Some(times) = crate::types::workflow::TaskLink::times(window, at) {
         return vec![times];
     }
     let zone = timezone.and_then(Zone::named).unwrap_or_default();
     let found = Window::read(window).map(|it| it.stretches(at.0, &zone)).unwrap_or_default();
     found.into_iter().map(|(from, to)| UnixMs(from)..UnixMs(to)).collect()
+}
+
+/// Returns the window that the date of an `all` trigger reads besides the one that fires it, if the
+/// workflow selects its data by the interval.
+#[must_use]
+pub fn interval_window(definition: &Definition, spec: &TriggerDefinition) -> Option<&'static str> {
+    let EventSource::AllRuns { window, .. } = &spec.source else { return None };
+    let (_, found) = INTERVAL_WINDOWS.iter().find(|(period, _)| period == window)?;
+    let reader = || super::interval_reader(definition, &crate::ReusedTasks::default(), false);
+    (definition.conventions.checks_types && reader().is_some()).then_some(found)
 }
 
 fn instant(at: UnixMs) -> Range<UnixMs> {

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use super::sequence::{Period, ScheduledTime, Sequence, newest, overlap};
 use super::sources::{self, followed};
-use super::{instant, window_ranges};
+use super::{eras, instant, window_ranges};
 use crate::plan::ticks::Ticks;
 use crate::state::State;
 use crate::types::calendar::calendar;
@@ -26,6 +26,8 @@ pub(in crate::plan) struct Timetable {
     /// The versions that changed the schedules, oldest first, each with its creation time.
     versions: Vec<(UnixMs, Vec<ScheduleDefinition>)>,
     calendars: Settings,
+    /// The calendars of the times before their edits, oldest first.
+    eras: Vec<(Range<UnixMs>, Settings)>,
     /// The number of versions at the start that never led to a run, such as one with a typing error.
     unused: usize,
 }
@@ -52,7 +54,7 @@ impl Timetable {
 
     /// Has one version, which has always applied.
     pub(in crate::plan) fn of_schedules(all: Vec<ScheduleDefinition>, calendars: Settings) -> Self {
-        Self { versions: vec![(UnixMs(0), all)], calendars, unused: 0 }
+        Self { versions: vec![(UnixMs(0), all)], calendars, eras: Vec::new(), unused: 0 }
     }
 
     /// Returns the timetable without and with a next version, if that changes the schedules.
@@ -78,14 +80,19 @@ impl Timetable {
         all.extend(next);
         all.dedup_by_key(|(_, schedules)| *schedules);
         let calendars = state.calendars_for(&owner.namespace(), all.iter().flat_map(|it| it.1));
+        let is_shared =
+            all.last().is_some_and(|(_, all)| all.iter().all(|it| *it.shares_intervals));
+        let used = all.iter().flat_map(|it| it.1).filter_map(|spec| spec.calendar.as_ref());
+        let begin = all.first().filter(|_| is_shared).map(|(at, _)| *at);
+        let eras = begin.map(|begin| eras::of(&calendars, &used.collect(), begin));
         let versions = all.into_iter().map(|(at, schedules)| (at, schedules.to_vec())).collect();
-        Self { versions, calendars, unused: 0 }
+        Self { versions, calendars, eras: eras.unwrap_or_default(), unused: 0 }
     }
 
     /// Leaves out the first versions if none of them has reached a scheduled time or had a run.
     /// `has_run` tells whether a run with an interval was created before a time.
     pub(super) fn without_unused(mut self, has_run: impl Fn(UnixMs) -> bool) -> Self {
-        if self.is_shared() && self.has_changed() {
+        if self.is_shared() && self.versions.len() > 1 {
             let periods = self.periods();
             let is_unused =
                 |it: &&Period<'_>| it.times(&it.range, 1).is_empty() && !has_run(it.range.end);
@@ -101,7 +108,14 @@ impl Timetable {
     }
 
     pub(in crate::plan) fn has_changed(&self) -> bool {
-        self.versions.len() > 1
+        self.versions.len() > 1 || !self.eras.is_empty()
+    }
+
+    /// Returns a time at which the version was current that gives a scheduled time its place.
+    pub(super) fn decided_at(&self, at: UnixMs) -> Option<UnixMs> {
+        let first = self.versions.get(self.unused).filter(|_| self.is_shared())?.0;
+        let time = self.sequence().times(&instant(at), 1, None).pop()?;
+        Some(first.max(UnixMs(time.lost_before.unwrap_or(at).0.saturating_sub(1))))
     }
 
     pub(super) fn has_version(&self, schedules: &[ScheduleDefinition]) -> bool {
@@ -159,7 +173,7 @@ impl Timetable {
 
     pub(super) fn sequence(&self) -> Sequence<'_> {
         if self.is_shared() {
-            self.as_stored().beginning_with(self.unused)
+            eras::split(self.as_stored().beginning_with(self.unused), &self.eras)
         } else {
             self.as_stored()
         }

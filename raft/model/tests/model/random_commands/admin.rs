@@ -54,6 +54,7 @@ impl RandomCommands {
                 Command::CreateToken(CreateToken {
                     views_all: Default::default(),
                     creator: Default::default(),
+                    terms: Default::default(),
                     name,
                     digest,
                     role,

@@ -124,6 +124,7 @@ fn notice(notice: &Notification) -> String {
         Subject::Namespace(name) => format!("namespace {name}"),
         Subject::ObjectStore(()) => "the object store".to_owned(),
         Subject::Channel(channel) => format!("channel {channel}"),
+        Subject::Condition(condition) => format!("condition {condition}"),
         Subject::Workflow(workflow) => format!("workflow {workflow}"),
     };
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };

@@ -112,6 +112,7 @@ mod setting;
 mod show;
 mod tenancy;
 mod token;
+mod watch;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};

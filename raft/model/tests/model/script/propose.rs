@@ -27,6 +27,7 @@ use serde_json::json;
 use super::answer::{answer_line, consequences};
 use super::operator::{amend, delete_run, eligibility, prune, set_pool, upgrade};
 use super::schedule::{refuse_event, steer};
+use super::watch;
 use super::{Outcome, Script, account, alert, credential, names, project, setting, token};
 use crate::{notation, schedule_notation};
 
@@ -110,6 +111,11 @@ impl Script {
                 let reason = required(args, "reason")?.to_owned();
                 Command::FailTask(FailTask { task, reason })
             }
+            "defer" => Command::DeferTask(self.defer(args)?),
+            "call" => Command::RecordCalls(self.record_call(args)?),
+            "overdue" => Command::RecordOverdue(watch::overdue(&self.replicas.state, args)?),
+            "condition" => Command::RecordCondition(watch::condition(args)?),
+            "exchange" => Command::ExchangeToken(token::exchange(args)?),
             "preempt" => Command::PreemptTask(self.preempt(args)?),
             "pass" => {
                 Command::PassTask(ReleaseTask { task: self.names.task(required(args, "task")?)? })
@@ -403,6 +409,7 @@ fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
     let mut definition = notation::workflow(required(args, "tasks")?)?;
     definition.timeout = take(args, "timeout")?.map(DurationMs);
     definition.deadline = take(args, "deadline")?.map(DurationMs);
+    definition.fresh_within.0 = take(args, "fresh")?.map(DurationMs);
     if args.take_key("on_failure") == Some("stop") {
         definition.on_failure = OnFailure::Stop;
     }

@@ -63,7 +63,9 @@ pub(super) fn set(args: &mut Args<'_>) -> Outcome<PutSetting> {
         SettingKind::Secret => {
             let key = KeyId(take(args, "key")?.unwrap_or(1));
             let body = vec![0; bytes.unwrap_or(4)];
-            SettingValue::Secret(Sealed { key, wrapped: Vec::new(), body })
+            let read = args.take_key("from").map(str::parse).transpose()?;
+            let read = read.map(|source| Sealed::from_source(&source));
+            SettingValue::Secret(read.unwrap_or(Sealed { key, wrapped: Vec::new(), body }))
         }
         SettingKind::Connection => {
             let seal = |key| Sealed { key: KeyId(key), wrapped: Vec::new(), body: Vec::new() };

@@ -28,6 +28,7 @@ pub(super) fn change(args: &mut Args<'_>) -> Outcome<ChangeNamespace> {
         "update" => NamespaceChange::Update(update),
         word @ ("on" | "off") => NamespaceChange::SwitchSchedules(word == "on"),
         "delete" => NamespaceChange::Delete,
+        "vault" => NamespaceChange::SetVaultPath(args.next_pos().map(str::to_owned)),
         "member" => match (next(args, "member")?, args.next_pos()) {
             (member, Some(role)) => NamespaceChange::SetMember(member, role.parse()?),
             (member, None) => NamespaceChange::RemoveMember(member),

@@ -3,7 +3,9 @@
 use std::fmt::Write as _;
 
 use goldenscript::ArgumentConsumer;
-use quorate_model::command::{BeginExternalOp, CompleteExternalOp, CreateToken, RecordAudit};
+use quorate_model::command::{
+    BeginExternalOp, CompleteExternalOp, CreateToken, ExchangeToken, RecordAudit,
+};
 use quorate_model::format::Since;
 use quorate_model::{Actor, AuditAction, AuditRecord, Name, Rejection, Reply, State, TokenDigest};
 
@@ -23,6 +25,7 @@ pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
     Ok(CreateToken {
         views_all: Default::default(),
         creator: Default::default(),
+        terms: Default::default(),
         name,
         digest,
         role,
@@ -31,6 +34,14 @@ pub(super) fn create(args: &mut ArgumentConsumer<'_>) -> Outcome<CreateToken> {
         readable: Since::default(),
         namespaces,
     })
+}
+
+/// `exchange NAME TEXT`, with `checked=SECRET` if the token's secret is not its name.
+pub(super) fn exchange(args: &mut ArgumentConsumer<'_>) -> Outcome<ExchangeToken> {
+    let name: Name = next(args, "name")?;
+    let checked = TokenDigest::of(args.take_key("checked").unwrap_or(name.as_str()));
+    let digest = TokenDigest::of(required(args, "text")?);
+    Ok(ExchangeToken { name, checked, digest, expires_at: next(args, "end")? })
 }
 
 pub(super) fn note(args: &mut ArgumentConsumer<'_>) -> Outcome<RecordAudit> {
@@ -74,6 +85,7 @@ pub(super) fn show(state: &State) -> String {
         let _ = write!(out, "{name} {} [{}]", token.role, patterns.join(" "));
         out.extend(token.expires_at.map(|at| format!(" until {at}")));
         out.extend(token.used_at.map(|at| format!(" used at {at}")));
+        out.extend(token.sign_ins.iter().map(|(_, until)| format!(" signed in until {until}")));
         out.push('\n');
     }
     if out.is_empty() { "no tokens\n".to_owned() } else { out }

@@ -1,0 +1,35 @@
+//! Restore drills: a restored node that affects nothing outside its data directory.
+//!
+//! The mark is in that directory, so no start can forget it, whatever the configuration says.
+
+use std::io;
+use std::path::Path;
+
+use tracing::warn;
+
+use super::config::Config;
+
+const MARK: &str = "drill";
+
+/// Marks a data directory as that of a drill.
+pub(crate) fn mark(data: &Path) -> io::Result<()> {
+    std::fs::File::create(data.join(MARK))?.sync_all()?;
+    std::fs::File::open(data)?.sync_all()
+}
+
+pub(super) fn is_marked(data: &Path) -> bool {
+    data.join(MARK).exists()
+}
+
+/// Drops the settings with which a drill would reach the real cluster or write to its stores.
+pub(super) fn restrict(mut config: Config) -> Config {
+    if is_marked(&config.data) {
+        warn!(
+            "this is a restore drill: it runs no tasks, sends no alerts and uses no object store"
+        );
+        config.join.clear();
+        (config.bootstrap_expect, config.worker) = (None, false);
+        (config.object_store, config.backup_dir, config.otlp_endpoint) = (None, None, None);
+    }
+    config
+}

@@ -1,0 +1,250 @@
+//! A client for the key-value engines of Vault, in both versions.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use quorate_model::SourcePath;
+use quorate_runtime::http::failure::Failure;
+use quorate_runtime::http::{HttpRequest, LOOPBACK, Network, RequestOptions, Response, TlsOptions};
+use quorate_runtime::protocol::secret::Secret;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use url::Url;
+
+use super::vault_config::{AppRole, Jwt, Login, VaultConfig};
+use super::{Fields, file};
+
+/// The timeout of one request.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many characters of an error response a message quotes.
+const QUOTE_MAX: usize = 200;
+
+/// The statuses below 500 with which a healthy Vault asks for another try: a stale replica, a rate
+/// limit, and two kinds of standby.
+const PASSING: [u16; 4] = [412, 429, 472, 473];
+
+/// A configured server.
+#[derive(Debug)]
+pub(super) struct Vault {
+    address: Url,
+    namespace: Option<HeaderValue>,
+    login: Login,
+    allowed: Vec<Network>,
+    trust: TlsOptions,
+    /// The token of the latest sign-in, and when to replace it.
+    session: Mutex<Option<(Secret, Option<Instant>)>>,
+}
+
+#[derive(Deserialize)]
+struct Data<T> {
+    data: T,
+}
+
+#[derive(Deserialize)]
+struct Mount {
+    path: String,
+    #[serde(rename = "type")]
+    engine: String,
+    options: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Deserialize)]
+struct SignIn {
+    auth: Lease,
+}
+
+#[derive(Deserialize)]
+struct Lease {
+    client_token: String,
+    lease_duration: u32,
+}
+
+#[derive(Default, Deserialize)]
+struct Errors {
+    errors: Vec<String>,
+}
+
+type RawFields = BTreeMap<String, Option<Box<RawValue>>>;
+
+impl Vault {
+    pub(super) fn load(file: &Path, allowed: &[Network]) -> Result<Self, String> {
+        let config = VaultConfig::read(file)?;
+        let namespace = config.namespace.as_deref().map(HeaderValue::try_from).transpose();
+        let trust = TlsOptions::with_ca(config.ca_cert.clone());
+        if config.ca_cert.is_some() {
+            trust.config().map_err(|failure| format!("ca_cert: {}", failure.message()))?;
+        }
+        Ok(Self {
+            address: config.address()?,
+            namespace: namespace.map_err(|_| "namespace must be one line of text")?,
+            login: config.login()?,
+            allowed: allowed.iter().copied().chain(LOOPBACK).collect(),
+            trust,
+            session: Mutex::new(None),
+        })
+    }
+
+    pub(super) fn address(&self) -> &str {
+        self.address.as_str().trim_end_matches('/')
+    }
+
+    /// Reads the newest version of the secret at a path.
+    pub(super) async fn read(&self, path: &SourcePath) -> Result<Fields, Failure> {
+        let mount = self.get(&format!("sys/internal/ui/mounts/{path}")).await?;
+        let Data::<Mount> { data: mount } = parse(&mount)?;
+        // Reading from another engine can create credentials.
+        if !matches!(mount.engine.as_str(), "kv" | "generic") {
+            let Mount { path, engine, .. } = mount;
+            return Err(Failure::permanent(format!(
+                "{path} is a {engine} engine, not a KV engine"
+            )));
+        }
+        let rest = path.as_str().strip_prefix(&mount.path);
+        let rest =
+            rest.ok_or_else(|| Failure::permanent("the path names a mount, not a secret"))?;
+        let fields =
+            if mount.options.is_some_and(|it| it.get("version").is_some_and(|it| it == "2")) {
+                let response = self.get(&format!("{}data/{rest}", mount.path)).await?;
+                parse::<Data<Data<RawFields>>>(&response)?.data.data
+            } else {
+                parse::<Data<RawFields>>(&self.get(path.as_str()).await?)?.data
+            };
+        // A number keeps its digits, and an object stays JSON.
+        let text = |raw: &RawValue| {
+            serde_json::from_str(raw.get()).unwrap_or_else(|_| raw.get().to_owned())
+        };
+        let fields = fields.into_iter().filter_map(|(name, raw)| Some((name, text(&raw?))));
+        Ok(fields.map(|(name, value): (String, String)| (name, Secret::new(value))).collect())
+    }
+
+    /// Sends a GET request, and signs in again if Vault no longer knows the token.
+    async fn get(&self, path: &str) -> Result<Response, Failure> {
+        let token = self.token(None).await?;
+        let response = self.send(path, Some(&token), None).await?;
+        if response.status != StatusCode::FORBIDDEN {
+            return Ok(response);
+        }
+        let own = self.send("auth/token/lookup-self", Some(&token), None).await?;
+        if own.status != StatusCode::FORBIDDEN {
+            return Ok(response);
+        }
+        self.send(path, Some(&self.token(Some(&token)).await?), None).await
+    }
+
+    /// Returns a token other than `rejected`, if one can be had.
+    async fn token(&self, rejected: Option<&Secret>) -> Result<Secret, Failure> {
+        let mut session = self.session.lock().await;
+        if let Some((token, until)) = &*session
+            && rejected != Some(token)
+            && until.is_none_or(|until| Instant::now() < until)
+        {
+            return Ok(token.clone());
+        }
+        let credential = self.credential().await?;
+        let (mount, body) = match &self.login {
+            Login::TokenFile(_) => return Ok(credential),
+            Login::AppRole(AppRole { role_id, mount, .. }) => (
+                mount.as_deref().unwrap_or("approle"),
+                json!({"role_id": role_id, "secret_id": credential.reveal()}),
+            ),
+            Login::Jwt(Jwt { role, mount, .. }) => (
+                mount.as_deref().unwrap_or("jwt"),
+                json!({"role": role, "jwt": credential.reveal()}),
+            ),
+        };
+        let path = format!("auth/{}/login", mount.trim_matches('/'));
+        let response = self.send(&path, None, Some(body.to_string())).await?;
+        if !response.status.is_success() {
+            let reason = describe(&response).replace(credential.reveal(), "***");
+            return Err(Failure::permanent(format!("Vault refused the sign-in ({reason})")));
+        }
+        let SignIn { auth: Lease { client_token, lease_duration } } = parse(&response)?;
+        let lasts = Duration::from_secs(lease_duration.into()) * 2 / 3;
+        let token = Secret::new(client_token);
+        *session = Some((token.clone(), (lease_duration > 0).then(|| Instant::now() + lasts)));
+        Ok(token)
+    }
+
+    /// Reads the credential anew, because an agent or Kubernetes replaces it.
+    async fn credential(&self) -> Result<Secret, Failure> {
+        let path = self.login.file().to_owned();
+        let read = tokio::task::spawn_blocking(move || file::read_value(&path)).await;
+        let read = read.map_err(std::io::Error::other).flatten().map_err(|it| it.to_string());
+        let read = read.map(|text| Secret::new(text.reveal().trim()));
+        let read = read
+            .and_then(|it| if it.reveal().is_empty() { Err("it is empty".into()) } else { Ok(it) });
+        // An agent may not have written the file yet.
+        read.map_err(|why| {
+            Failure::transient(format!("cannot read {}: {why}", self.login.file().display()))
+        })
+    }
+
+    /// Sends a GET request, or a POST request if there is a body. Only an outage is an error.
+    async fn send(
+        &self,
+        path: &str,
+        token: Option<&Secret>,
+        body: Option<String>,
+    ) -> Result<Response, Failure> {
+        let mut url = self.address.clone();
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().push("v1").extend(path.split('/'));
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert("x-vault-request", HeaderValue::from_static("true"));
+        if let Some(namespace) = &self.namespace {
+            headers.insert("x-vault-namespace", namespace.clone());
+        }
+        if let Some(token) = token {
+            let invalid = |_| Failure::permanent("the Vault token is not one line of ASCII text");
+            headers.insert("x-vault-token", token.reveal().try_into().map_err(invalid)?);
+        }
+        let method = if body.is_some() { Method::POST } else { Method::GET };
+        let request = HttpRequest { method, url, headers, body: body.unwrap_or_default().into() };
+        let (allowed, trust) = (&self.allowed[..], &self.trust);
+        let options = RequestOptions { allowed, trust, redirects_max: 0, timeout: TIMEOUT };
+        let response = options.ask(request).await.map_err(|it| Failure::transient(it.message()))?;
+        let status = response.status;
+        // A standby redirects while it cannot forward. Only the configured address gets the token.
+        if status.is_server_error() || status.is_redirection() || PASSING.contains(&status.as_u16())
+        {
+            return Err(Failure::transient(describe(&response)));
+        }
+        Ok(response)
+    }
+}
+
+/// Returns the status and Vault's own messages, on one line.
+fn describe(response: &Response) -> String {
+    let Errors { errors } = serde_json::from_slice(response.body()).unwrap_or_default();
+    let words: Vec<&str> = errors.iter().flat_map(|error| error.split_whitespace()).collect();
+    let quote: String = words.join(" ").chars().take(QUOTE_MAX).collect();
+    let separator = if quote.is_empty() { "" } else { ": " };
+    format!("{}{separator}{quote}", response.status)
+}
+
+/// Parses a successful response. An error never quotes one, because it holds secrets.
+fn parse<T: DeserializeOwned>(response: &Response) -> Result<T, Failure> {
+    let refusal = match response.status {
+        StatusCode::OK => {
+            let unknown = |_| Failure::transient("the response is not from Vault; check `address`");
+            return serde_json::from_slice(response.body()).map_err(unknown);
+        }
+        StatusCode::NOT_FOUND => "Vault has no secret at this path; write the path as `vault kv \
+                                  get` takes it, without `data/`"
+            .to_owned(),
+        StatusCode::FORBIDDEN => format!(
+            "Vault denied access ({}); check the path, and the policy of the servers' credential",
+            describe(response)
+        ),
+        _ => format!("Vault refused the request ({})", describe(response)),
+    };
+    Err(Failure::permanent(refusal))
+}
