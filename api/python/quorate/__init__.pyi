@@ -1,7 +1,7 @@
 """Write Quorate workflows in Python, in a file named `NAME.quorate.py`."""
 
 import concurrent.futures
-from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Generic, Literal, TypeVar, overload
 

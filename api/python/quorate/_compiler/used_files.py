@@ -30,7 +30,9 @@ def find(
         for file, at, pattern in _named(module, shipped.folder, shipped.root):
             used.setdefault(file, (at if module == path.resolve() else line, pattern))
     used = {file: use for file, use in used.items() if file.suffix not in (".py", ".pyc")}
-    used |= {Path(os.path.normpath(shipped.folder / it)): (line, "") for it in sorted(shipped.single)}
+    used |= {
+        Path(os.path.normpath(shipped.folder / it)): (line, "") for it in sorted(shipped.single)
+    }
     found = []
     for file, (at, pattern) in used.items():
         if is_project_file(file, shipped.root):

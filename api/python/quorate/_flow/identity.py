@@ -158,7 +158,9 @@ class _Reader:
         elif callable(value) and hasattr(value, "__qualname__"):
             yield value.__qualname__
             if cls is FunctionType and self.is_thorough and "<locals>" in value.__qualname__:
-                yield from self.each([value.__defaults__, value.__kwdefaults__, *_cells(value)], depth)
+                yield from self.each(
+                    [value.__defaults__, value.__kwdefaults__, *_cells(value)], depth
+                )
         elif isinstance(value, os.PathLike):
             yield self.text(os.fspath(value), depth)
         elif (fields := field_names(cls)) is not None:

@@ -62,16 +62,23 @@ class Call:
         self.is_recorded = True
         if self.outer:
             # It is a part of the call around it, unless the task itself must not repeat.
-            self.replay, self.on_lost = task.settings.get("replay") or "run", task.settings.get("on_lost")
+            self.replay, self.on_lost = (
+                task.settings.get("replay") or "run",
+                task.settings.get("on_lost"),
+            )
             self.is_recorded = self.replay == "reuse" or self.on_lost == "hold"
         place = self.outer and (self.outer.key, self.is_recorded and self.outer.tries)
         name = ascii([function, self.name, self.is_in_handler, place])
-        self.digest, unread = identity.digest(name, task.__wrapped__, args, kwargs, self.replay == "reuse")
+        self.digest, unread = identity.digest(
+            name, task.__wrapped__, args, kwargs, self.replay == "reuse"
+        )
         scope = (self.outer or runner).scope
         with runner.lock:
             scope.counts[self.digest] += 1
             # Only their order would tell a restart which of these calls had which result.
-            self.is_ambiguous = bool(unread) and scope.unread.setdefault(self.digest, unread) != unread
+            self.is_ambiguous = (
+                bool(unread) and scope.unread.setdefault(self.digest, unread) != unread
+            )
             separator = AMBIGUOUS if self.is_ambiguous else "."
             self.key: str = f"{self.digest}{separator}{scope.counts[self.digest]}"
 
