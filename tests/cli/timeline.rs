@@ -324,7 +324,7 @@ fn past_date_keeps_the_zone_and_the_interval_of_its_schedule() {
     take(&user, 2);
     apply(&user, 3, "load", &daily("America/New_York"));
     user.run("quorate backfill load --from 2025-03-01T12:00 --to 2025-03-03T12:00 --wait").exits(0);
-    let day = |day: u8| format!("load 2025-03-0{day} 2025-03-0{}T02:00:00+00:00", day - 1);
+    let day = |day: u8| format!("load 2025-03-0{day} 2025-03-0{}T02:00:00Z", day - 1);
     assert_eq!(take(&user, 2), [day(2), day(3)]);
 }
 

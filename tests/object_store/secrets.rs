@@ -213,7 +213,7 @@ fn file_is_read_from_the_folder_of_its_namespace_once_that_is_mounted() {
     fs::rename(staged.keep(), &own).unwrap();
     node.run(&format!("wait {waiting}")).exits(0);
     assert_eq!(
-        json_of(&node, &format!("get run/{waiting}/plain"))["attempts"].as_array().map(Vec::len),
+        json_of(&node, &format!("get task/{waiting}/plain"))["attempts"].as_array().map(Vec::len),
         Some(1)
     );
     publish("..1", "second-value");

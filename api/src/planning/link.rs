@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate_model::plan::window_ranges;
+use quorate_model::plan::{PREVIOUS, window_ranges};
 use quorate_model::workflow::{Definition, EventSource, ExpectedResult, Relation};
 use quorate_model::{Name, UnixMs};
 
@@ -99,6 +99,15 @@ impl Link {
 
     pub(crate) fn is_trigger(&self) -> bool {
         matches!(self.kind, LinkKind::Trigger(..))
+    }
+
+    /// Whether the window can depend on the zone.
+    pub(crate) fn has_zone(&self) -> bool {
+        !["same", PREVIOUS].contains(&self.window.as_str())
+    }
+
+    pub(crate) fn with_zone(&self, zone: String) -> Self {
+        Self { timezone: Some(zone), ..self.clone() }
     }
 
     /// Returns the upstream times that the date `at` reads. Its data interval starts at `since`.

@@ -28,6 +28,9 @@ use crate::server::request::RequestContext;
 /// The seconds by which clock changes alone can vary the distance between two linked dates.
 const CLOCK_CHANGES: u32 = 2 * 3_600;
 
+/// The largest difference between two zones.
+const ZONES_APART_MS: u64 = 26 * 3_600_000;
+
 /// The latest version of a workflow.
 pub(super) struct Workflow {
     pub(super) name: Name,
@@ -370,13 +373,24 @@ fn readers(
     }
     // In a workflow that reads its own past, each date passes the change on.
     let own_start = times.first().copied().filter(|_| link.upstream == reader.name);
-    let range = own_start.map_or_else(|| link.readers(&times), |first| first..now());
-    let mut found = list(dates, &reader.name, range)?;
-    found.retain(|date| {
-        let reads = link.reads(date.at, date.since, &times);
-        times.extend((reads && own_start.is_some()).then_some(date.at));
-        reads
-    });
+    let mut range = own_start.map_or_else(|| link.readers(&times), |first| first..now());
+    // A date keeps its zone, so its window may lie up to a day from that of the current zone.
+    let keeps_zone = reader.definition.conventions.shares_timezone && link.has_zone();
+    if keeps_zone && own_start.is_none() {
+        let (start, end) = (range.start.0.saturating_sub(ZONES_APART_MS), range.end.0);
+        range = UnixMs(start)..UnixMs(end.saturating_add(ZONES_APART_MS));
+    }
+    let mut found = Vec::new();
+    for date in list(dates, &reader.name, range)? {
+        let of = (&reader.name, &*reader.definition);
+        let kept =
+            if keeps_zone { dates.kept_zone(of, date.at).map_err(unreadable)? } else { None };
+        let kept = kept.map(|zone| link.with_zone(zone));
+        if kept.as_ref().unwrap_or(link).reads(date.at, date.since, &times) {
+            times.extend(own_start.map(|_| date.at));
+            found.push(date);
+        }
+    }
     Ok(found)
 }
 

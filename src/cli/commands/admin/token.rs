@@ -114,7 +114,9 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
         }
         TokenVerb::Exchange { name, output } => {
             let id_token = prompt_secret("the ID token", &format!("token exchange {name}"))?;
-            let made = client.await?.exchange_token(&name, &id_token).await?;
+            // The job has no token yet, so it cannot look the namespace up.
+            let client = namespace::select(global, connect::cluster_client(global).await?)?;
+            let made = client.exchange_token(&name, &id_token).await?;
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {
