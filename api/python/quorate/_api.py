@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import sys
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
@@ -14,6 +17,9 @@ graph: Graph | None = None
 
 # Set while a flow runs.
 runner: Runner | None = None
+
+# The variable that tells the children of a flow which process records its calls.
+FLOW_PID = "QUORATE_FLOW_PID"
 
 # On a worker, the values that the top level has passed to `at_deploy` on the client.
 fixed: list[Any] = []
@@ -53,10 +59,22 @@ class Decorated:
         return self.__name__
 
 
+def _is_in_child_of_flow() -> bool:
+    if os.environ.get(FLOW_PID) in (None, str(os.getpid())):
+        return False
+    # Any other program that a flow starts inherits the variable too.
+    pools = sys.modules.get("multiprocessing")
+    return bool(runner or pools and pools.parent_process())
+
+
 class Task(Decorated):
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         if graph:
             return graph.call(self, args, kwargs, is_map=False)
+        if _is_in_child_of_flow():
+            from ._flow.keys import check_in_child
+
+            check_in_child(self)
         if runner:
             return runner.call(self, args, kwargs)
         result = self.__wrapped__(*args, **kwargs)

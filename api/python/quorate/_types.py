@@ -229,3 +229,13 @@ def _container(value: Any, kind: Any, label: str, is_text: bool) -> Any:
     if len(kinds) != len(value):
         raise TypeError
     return cls(inner(item, kinds[at], at) for at, item in enumerate(value))
+
+
+class Results(list):  # type: ignore[type-arg]
+    """The values of a map. It also answers like a future, which has ended."""
+
+    def result(self) -> list[Any]:
+        return list(self)
+
+    def wait(self) -> None:
+        """The calls have ended."""

@@ -12,6 +12,7 @@ import os
 from ._runtime import DEPTH_MAX, INPUTS, RESULT, START, Refused, dumps, is_plain
 from ._types import (
     COLLECTIONS,
+    Results,
     builtin,
     find_class,
     library_class,
@@ -62,6 +63,9 @@ def encode(value: Any, files: Files | None = None, depth: int = 0) -> tuple[Any,
         items = list(value)
         value.__init__(items)
         return {"set": [inner(part)[0] for part in items]}, None
+    if cls is Results:
+        exact, plain = _collection(list, [inner(part) for part in value])
+        return {"results": exact} if is_replayed else exact, plain
     if cls in COLLECTIONS.values():
         return _collection(cls, [inner(part) for part in value])
     if cls is dict:
@@ -150,6 +154,8 @@ def decode(data: Any, folder: str) -> Any:
         for name in programs:
             os.chmod(f"{folder}/{name}", 0o755)
         return scalar_class("Path")(folder, path)
+    if kind == "results":
+        return Results(body)
     if kind == "complex":
         return complex(body)
     if kind == "numpy":

@@ -74,7 +74,7 @@ def idempotency_key() -> str:
     """Return a string that is the same for all attempts of this task or call in this run."""
     key = _read("QUORATE_IDEMPOTENCY_KEY")
     if _api.runner:
-        from ._flow.runner import current
+        from ._flow.call import current
 
         return f"{key}/{call.key}" if (call := current.get()) else key
     return key

@@ -8,6 +8,7 @@ import asyncio
 import shutil
 import subprocess
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -170,6 +171,32 @@ def test_a_flow_gives_its_caller_the_same_value(project: Project) -> None:
         def main(): show(totals()); show(maybe("none")); show(maybe("empty"))
     """)
     assert project.notes() == ["''", "None", "{7: Decimal('1.10'), 'b': (1,), 'a': None}"]
+
+
+def test_a_call_waits_only_for_the_futures_that_its_list_had() -> None:
+    @task
+    def count(earlier: list[int]) -> int:
+        time.sleep(0.01)
+        return len(earlier) if earlier and type(earlier[0]) is int else 0
+
+    @flow(max_parallel=2)
+    def main() -> list[int]:
+        futures: list = []
+        for _ in range(6):
+            futures.append(count.submit(futures, wait_for=futures))
+        return [it.result(timeout=10) for it in futures]
+
+    assert main() == [0, 1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("key, value", [("retry", 1), ("on_lost", "hold")])
+def test_a_generator_refuses_the_keys_that_it_would_ignore(key: str, value: object) -> None:
+    @task(**{key: value})
+    def rows():
+        yield 1
+
+    with pytest.raises(BaseException, match=f"is a generator.*cannot have `{key}`"):
+        flow(lambda: list(rows()))()
 
 
 def test_a_map_refuses_a_second_list_for_a_single_value() -> None:

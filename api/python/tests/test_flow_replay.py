@@ -231,6 +231,130 @@ def test_a_retry_keeps_the_successful_calls_for_the_same_values(project: Project
     assert project.notes() == ["'charge' 'last'", "'charge' 2", "'log'"]
 
 
+@pytest.mark.parametrize(
+    "given, cause",
+    [
+        ("download(name)", "has other contents"),
+        ("open(download(name))", "has other contents"),
+        ("io.StringIO(name)", "has other contents"),
+        ("argparse.Namespace(name=name)", "has other contents"),
+        ("{name: 1}.keys()", "has other contents"),
+        ("(it for it in name)", "takes an iterator"),
+    ],
+)
+def test_a_result_is_not_reused_for_other_contents(
+    project: Project, given: str, cause: str
+) -> None:
+    source = f"""
+        import argparse, io
+        @task(replay="run")
+        def download(name): Path("batch").write_text(name); return Path("batch")
+        @task(replay="reuse")
+        def load(batch): note("load")
+        @flow
+        def main():
+            name = "a" if once("listing") else "b"
+            load({given}); crash(); note("archive")
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "held"
+    assert cause in task_of(project, run)["note"]
+    assert project.notes() == ["'load'"]
+
+
+def test_equal_files_scratch_files_and_clients_resume(project: Project) -> None:
+    source = """
+        import argparse, io, logging, sqlite3, threading
+        @task(replay="reuse")
+        def load(day, scratch, *others): note(day); scratch.write_text(day)
+        @flow
+        def main():
+            Path("batch").write_text("rows")
+            client = argparse.Namespace(token=time.time(), lock=threading.Lock())
+            shared = [client, sqlite3.connect(":memory:").cursor(), logging.getLogger("a")]
+            for day in "abc":
+                day == "c" and crash()
+                load(day, Path("scratch"), Path("batch"), io.BytesIO(b"1"), *shared)
+    """
+    assert outcome(project, submit(project, source)) == "succeeded"
+    assert project.notes() == ["'a'", "'b'", "'c'"]
+
+
+@pytest.mark.parametrize("kind", ["flow", "task"])
+def test_an_inner_retry_reuses_calls_and_keeps_their_keys(project: Project, kind: str) -> None:
+    source = f"""
+        @task(replay="reuse")
+        def ship():
+            note(context.idempotency_key())
+            assert not once("ship")
+        def body():
+            assert charge(1).pop("order") == 1
+            ship()
+        @flow
+        def main():
+            order = {kind}(body, retry={{"limit": 1, "delay": "10ms"}}, replay="run")
+            order(); crash(); order()
+    """
+    assert outcome(project, submit(project, source)) == "succeeded"
+    notes = Counter(project.notes())
+    assert notes.pop("'charge' 1") == 2
+    assert sorted(notes.values()) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    "body, state, ledger",
+    [
+        ("try: primary()\nfinally: charge(1)", "succeeded", ["'charge' 1", "'primary'"]),
+        ("try: primary()\nexcept OSError: charge(1)\nlater()", "succeeded", ["'charge' 1"]),
+        ("try: primary()\nexcept OSError: charge(1)\nassert not once('x')", "held", ["'charge' 1"]),
+        ("try: primary()\nexcept OSError: pass\nlater()", "succeeded", ["'primary'"]),
+    ],
+)
+def test_a_retry_after_a_handler(project: Project, body: str, state: str, ledger: list) -> None:
+    source = f"""
+        @task(replay="reuse")
+        def primary():
+            if once("primary"): raise OSError("down")
+            note("primary")
+        @task(replay="reuse")
+        def later(): assert not once("later")
+        @flow(retry={{"limit": 1, "delay": "10ms"}})
+        def main():
+            {body.replace(chr(10), chr(10) + " " * 12)}
+    """
+    assert outcome(project, submit(project, source)) == state
+    assert project.notes() == ledger
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_a_pool_refuses_a_task_that_must_not_repeat(project: Project, method: str) -> None:
+    source = f"""
+        import multiprocessing
+        @flow
+        def main(): multiprocessing.get_context("{method}").Pool(1).map(charge, [1])
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "failed"
+    assert "charge must not repeat" in task_of(project, run)["attempts"][0]["error"]
+    assert project.notes() == []
+
+
+def test_the_values_of_a_map_are_recorded_and_returned(project: Project) -> None:
+    source = """
+        @task
+        def double(it): note(it); return 2 * it
+        @task(replay="reuse")
+        def all_doubled(): return double.map([1, 2])
+        @flow
+        def main() -> list[int]:
+            found = all_doubled(); crash(); found.result()
+            return found
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "succeeded"
+    assert (task_of(project, run)["outputs"]["result"], project.notes()) == ([2, 4], ["1", "2"])
+
+
 def test_a_cancelled_flow_starts_no_further_call(project: Project) -> None:
     source = """
         @task

@@ -156,7 +156,7 @@ def _check_calls(graph: Graph, flow: Flow) -> dict[str, list[Any]]:
             names += _joined(made.settings.get(key), [])
         if isinstance(made, Task) and not is_changed:
             try:
-                keys.check(made.__name__, made.settings)
+                keys.check_call(made.__name__, made)
             except keys.BadKey as error:
                 raise Mistake(error.message, error.advice, graph.line_of(made)) from None
     return {key: list(dict.fromkeys(names)) for key, names in shared.items()}

@@ -1,8 +1,8 @@
 """Runs a flow: plain Python whose calls of tasks are recorded.
 
-`runner` makes the calls, with the keys that `keys` reads and the names that `identity` gives.
+`runner` makes each `call`, with the keys that `keys` reads and the names that `identity` gives.
 `journal` decides what a restarted flow reuses, `results` stores it, and `link` talks to the worker.
-`process` ties these to the process of an attempt. A flow in a unit test uses only the first three.
+`process` ties these to the process of an attempt. A flow in a unit test uses only the first four.
 """
 
 

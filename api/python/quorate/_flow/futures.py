@@ -41,16 +41,6 @@ class Future(concurrent.futures.Future[Any]):
         return waiting
 
 
-class Results(list[Any]):
-    """The values of a map. It also answers like a future, which has ended."""
-
-    def result(self) -> list[Any]:
-        return list(self)
-
-    def wait(self) -> None:
-        """The calls have ended."""
-
-
 class Threads:
     """Runs calls side by side. At the end of a `with` block, it waits for all of them."""
 
@@ -117,17 +107,36 @@ class Threads:
                     future.result()
 
 
-def resolved(value: Any, depth: int = 0) -> Any:
-    """Replace the futures in a value with their results. A value without any stays the same."""
-    if isinstance(value, Future):
-        return value.result()
+def resolved(value: Any) -> Any:
+    """Replace the futures in a value with their results."""
+    return _replaced(value, Future, Future.result)
+
+
+class _Pinned:
+    def __init__(self, future: Future) -> None:
+        self.future = future
+
+
+def pinned(value: Any) -> Any:
+    """Mark the futures that a call takes. A list may gain others, even the call's own."""
+    return _replaced(value, Future, _Pinned)
+
+
+def unpinned(value: Any) -> Any:
+    return _replaced(value, _Pinned, lambda it: it.future.result())
+
+
+def _replaced(value: Any, wanted: type, change: Callable[[Any], Any], depth: int = 0) -> Any:
+    """A value without any instance of `wanted` stays the same object."""
     cls = type(value)
+    if cls is wanted:
+        return change(value)
     if depth > DEPTH_MAX or cls not in (list, tuple, dict):
         return value
     parts = list(value.values() if cls is dict else value)
-    if not {Future, list, tuple, dict} & set(map(type, parts)):
+    if not {wanted, list, tuple, dict} & set(map(type, parts)):
         return value
-    found = [resolved(part, depth + 1) for part in parts]
+    found = [_replaced(part, wanted, change, depth + 1) for part in parts]
     if all(new is old for new, old in zip(found, parts)):
         return value
     return dict(zip(value, found)) if cls is dict else cls(found)

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import copyreg
 import enum
 import functools
 import hashlib
 import inspect
+import io
 import json
 import os
 import sys
 import weakref
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, MappingView
 from concurrent.futures import Future
-from types import FunctionType
+from types import AsyncGeneratorType, FunctionType, GeneratorType
 from typing import Any
 
 from .._api import Decorated
@@ -34,16 +36,36 @@ PREVIEW_CHARS_MAX = 100
 # The digest of the values that each function had captured at its first call.
 _captured: weakref.WeakKeyDictionary[Any, tuple[str, list[Any]]] = weakref.WeakKeyDictionary()
 
+# The state in which a `reuse` call has left each file. A restart that skips the call lacks the file.
+_written: dict[str, Any] = {}
+
+
+class Seen:
+    """What a digest does not say about the arguments."""
+
+    def __init__(self) -> None:
+        # A mark for each object that counts only by its class.
+        self.unread: list[Any] = []
+        # Whether one has contents that only its user may read.
+        self.has_stream = False
+        # The state of each path in the attempt's folder.
+        self.files: dict[str, Any] = {}
+
+    def note_writes(self) -> None:
+        for path, before in self.files.items():
+            if (now := _state(path)) != before:
+                _written[path] = now
+
 
 def digest(
     name: str, function: Any, args: Any, kwargs: Mapping[str, Any], is_reused: bool
-) -> tuple[str, list[Any]]:
-    """Also returns a mark for each object whose contents the digest leaves out."""
+) -> tuple[str, Seen]:
     origin, unread = _origin(inspect.unwrap(function)) if is_reused else ("", [])
     reader = _Reader(is_reused)
     given = [getattr(function, "__self__", None), args]
     text = reader.text([name, origin, given, dict(sorted(kwargs.items()))], 0)
-    return _hash(text), [*unread, *reader.unread]
+    reader.seen.unread += unread
+    return _hash(text), reader.seen
 
 
 def _hash(text: str) -> str:
@@ -56,7 +78,7 @@ def _origin(function: Any) -> tuple[str, list[Any]]:
         return "", []
     if function not in _captured:
         reader = _Reader(True)
-        _captured[function] = _hash(reader.text(function, 0)), reader.unread
+        _captured[function] = _hash(reader.text(function, 0)), reader.seen.unread
     return _captured[function]
 
 
@@ -103,13 +125,17 @@ def _short(value: Any) -> str:
     return json.dumps(text, ensure_ascii=False) if kind == "str" else text
 
 
+class _Resource(Exception):
+    """An object is or holds something that lives outside the process."""
+
+
 class _Reader:
-    """Data counts by its contents. An object of a library, such as a client, counts by its class."""
+    """Data counts by its contents. A resource, such as a client, counts by its class."""
 
     def __init__(self, is_thorough: bool) -> None:
         self.is_thorough, self.left = is_thorough, PARTS_MAX[is_thorough]
         self.open: set[int] = set()
-        self.unread: list[_Mark] = []
+        self.seen, self.open_libraries = Seen(), 0
 
     def text(self, value: Any, depth: int) -> str:
         self.left -= 1
@@ -126,13 +152,17 @@ class _Reader:
             return f"{cls.__qualname__}.{value.name}"
         if (plain := builtin(value)) is not value:
             return self.text(plain, depth)
-        if kind := scalar_name(value):
+        if (kind := scalar_name(value)) == "Path":
+            return kind + self.path(value)
+        if kind:
             return kind + ascii(value if kind == "bytes" else _portable(str(value)))
         if depth >= DEPTH_MAX or id(value) in self.open:
             return cls.__qualname__
         self.open.add(id(value))
-        parts = list(self.parts(value, depth + 1))
-        self.open.remove(id(value))
+        try:
+            parts = list(self.parts(value, depth + 1))
+        finally:
+            self.open.remove(id(value))
         return f"{cls.__qualname__}({','.join(parts)})"
 
     def each(self, values: Any, depth: int) -> Iterator[str]:
@@ -143,7 +173,7 @@ class _Reader:
 
     def parts(self, value: Any, depth: int) -> Iterator[str]:
         cls = type(value)
-        if isinstance(value, (list, tuple, deque)):
+        if isinstance(value, (list, tuple, deque, MappingView)):
             yield from self.each(value, depth)
         elif isinstance(value, dict):
             yield from self.each((it for pair in value.copy().items() for it in pair), depth)
@@ -162,14 +192,82 @@ class _Reader:
                     [value.__defaults__, value.__kwdefaults__, *_cells(value)], depth
                 )
         elif isinstance(value, os.PathLike):
-            yield self.text(os.fspath(value), depth)
+            yield self.path(value)
         elif (fields := field_names(cls)) is not None:
             yield from self.each((getattr(value, it, None) for it in fields), depth)
         elif is_model(cls) or _is_own(cls.__module__) or cls.__name__ == "SimpleNamespace":
             slots = [getattr(value, it, None) for it in getattr(cls, "__slots__", ())]
             yield from self.each([getattr(value, "__dict__", None), slots], depth)
         elif self.is_thorough:
-            self.unread.append(_Mark(value))
+            yield from self.foreign(value, depth)
+
+    def path(self, value: Any) -> str:
+        """This attempt has made the files in its folder, so an equal name proves nothing."""
+        name = os.fsdecode(value)
+        whole, folder = os.path.abspath(name), _attempt_folder()
+        if not (self.is_thorough and folder and whole.startswith(folder)):
+            return ascii(_portable(name))
+        state = self.seen.files[whole] = _state(whole)
+        is_input = state is not None and state != _written.get(whole)
+        return ascii(_portable(name)) + (_file_digest(whole, state) if is_input else "")
+
+    def foreign(self, value: Any, depth: int) -> list[str]:
+        """Read an object of a library."""
+        self.open_libraries += 1
+        try:
+            return self.state(value, depth)
+        except Exception:
+            if self.open_libraries > 1:
+                raise
+            self.seen.unread.append(_Mark(value))
+            return []
+        finally:
+            self.open_libraries -= 1
+
+    def state(self, value: Any, depth: int) -> list[str]:
+        cls = type(value)
+        if isinstance(value, (io.StringIO, io.BytesIO)):
+            return [self.text(value.getvalue(), depth), str(value.tell())]
+        if isinstance(value, io.IOBase) and value.readable():
+            if isinstance(name := getattr(value, "name", None), str) and os.path.isfile(name):
+                return [self.path(name)]
+        elif hasattr(cls, "close") and cls not in (GeneratorType, AsyncGeneratorType):
+            raise _Resource
+        elif not hasattr(cls, "__next__") and not hasattr(cls, "__anext__"):
+            # This is how `copy` sees an object. Nothing is pickled.
+            reduce = copyreg.dispatch_table.get(cls)
+            parts = reduce(value) if reduce else value.__reduce_ex__(4)
+            if isinstance(parts, str):
+                return [parts]
+            items = [list(it or ()) for it in parts[3:5]]
+            return list(self.each([*parts[1:3], *items], depth))
+        if self.open_libraries > 1:
+            raise _Resource
+        self.seen.has_stream = True
+        return []
+
+
+def _state(path: str) -> Any:
+    with contextlib.suppress(OSError, ValueError):
+        if os.path.isfile(path):
+            found = os.stat(path)
+            return found.st_size, found.st_ino, found.st_mtime_ns, found.st_ctime_ns
+    return None
+
+
+def _file_digest(path: str, state: Any) -> str:
+    # A small file can change within one tick of the file system's clock.
+    read = _read_file if state[0] > 1 << 20 else _read_file.__wrapped__
+    return read(path, state)
+
+
+@functools.lru_cache(256)
+def _read_file(path: str, _state: Any) -> str:
+    total = hashlib.sha256()
+    with contextlib.suppress(OSError), open(path, "rb") as file:
+        while block := file.read(1 << 20):
+            total.update(block)
+    return total.hexdigest()
 
 
 def _contents(value: Any, name: str) -> str:

@@ -12,11 +12,14 @@ from . import AMBIGUOUS, Stopped, identity, results
 from .link import Link
 
 if TYPE_CHECKING:
-    from .runner import Call
+    from .call import Call
 
 CALLS_MAX = 50_000
 NAME_BYTES_MAX = 64
 ERROR_CHARS_MAX = 1000
+
+# The result of a handled failure that only an operator may allow to run again.
+UNDECIDED = "undecided"
 
 
 class TooManyCalls(BaseException):
@@ -48,6 +51,9 @@ class Journal:
         self.unclaimed = {key: at for key, at in self.positions.items() if self._is_due(at)}
         self.is_stopped = False
         self.unrecorded: set[str] = set()
+        # A call that a retry in this process makes again gets no record twice, and a new position.
+        self.claimed: set[str] = set()
+        self.begun: set[str] = set()
 
     def _read(self, position: int) -> list[Any]:
         self.link.wait(self.link.send({"read": position}))
@@ -76,8 +82,9 @@ class Journal:
             self._refuse_ambiguous(call)
             return None
         position = self.positions.get(call.key)
-        if position is None:
+        if position is None or call.key in self.claimed:
             return None
+        self.claimed.add(call.key)
         self.unclaimed.pop(call.key, None)
         end, spec = self._end(position), self.earlier[position]["spec"]
         if call.replay != "reuse" or not end:
@@ -86,6 +93,13 @@ class Journal:
             if end["error"] is None and spec["replay"] == "reuse" and not spec["is_optional"]:
                 self.diverge(f"{self.describe(position)} has succeeded, but has no recorded result")
             return None
+        if end["result"] == UNDECIDED:
+            if not spec["is_optional"]:
+                self.diverge(
+                    f"{spec['arguments']} has failed, and the flow has made a `reuse` call in its "
+                    "place; if it runs again, both may take effect"
+                )
+            return None
         try:
             return results.restore(end["result"])
         except Refused as error:
@@ -93,8 +107,15 @@ class Journal:
 
     def _refuse_ambiguous(self, call: Call) -> None:
         """Stop the flow if a recorded result may belong to this call. After a decision, it runs."""
-        first = self.positions.get(f"{call.digest}.1")
+        first = self.positions.get(
+            f"{call.digest}.1", self.positions.get(f"{call.digest}{AMBIGUOUS}1")
+        )
         if first is not None and not self.earlier[first]["spec"]["is_optional"]:
+            if call.seen.has_stream:
+                self.diverge(
+                    f"{self.describe(first)} takes an iterator or a stream, which cannot be "
+                    "compared with the recorded one; pass a list, bytes or a Path"
+                )
             self.diverge(
                 f"several calls of {self.describe(first)} differ only in an object of a library; "
                 "add an argument that tells them apart, such as a name"
@@ -142,15 +163,39 @@ class Journal:
             # A restart that reuses the outer call never makes the inner one.
             "is_optional": call.is_in_handler or call.outer is not None,
         }
+        call.position, number = self._begin(call.key, spec)
+        call.label = f"{function}#{call.position + 1}"
+        return number
+
+    def _begin(self, key: str, spec: dict[str, Any]) -> tuple[int, int]:
         with self.lock:
             self.check()
-            position = self.positions.get(call.key, self.length)
+            position = self.length if key in self.begun else self.positions.get(key, self.length)
             if position >= CALLS_MAX:
                 advice = "let one call do several items, or make the smallest tasks plain functions"
                 raise TooManyCalls(f"a flow may make {CALLS_MAX:,} calls; {advice}")
             self.length = max(self.length, position + 1)
-            call.position, call.label = position, f"{function}#{position + 1}"
-            return self.link.send({"change": {"begin": [position, spec]}})
+            self.begun.add(key)
+            return position, self.link.send({"change": {"begin": [position, spec]}})
+
+    def keep_handled(self, call: Call, error: BaseException | None) -> None:
+        """Make a retry raise `error` again, or else hold the flow.
+
+        The cluster drops the results of failed calls, so this adds a successful one with that key.
+        """
+        if self.must_stop or self.length >= CALLS_MAX:
+            return
+        spec = {
+            "key": call.key,
+            "function": "except",
+            "arguments": call.name,
+            "replay": "reuse",
+            "on_lost": "retry",
+            "is_optional": False,
+        }
+        result = error and self._stored(call, None, error)
+        end = {"tries": 1, "error": None, "result": result or UNDECIDED}
+        self.link.send({"change": {"end": [self._begin(call.key, spec)[0], end]}})
 
     def confirm(self, number: int) -> None:
         self.link.wait(number)

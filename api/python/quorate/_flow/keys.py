@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import inspect
 import random
 import re
 from collections.abc import Iterator, Mapping
@@ -70,6 +71,31 @@ def check(name: str, keys: Mapping[str, Any]) -> None:
     limit = keys.get("max_parallel")
     if limit is not None and (type(limit) is not int or limit < 1):
         raise BadKey(f"{name} cannot have max_parallel={limit!r}", "use a whole number from 1")
+
+
+def check_call(name: str, task: Any) -> None:
+    check(name, task.settings)
+    function = task.__wrapped__
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        for key in ("retry", "on_lost"):
+            if task.settings.get(key):
+                message = f"task {name} is a generator, which runs after its call has returned"
+                raise BadKey(f"{message}, so it cannot have `{key}`", "return a list")
+
+
+def must_not_repeat(keys: Mapping[str, Any]) -> bool:
+    return keys.get("replay") == "reuse" or keys.get("on_lost") == "hold"
+
+
+def check_in_child(task: Any) -> None:
+    """Refuse a call in a child process of a flow if it relies on its record."""
+    if must_not_repeat(task.settings):
+        message = (
+            f"task {task.__name__} must not repeat, but a child process of the flow calls it, and "
+            "those calls are not recorded"
+        )
+        # A pool passes on only an `Exception`, and hangs after any other.
+        raise RuntimeError(f"{message}; use its `map`, or let it use the pool for a plain function")
 
 
 def check_choices(name: str, keys: Mapping[str, Any]) -> None:

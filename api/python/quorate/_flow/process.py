@@ -14,10 +14,11 @@ from typing import Any, NoReturn
 from .. import _api, _runtime, _support
 from .._values import encode
 from . import Stopped
+from .call import raisers
 from .futures import resolved
 from .journal import Journal, summary
 from .link import Link
-from .runner import Call, Runner
+from .runner import Runner
 
 # The cluster keeps 64 KiB of outputs.
 RESULT_BYTES_MAX = 60 * 1024
@@ -27,6 +28,7 @@ def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], sh
     """With `shows`, the flow's value becomes the output `result`. With "exact", also that output."""
     journal = Journal(Link(os.environ.pop(_runtime.JOURNAL)), secrets)
     runner, pid = Runner(flow.settings, journal), os.getpid()
+    os.environ[_api.FLOW_PID] = str(pid)
     _watch_signals(runner, journal)
     sys.excepthook = _report
     value = None
@@ -42,6 +44,12 @@ def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], sh
                     raise
         journal.check()
         journal.refuse("it ends")
+    except (Exception, SystemExit) as error:
+        if os.getpid() == pid:
+            survived, is_from_call = runner.fallbacks.survived(error)
+            for call, handled in survived:
+                journal.keep_handled(call, handled if is_from_call else None)
+        raise
     finally:
         if os.getpid() == pid:
             journal.flush()
@@ -93,9 +101,7 @@ def _with_own_defaults(flow: Any, kwargs: dict[str, Any]) -> dict[str, Any]:
 
 def _report(cls: type[BaseException], error: BaseException, trace: Any) -> None:
     """Print an exception without the runner's frames. The last line becomes the task's error."""
-    frames = [frame for frame, _ in traceback.walk_tb(trace)]
-    own = [it for it in frames if it.f_globals.get("__name__") == Runner.__module__]
-    calls = [call for it in own if isinstance(call := it.f_locals.get("call"), Call) and call.label]
+    calls = [call for call in raisers(error) if call.label]
     _support.report(cls, error.with_traceback(_of_user(trace)), error.__traceback__)
     if calls:
         print(f"[{calls[-1].label}] {summary(error)}", file=sys.stderr)

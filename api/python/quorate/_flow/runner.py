@@ -8,14 +8,14 @@ import inspect
 import sys
 import threading
 import time
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from .. import _api
-from .._types import SCALARS
-from . import AMBIGUOUS, Stopped, identity, keys
-from .futures import Future, Results, Threads, resolved
+from .._types import SCALARS, Results
+from . import Stopped, identity, keys
+from .call import Call, Ending, Fallbacks, Scope, current, inherited, innermost
+from .futures import Future, Threads, resolved, unpinned
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -29,65 +29,6 @@ THREADS_DEFAULT = 16
 PATIENCE_SECONDS = 60
 BLOCKED_PATIENCE_SECONDS = 5
 POLL_SECONDS = 0.02
-
-# The innermost call that is running, and the keys that the flows around it give to their calls.
-current: contextvars.ContextVar[Call | None] = contextvars.ContextVar("call", default=None)
-inherited: contextvars.ContextVar[Any] = contextvars.ContextVar("inherited", default=None)
-
-
-class Scope:
-    """The flow's body or one try of a task. It counts equal calls, and owns the futures."""
-
-    def __init__(self, threads: int = THREADS_DEFAULT) -> None:
-        self.counts: Counter[str] = Counter()
-        # By digest, the objects of the first call that it leaves out.
-        self.unread: dict[str, list[Any]] = {}
-        self.threads = Threads(threads)
-
-
-class Call:
-    def __init__(self, runner: Runner, task: Any, args: Any, kwargs: dict[str, Any]) -> None:
-        self.task, self.args, self.kwargs = task, args, kwargs
-        self.name: str = task.settings.get("id") or task.__name__
-        keys.check(self.name, task.settings)
-        self.retry = keys.retry_of(self.name, task.settings)
-        defaults = inherited.get() or runner.defaults
-        self.replay, self.on_lost = (task.settings.get(it) or defaults[it] for it in keys.CHOICES)
-        self.outer, self.scope = current.get(), Scope()
-        self.is_in_handler = sys.exc_info()[1] not in (None, runner.handled)
-        self.needs = _take_needs(task.__wrapped__, kwargs)
-        self.position, self.tries = -1, 0
-        self.label: str = self.outer.label if self.outer else ""
-        function = f"{task.__module__}:{getattr(task.__wrapped__, '__qualname__', '')}"
-        self.is_recorded = True
-        if self.outer:
-            # It is a part of the call around it, unless the task itself must not repeat.
-            self.replay, self.on_lost = (
-                task.settings.get("replay") or "run",
-                task.settings.get("on_lost"),
-            )
-            self.is_recorded = self.replay == "reuse" or self.on_lost == "hold"
-        place = self.outer and (self.outer.key, self.is_recorded and self.outer.tries)
-        name = ascii([function, self.name, self.is_in_handler, place])
-        self.digest, unread = identity.digest(
-            name, task.__wrapped__, args, kwargs, self.replay == "reuse"
-        )
-        scope = (self.outer or runner).scope
-        with runner.lock:
-            scope.counts[self.digest] += 1
-            # Only their order would tell a restart which of these calls had which result.
-            self.is_ambiguous = (
-                bool(unread) and scope.unread.setdefault(self.digest, unread) != unread
-            )
-            separator = AMBIGUOUS if self.is_ambiguous else "."
-            self.key: str = f"{self.digest}{separator}{scope.counts[self.digest]}"
-
-
-def _take_needs(function: Any, kwargs: dict[str, Any]) -> Any:
-    """Remove the argument `wait_for`, unless it is the function's own."""
-    if "wait_for" not in kwargs or "wait_for" in inspect.signature(function).parameters:
-        return ()
-    return kwargs.pop("wait_for")
 
 
 def _check_shared(task: Any, args: Any, kwargs: dict[str, Any]) -> None:
@@ -115,6 +56,7 @@ class Runner:
         self.scope = Scope(settings.get("max_parallel") or THREADS_DEFAULT)
         self.handled = sys.exc_info()[1]
         self.has_futures = False
+        self.fallbacks = Fallbacks()
         # The calls of async tasks that nothing has awaited yet.
         self.unawaited: set[Call] = set()
 
@@ -132,6 +74,7 @@ class Runner:
 
     def call(self, task: Any, args: Any, kwargs: dict[str, Any]) -> Any:
         call = Call(self, task, args, kwargs)
+        self.fallbacks.notice(call)
         if not inspect.iscoroutinefunction(task.__wrapped__):
             return self.execute(call, may_defer=True)
         self.unawaited.add(call)
@@ -140,7 +83,8 @@ class Runner:
     def submit(self, task: Any, args: Any, kwargs: dict[str, Any], threads: Any = None) -> Future:
         call = Call(self, task, args, kwargs)
         self.has_futures = True
-        threads = threads or (call.outer or self).scope.threads
+        self.fallbacks.notice(call)
+        threads = threads or call.scope.threads
         future: Future = threads.start(call.key, lambda: self.execute(call, may_defer=False))
         return future
 
@@ -164,29 +108,39 @@ class Runner:
         has_causes = (
             "on" in retry if isinstance(retry := flow.settings.get("retry"), dict) else False
         )
-        pauses = keys.retry_of(flow.__name__, {} if has_causes else flow.settings).pauses()
-        args, kwargs = resolved(args), resolved(kwargs)
+        rule = keys.retry_of(flow.__name__, {} if has_causes else flow.settings)
+        pauses, args, kwargs = rule.pauses(), resolved(args), resolved(kwargs)
+        scope = innermost.get() or self.scope
+        place, kept = "", scope.kept_for(rule)
+        if rule.limit:
+            name = ascii([flow.__module__, flow.__name__, scope.place])
+            place = identity.digest(name, flow.__wrapped__, args, kwargs, False)[0]
+            with self.lock:
+                place += str(scope.number(place))
+
+        def inside() -> contextlib.AbstractContextManager[None]:
+            return self.entered(place, kept) if rule.limit else contextlib.nullcontext()
 
         async def awaited() -> Any:
             while True:
-                with _set(inherited, defaults), _Try(pauses) as one:
+                with _set(inherited, defaults), _Try(pauses) as one, inside():
                     return await flow.__wrapped__(*args, **kwargs)
                 await _asyncio().sleep(one.pause)
 
         if inspect.iscoroutinefunction(flow.__wrapped__):
             return awaited()
         while True:
-            with _set(inherited, defaults), _Try(pauses) as one:
+            with _set(inherited, defaults), _Try(pauses) as one, inside():
                 return flow.__wrapped__(*args, **kwargs)
             time.sleep(one.pause)
 
     def execute(self, call: Call, may_defer: bool) -> Any:
         """With `may_defer`, a function that returns a coroutine makes the call a coroutine too."""
         journal = self.prepare(call)
+        if recorded := _recorded(call, journal):
+            is_async = inspect.iscoroutinefunction(inspect.unwrap(call.task)) and _has_loop()
+            return _replay_async(call, recorded) if is_async and may_defer else _replay(recorded)
         if journal:
-            if recorded := journal.claim(call):
-                is_async = inspect.iscoroutinefunction(inspect.unwrap(call.task)) and _has_loop()
-                return _replay_async(recorded) if is_async and may_defer else _replay(recorded)
             for pause in self.turn(journal, call):
                 time.sleep(pause)
             journal.confirm(journal.begin(call))
@@ -207,9 +161,10 @@ class Runner:
         self.unawaited.discard(call)
         asyncio = _asyncio()
         journal = await asyncio.to_thread(self.prepare, call) if self.has_futures else None
-        if journal := journal or self.prepare(call):
-            if recorded := journal.claim(call):
-                return _replay(recorded)
+        journal = journal or self.prepare(call)
+        if recorded := _recorded(call, journal):
+            return _replay(recorded)
+        if journal:
             for pause in self.turn(journal, call):
                 await asyncio.sleep(pause)
             await asyncio.to_thread(journal.confirm, journal.begin(call))
@@ -232,8 +187,7 @@ class Runner:
     def prepare(self, call: Call) -> Journal | None:
         """Wait for the futures that the call takes. Returns the journal if the call belongs in it."""
         if self.has_futures:
-            resolved(call.needs)
-            call.args, call.kwargs = resolved(call.args), resolved(call.kwargs)
+            call.needs, call.args, call.kwargs = map(unpinned, (call.needs, call.args, call.kwargs))
         if self.journal:
             self.journal.check()
         return self.journal if call.is_recorded else None
@@ -267,14 +221,31 @@ class Runner:
                 if self.journal and call.is_recorded and (ending or error is not None):
                     self.journal.end(call, ending[0] if ending else None, error)
                 error = None
+                call.seen.note_writes()
+                if ending:
+                    call.keep(ending[0])
 
     @contextlib.contextmanager
     def trying(self, call: Call, pauses: Iterator[float]) -> Iterator[_Try]:
         if self.journal and call.tries:
             self.journal.check()
-        call.tries, call.scope = call.tries + 1, Scope(self.scope.threads.size)
-        with _Try(pauses, call.name) as one, call.scope.threads:
+        call.tries += 1
+        with _Try(pauses, call.name) as one, self.entered(call.key, call.kept_inside):
             yield one
+
+    @contextlib.contextmanager
+    def entered(self, place: str, kept: dict[str, Ending] | None) -> Iterator[None]:
+        """Run one try in a scope of its own."""
+        scope = Scope(self.scope.threads.size, place, kept)
+        try:
+            with _set(innermost, scope), scope.threads:
+                yield
+        except Exception as error:
+            if kept is not None:
+                survived, is_from_call = self.fallbacks.survived(error)
+                for failed, handled in survived if is_from_call else ():
+                    failed.keep(None, handled)
+            raise
 
 
 class _Try:
@@ -304,13 +275,23 @@ def _set(variable: contextvars.ContextVar[Any], value: Any) -> Iterator[None]:
         variable.set(before)
 
 
-def _replay(recorded: tuple[Any, BaseException | None]) -> Any:
+def _recorded(call: Call, journal: Journal | None) -> Ending | None:
+    if found := call.kept():
+        return found
+    found = journal.claim(call) if journal else None
+    if found and found[1] is None:
+        call.keep(found[0])
+    return found
+
+
+def _replay(recorded: Ending) -> Any:
     if recorded[1] is not None:
         raise recorded[1]
     return recorded[0]
 
 
-async def _replay_async(recorded: tuple[Any, BaseException | None]) -> Any:
+async def _replay_async(call: Call, recorded: Ending) -> Any:
+    """`raisers` finds the call in this frame."""
     return _replay(recorded)
 
 

@@ -8,7 +8,7 @@ import sys
 import threading
 from typing import Any
 
-from .runner import current
+from .call import current
 
 # The worker reads the lines that start so.
 COMMAND = "::"
