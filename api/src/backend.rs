@@ -27,6 +27,20 @@ pub use quorate_wire::read::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadErr
 #[doc(hidden)]
 pub use crate::compat::backend::*;
 
+/// A failed sign-in through a provider.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProviderError {
+    /// The code or the ID token is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The provider knows the user, but the user has no access to this cluster.
+    #[error("{0}")]
+    Denied(String),
+    /// The provider is unreachable or misconfigured.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
 /// The operations that the API server needs. Methods may be called concurrently.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
@@ -278,8 +292,14 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Reads a secret's source unless a recent value is known, so that [`unseal`](Self::unseal) and
-    /// [`signs`](Self::signs) have it. They report a failure.
-    async fn load_secret(&self, _name: &Name) {}
+    /// [`signs`](Self::signs) have it. They report a refusal.
+    ///
+    /// # Errors
+    ///
+    /// Describes the outage, if the store is down and no value is known.
+    async fn load_secret(&self, _name: &Name) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Reads a secret's source now, or decrypts the secret.
     ///
@@ -334,8 +354,8 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         _trust: &quorate_model::Trust,
         _token: &str,
-    ) -> Result<serde_json::Map<String, serde_json::Value>, crate::ProviderError> {
-        Err(crate::ProviderError::Unavailable("this server contacts no issuer".to_owned()))
+    ) -> Result<serde_json::Map<String, serde_json::Value>, ProviderError> {
+        Err(ProviderError::Unavailable("this server contacts no issuer".to_owned()))
     }
 
     /// Whether this node has the given encryption key.

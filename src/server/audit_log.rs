@@ -50,7 +50,10 @@ fn copy(node: &Node, file: &Path, last: u64) -> u64 {
     let mut position = if end < count { end } else { last };
     for record in records.into_iter().rev().filter(|record| record.number > last) {
         position = position.max(record.number);
-        logging::write_record("audit", &serde_json::json!(AuditRecordView::from(record)));
+        let mut line = serde_json::json!(AuditRecordView::from(record));
+        // A restore makes a new cluster, which uses the numbers after its backup again.
+        line["cluster"] = node.cluster().to_string().into();
+        logging::write_record("audit", &line);
     }
     if position > last
         && let Err(error) = std::fs::write(file, format!("{position}\n"))

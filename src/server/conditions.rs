@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_api::time::Time;
 use quorate_api::view::ConditionView;
 use quorate_model::command::RecordCondition;
+use quorate_model::workflow::EventSource;
 use quorate_model::{
     BlockedReason, Command, Condition, DurationMs, Feature, SettingKind, State, Token, UnixMs,
 };
@@ -22,6 +23,9 @@ use crate::tls::Https;
 
 /// The interval between checks.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// The checks between two searches of all workflows for webhooks.
+const WEBHOOK_ROUNDS: u8 = 6;
 
 /// Timeout of a proposal.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -86,6 +90,12 @@ impl Conditions {
             let message = format!("{outage}; tasks that need its secrets wait");
             found.push(Finding { condition: Condition::SecretStore(id), message, level });
         }
+        if let Some((file, at)) = self.keyring.sources.expiry() {
+            let (file, expiry) = (file.display(), expiry_of(at, now));
+            let message = format!("the Vault token in {file} {expiry}; renew or replace it");
+            let (condition, level) = (Condition::StoreCredential(id), Level::Warning);
+            found.push(Finding { condition, message, level });
+        }
         self.node.with_state(|state| {
             let tokens = state.tokens().iter().filter(|(_, token)| is_expiring(token, now));
             found.extend(tokens.filter_map(|(name, token)| {
@@ -119,10 +129,18 @@ impl Conditions {
 
     /// Records the conditions that begin and end. Never returns.
     pub(crate) async fn watch(self) {
-        loop {
+        for round in (0..WEBHOOK_ROUNDS).cycle() {
             tokio::time::sleep(CHECK_EVERY).await;
-            self.keyring.sources.probe();
+            let secrets = self.node.with_state(|state| state.settings(SettingKind::Secret));
+            let sourced = secrets.iter().filter_map(|(name, setting)| {
+                Some((name.clone(), setting.value.sealed()?.source()?))
+            });
+            let sourced: Vec<_> = sourced.collect();
+            self.keyring.sources.check(&sourced).await;
             self.remember_channel_secrets();
+            if round == 0 && !sourced.is_empty() {
+                self.remember_webhook_secrets();
+            }
             if !self.node.status().quorate || !self.node.cluster_version().has(Feature::Conditions)
             {
                 continue;
@@ -147,6 +165,28 @@ impl Conditions {
         });
         for (name, source) in channels.iter().flat_map(Destination::sources) {
             self.keyring.sources.remember(name, &source);
+        }
+    }
+
+    /// Makes sure that any node can check a webhook's signature during an outage.
+    fn remember_webhook_secrets(&self) {
+        let mut found = BTreeMap::new();
+        self.node.with_state(|state| {
+            for (name, workflow) in state.workflows() {
+                for trigger in &state.definition(workflow.latest().1.definition).triggers {
+                    let EventSource::Webhook { secret } = &trigger.source else { continue };
+                    let stored =
+                        state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
+                    found.extend(
+                        stored.and_then(|(name, it)| {
+                            Some((name.clone(), it.value.sealed()?.source()?))
+                        }),
+                    );
+                }
+            }
+        });
+        for (name, source) in &found {
+            self.keyring.sources.remember(name, source);
         }
     }
 
@@ -211,7 +251,7 @@ fn without_worker(state: &State, now: UnixMs) -> Vec<Finding> {
     }
     let finding = |(namespace, (waited, reason))| Finding {
         message: format!(
-            "queued tasks of namespace {namespace} wait for {reason}; see `quorate queue`"
+            "queued tasks of namespace {namespace} wait for {reason}; see `quorate ls queue`"
         ),
         level: if waited < NO_WORKER_ALERTED { Level::Recent } else { Level::Warning },
         condition: Condition::NoWorker(namespace),

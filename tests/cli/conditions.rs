@@ -80,8 +80,10 @@ fn node_without_the_secret_key_is_unhealthy() {
     user.run_with_stdin("quorate secret set KEY", "a-value").exits(0);
     drop(server);
     let _server = serve(&mut user, &format!("--secret-keys {other}"));
-    user.run("quorate secret ls").exits(0);
-    user.run("quorate cluster health").exits(1).prints("lacks secret key");
+    // The node must first record its new port.
+    until("health names the key", || {
+        user.run("quorate cluster health").exits(1).out.contains("lacks secret key").then_some(())
+    });
     fs::copy(&keys, &other).unwrap();
     user.run("quorate cluster health").exits(0).prints("good");
 }
@@ -113,7 +115,11 @@ fn audit_records_reach_the_json_log_once_across_a_restart() {
         let log = fs::read_to_string(user.home.path().join("log")).unwrap();
         let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let records = lines.filter(|line| line["target"] == "audit");
-        records.map(|line| line["audit"]["subject"].as_str().unwrap().to_owned()).collect()
+        let status = user.run("quorate cluster status -o json").exits(0).out;
+        let cluster = &serde_json::from_str::<Value>(&status).unwrap()["id"];
+        let own =
+            records.filter(|line| cluster.is_string() && line["audit"]["cluster"] == *cluster);
+        own.map(|line| line["audit"]["subject"].as_str().unwrap().to_owned()).collect()
     };
     let cursor = user.home.path().join("data/audit.cursor");
     for name in ["first", "second"] {

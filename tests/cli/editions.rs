@@ -189,8 +189,8 @@ fn the_zone_reaches_scripts_and_the_workflows_that_a_run_starts() {
     let show = r#"run: echo "$QUORATE_WORKFLOW ${{ ds }} $TZ" >> LEDGER"#;
     let files = [
         ("child", show.to_owned()),
-        ("follower", format!("triggers: {{workflow: parent}}\n{show}")),
         ("parent", "timezone: Asia/Shanghai\ntasks: [{id: call, workflow: child}]".to_owned()),
+        ("follower", format!("triggers: {{workflow: parent}}\n{show}")),
     ];
     for (name, source) in files {
         let file = ledger.write(&format!("{name}.yaml"), &format!("edition: 3\n{source}"));
@@ -210,12 +210,11 @@ fn the_zone_reaches_scripts_and_the_workflows_that_a_run_starts() {
         (3, &*format!("retry {run} --all --version latest --wait")),
         (4, "repair follower --from 2026-12-04 --to 2026-12-05 --task main --yes --wait"),
         (5, "submit follower --logical-time 2026-12-05T00:00+08:00 --wait"),
+        (6, "backfill follower --at 2026-12-05T00:00+08:00 --wait"),
     ] {
         ledger.user.run(&format!("quorate {command}")).exits(0);
         assert_eq!(ledger.lines()[count - 1..], [lines[1].clone()], "{command}");
     }
-    let refused = ledger.user.run("quorate backfill follower --at 2026-12-05T00:00+08:00");
-    assert_ne!(refused.prints_stderr("Asia/Shanghai").code, Some(0));
 }
 
 #[test]

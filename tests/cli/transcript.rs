@@ -16,7 +16,8 @@ const LINES_MAX: usize = 16;
 const LINE_CHARS_MAX: usize = 160;
 
 /// Long-running commands, each with a string that identifies the test that covers it.
-const ELSEWHERE: [(&str, &str); 4] = [
+const ELSEWHERE: [(&str, &str); 5] = [
+    ("quorate token exchange", "quorate token exchange ci"),
     ("quorate demo", "demo_passes_and_cleans_up"),
     ("quorate server", "Server::start"),
     ("quorate worker", "--name hand"),
@@ -135,6 +136,7 @@ fn every_command_is_in_the_transcript() {
         include_str!("output.rs"),
         include_str!("../support/src/user.rs"),
         include_str!("workers.rs"),
+        include_str!("../object_store/identity.rs"),
     ];
     let known = |verb: &String| {
         let found = ELSEWHERE.iter().find(|(known, _)| known == verb);

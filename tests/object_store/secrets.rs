@@ -234,3 +234,55 @@ fn file_is_read_from_the_folder_of_its_namespace_once_that_is_mounted() {
         ["second-value", "stored-value"]
     );
 }
+
+#[test]
+fn token_warns_before_it_expires_and_then_only_delays_tasks() {
+    let Some(vault) = vault() else { return skipped() };
+    let hook = Site::start(|_| ok(""));
+    vault.run(&format!("kv put secret/app key=shared-value url={}", hook.url("/hook")));
+    vault.run("kv put secret/denied key=value");
+    vault.allow(&["secret/data/app"]);
+    let create = "token create -policy=quorate -field=token";
+    let token = vault.run(&format!("{create} -ttl=720h"));
+    vault.run(&format!("token renew -increment=48h {token}"));
+    let settings = vault.settings(&format!("token_file = \"{}\"", vault.file("token", &token)));
+    let node = Node::started(&format!("--vault {settings} --http-allow 127.0.0.1/32"));
+    node.run("namespace set default --vault-path secret").exits(0);
+    node.run("secret set URL --from vault:secret/app#url").exits(0);
+    node.run("channel set ops webhook url=${{secrets.URL}} --when condition").exits(0);
+    eventually("the alert arrives", || {
+        hook.requests().iter().any(|it| it.body.contains("renew or replace it"))
+    });
+
+    vault.run(&format!("token revoke {token}"));
+    node.run("secret test URL").exits(1).prints_stderr("has expired or was revoked");
+    node.run("cluster health").prints("has expired or was revoked");
+    node.run("channel test ops").exits(0);
+    node.run("secret set KEY --from vault:secret/denied#key").exits(0);
+    let run = node.submit("use", "secrets: [KEY]\nrun: 'true'");
+    eventually("the task waits", || node.run(&format!("why {run}")).out.contains("revoked"));
+    // Without the default policy, a token cannot look itself up.
+    vault.file("token", &vault.run(&format!("{create} -no-default-policy")));
+    node.run(&format!("wait {run}")).exits(3);
+    node.run(&format!("why {run}")).prints("Vault denied access");
+    eventually("the warning ends", || node.run("cluster health").out.contains("good"));
+}
+
+#[test]
+fn node_without_the_store_says_so_and_asks_a_webhook_to_come_again() {
+    let node = Node::started("--no-worker");
+    node.run("secret set HOOK --from file:hook").exits(0);
+    eventually("health names the flag", || {
+        node.run("cluster health").out.contains("started without --secrets-dir")
+    });
+    let file =
+        node.user.file("hooked.yaml", "triggers: [{name: push, webhook: HOOK}]\nrun: 'true'");
+    node.run(&format!("apply {file}")).exits(0);
+    let url = format!("http://{}/v1/workflows/hooked/triggers/push", node.address);
+    let mut curl = node.user.program("curl");
+    let answer = curl.args(["-s", "-d", "{}", &url]).output().unwrap().stdout;
+    let problem: Value = serde_json::from_slice(&answer).unwrap();
+    assert_eq!((&problem["status"], &problem["retryable"]), (&json!(503), &json!(true)));
+    node.run("secret rm HOOK --yes").exits(0);
+    eventually("the condition ends", || node.run("cluster health").out.contains("good"));
+}

@@ -1,6 +1,7 @@
 //! The keys about a workflow's dates and their data intervals.
 
-use quorate_model::plan::mentions_interval;
+use quorate_model::ReusedTasks;
+use quorate_model::plan::{interval_reader, mentions_interval};
 use quorate_model::workflow::{Definition, EventSource, ExpectedResult, TriggerDefinition};
 use serde_json::json;
 
@@ -58,6 +59,11 @@ pub(crate) fn resolve<'n>(
             reader.report.error_with_help(Code::Conflict, place, &item.path, message.into(), help);
         }
     }
+    let has_all =
+        definition.triggers.iter().any(|it| matches!(it.source, EventSource::AllRuns { .. }));
+    definition.conventions.0.reads_upstream_interval = has_all
+        && definition.conventions.checks_types
+        && interval_reader(definition, &ReusedTasks::default(), false).is_some();
     // A schedule that starts in the past gives the past its newest times.
     let shares = declared.unwrap_or_else(|| reader.is_in(&edition::SHARED_INTERVALS))
         && !all.iter().any(|it| it.catch_up.is_from_start());

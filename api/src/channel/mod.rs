@@ -6,6 +6,7 @@
 
 mod payload;
 mod retry;
+mod sentence;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};

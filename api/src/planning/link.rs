@@ -79,7 +79,7 @@ impl Link {
     pub(crate) fn of_interval(definition: &Definition, zone: Option<&str>) -> Vec<Self> {
         let mut links = Vec::new();
         for trigger in &definition.triggers {
-            let Some(window) = quorate_model::plan::interval_window(definition, trigger) else {
+            let Some(window) = definition.interval_window(trigger) else {
                 continue;
             };
             let tasks = definition.tasks.iter().enumerate();

@@ -1,6 +1,7 @@
 //! The lookups and writes that several handlers, or a handler and the planning, share.
 
 pub(crate) mod account;
+pub(crate) mod cluster;
 pub(crate) mod date;
 pub(crate) mod file;
 pub(crate) mod listing;
@@ -12,6 +13,7 @@ pub(crate) mod run;
 pub(crate) mod schedule;
 pub(crate) mod setting;
 pub(crate) mod task;
+pub(crate) mod token_terms;
 pub(crate) mod upload;
 mod upload_limit;
 pub(crate) mod workflow;

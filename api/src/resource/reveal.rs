@@ -46,7 +46,7 @@ pub(crate) async fn variable(
     if setting.value.sealed().is_some() {
         let sealed = app.with_state(|state| plan::stored_secret(state, &attempt.workflow, &stored));
         let sealed = sealed.map_err(forbidden)?;
-        app.backend.load_secret(&stored).await;
+        app.load_secret(&stored).await?;
         let value = app.backend.unseal(&stored, &sealed)?;
         attempt.audit_read(app, &context.caller.asker, (SettingKind::Secret, &stored)).await?;
         setting.value = SettingValue::Variable(Json::new(&serde_json::Value::String(value)));
@@ -80,7 +80,7 @@ pub(crate) async fn connection(context: &RequestContext, name: &Name) -> ApiResu
     let sealed = pinned.connection.sealed.as_ref();
     let mut open = sealed.map(|it| credentials(app, &stored, it)).transpose()?.unwrap_or_default();
     if let Some((secret, sealed)) = &pinned.secret {
-        app.backend.load_secret(secret).await;
+        app.load_secret(secret).await?;
         open.password = Some(app.backend.unseal(secret, sealed)?);
     }
     if !open.is_empty() {

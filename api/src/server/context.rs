@@ -57,6 +57,12 @@ pub(crate) struct AppState {
 }
 
 impl AppState {
+    /// Makes the backend read a secret's source, if it has one.
+    pub(crate) async fn load_secret(&self, name: &quorate_model::Name) -> Result<(), ApiError> {
+        let loaded = self.backend.load_secret(name).await;
+        loaded.map_err(|outage| ApiError::new(Code::SecretStoreUnavailable, outage))
+    }
+
     /// Subscribes to the backend's events. Must be called within a Tokio runtime.
     pub(crate) fn new(
         backend: Arc<dyn Backend>,

@@ -11,6 +11,7 @@ use quorate_wire::error::Code;
 use quorate_wire::pkce;
 
 use super::error::ApiError;
+pub use crate::backend::ProviderError;
 
 /// The default lifetime of a session: a working day.
 pub const SESSION_LIFETIME_DEFAULT: Duration = Duration::from_secs(12 * 3_600);
@@ -102,20 +103,6 @@ pub trait Directory: fmt::Debug + Send + Sync {
         password: &str,
         members: &BTreeSet<String>,
     ) -> Result<Option<(String, Grant)>, ProviderError>;
-}
-
-/// A failed sign-in through a provider.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProviderError {
-    /// The code or the ID token is not valid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The provider knows the user, but the user has no access to this cluster.
-    #[error("{0}")]
-    Denied(String),
-    /// The provider is unreachable or misconfigured.
-    #[error("{0}")]
-    Unavailable(String),
 }
 
 impl ProviderError {

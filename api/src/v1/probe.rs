@@ -54,7 +54,8 @@ pub(super) async fn metrics(context: RequestContext) -> ApiResult {
     context.query(&[])?;
     let media = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let headers = [(header::CONTENT_TYPE, HeaderValue::from_static(media))];
-    let conditions = condition_metrics(&super::cluster::status(&context, false).conditions);
+    let conditions =
+        condition_metrics(&crate::resource::cluster::status(&context, false).conditions);
     let text = context.app.refusals.metrics() + &conditions + &context.app.backend.metrics();
     let may_read =
         |line: &&str| namespaces_in(line).all(|name| context.caller.role_in(name).is_some());

@@ -107,6 +107,7 @@ pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> A
 
 pub(super) async fn put_secret_source(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     check_variable(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
+    write.context.query(&[])?;
     let (SecretReference { from }, SecretScope { workflows }) = write.fields()?;
     check_patterns(workflows.as_deref())?;
     let source = from.parse().map_err(|why: String| invalid("from", why))?;

@@ -55,7 +55,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let CreateTokenRequest { name, role, workflows, expires_in } = request;
     check_patterns(&workflows, &readable)?;
     let name = write.context.caller.resolve(&name);
-    let terms = super::token_exchange::terms(&write.context, usage)?;
+    let terms = crate::resource::token_terms::terms(&write.context, usage)?;
     if terms.is_metrics_only && (role != Role::Viewer || workflows.len() + readable.len() > 0) {
         return Err(invalid(
             "metrics_only",

@@ -72,7 +72,7 @@ pub(super) async fn fire(
         let found = state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
         found.map_or_else(|| name.namespace().resolve(&secret), |(stored, _)| stored.clone())
     });
-    app.backend.load_secret(&secret).await;
+    app.load_secret(&secret).await?;
     let id = verify(&write, &secret)?;
     let body = event_body::decode(&write.context.headers, &write.body);
     if body.as_ref().is_ok_and(|body| is_ping(&write.context.headers, body)) {

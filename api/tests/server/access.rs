@@ -312,7 +312,8 @@ fn site_as_ann() -> Site {
 }
 
 /// The routes that take a body and change nothing.
-const READ_ONLY_POSTS: [&str; 2] = ["/v1/workflows/validate", "/v1/bulk/workflows/get"];
+const READ_ONLY_POSTS: [&str; 3] =
+    ["/v1/workflows/validate", "/v1/bulk/workflows/get", "/v1/secrets/{name}/test"];
 
 /// Uses the sample requests for every route in `tests/api/requests`.
 #[tokio::test]
@@ -342,6 +343,7 @@ async fn every_write_has_an_audit_record() {
         let newest = site.get("/v1/audit?limit=1").await.is(200)["items"][0].take();
         let who = match route.path {
             "/v1/sessions" => "user:bob",
+            "/v1/tokens/{name}/exchange" => "job",
             _ if request.is_signed => "HOOK",
             _ => "ann",
         };

@@ -6,6 +6,7 @@ mod accepted;
 mod access;
 mod amend;
 mod bare;
+mod bare_worker;
 mod budgets;
 mod bulk;
 mod bundle_store;

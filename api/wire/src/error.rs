@@ -106,6 +106,7 @@ codes! {
     NoSuchBundle = "no-such-bundle" 404 false "Bundle not found",
     BundleUnavailable = "bundle-unavailable" 503 true "Bundle cannot be stored or read now",
     HistoryRepairing = "history-repairing" 503 true "Node is repairing its history",
+    SecretStoreUnavailable = "secret-store-unavailable" 503 true "The store of a secret is unavailable",
     TooManyFailures = "too-many-failures" 429 true "Too many failed authentication attempts",
     NoSuchCredential = "no-such-credential" 404 false "Worker credential not found",
     CredentialExists = "credential-exists" 409 false "Worker credential already exists",

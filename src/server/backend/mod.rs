@@ -4,6 +4,7 @@ mod files;
 mod locate;
 mod project;
 mod resume;
+mod signature;
 mod worker_files;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,6 @@ use quorate_api::backend::{
     ProposeError, Read, ReadError, Storage, StoreError, WorkerLiveness,
 };
 use quorate_api::bundle;
-use quorate_api::encoding::base64;
 use quorate_api::view::{ClusterView, CopiesView, HistoryDamageView};
 use quorate_model::command::RewrapSecrets;
 use quorate_model::{
@@ -29,7 +29,6 @@ use quorate_raft::{History, HistoryCondition, HistoryQuery, MemberRelease, Node,
 use quorate_runtime::output::saved::SavedArtifacts;
 use quorate_runtime::protocol::secret::Secret;
 use quorate_runtime::protocol::status::WorkerProbe;
-use ring::hmac;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 
@@ -340,10 +339,11 @@ impl Backend for NodeBackend {
         Ok(self.keyring.open(name, sealed).map_err(|error| key_error(&error))?.reveal().to_owned())
     }
 
-    async fn load_secret(&self, name: &Name) {
-        if let Some(sealed) = self.node.with_state(|state| state.secret(name.as_str()).cloned()) {
-            self.keyring.load(name, &sealed).await;
-        }
+    async fn load_secret(&self, name: &Name) -> Result<(), String> {
+        let source = self.node.with_state(|state| state.secret(name.as_str())?.source());
+        let Some(source) = source else { return Ok(()) };
+        self.keyring.sources.load(name, &source).await;
+        self.keyring.sources.obstacle(name, &source).map_or(Ok(()), Err)
     }
 
     async fn test_secret(&self, name: &Name, sealed: &Sealed) -> Result<(), KeyError> {
@@ -377,7 +377,7 @@ impl Backend for NodeBackend {
             ))
         })?;
         let opened = self.keyring.open(secret, &sealed).map_err(|error| key_error(&error))?;
-        Ok(verify_hmac(opened.reveal(), message, tag))
+        Ok(signature::verify_hmac(opened.reveal(), message, tag))
     }
 
     fn rewrap(&self) -> Result<RewrapSecrets, KeyError> {
@@ -606,32 +606,5 @@ fn propose_error(error: quorate_raft::ProposeError) -> ProposeError {
         Refused::Membership(reason) => ProposeError::Membership(reason),
         Refused::UpgradeRequired(reason) => ProposeError::UpgradeRequired(reason),
         Refused::Stopping => ProposeError::Stopping,
-    }
-}
-
-/// Whether `tag` is the HMAC-SHA256 of a message.
-fn verify_hmac(secret: &str, message: &[u8], tag: &[u8]) -> bool {
-    // In Standard Webhooks, a `whsec_` secret is the base64 encoding of the key.
-    let encoded = secret.strip_prefix("whsec_").and_then(base64);
-    let bytes = encoded.unwrap_or_else(|| secret.as_bytes().to_vec());
-    hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), message, tag).is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_api::encoding::hex;
-
-    use super::*;
-
-    /// Uses the examples from the Standard Webhooks and GitHub documentation.
-    #[test]
-    fn verifies_standard_webhooks_and_github_signatures() {
-        let message = br#"msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{"test": 2432232314}"#;
-        let tag = base64("g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=").unwrap();
-        assert!(verify_hmac("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", message, &tag));
-        assert!(!verify_hmac("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSx", message, &tag));
-        let tag = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
-        let secret = "It's a Secret to Everybody";
-        assert!(verify_hmac(secret, b"Hello, World!", &hex(tag).unwrap()));
     }
 }

@@ -16,10 +16,10 @@ use super::config::secure_url;
 use super::id_token::{self, Claims, Expected, KeySet};
 use super::{FAILURE_TTL, TIMEOUT};
 
-/// How long an issuer's keys are cached. An issuer publishes a key well before it signs with it.
+/// How long an issuer's keys are cached.
 const KEYS_TTL: Duration = Duration::from_secs(60);
 
-/// The latest keys of one issuer, and when they expire. Its lock allows one request at a time.
+/// The latest keys of one issuer, and when they were fetched. Its lock allows one request at a time.
 type Cached = tokio::sync::Mutex<Option<(Result<Arc<KeySet>, String>, Instant)>>;
 
 #[derive(Deserialize)]
@@ -43,12 +43,19 @@ impl Issuers {
     /// Returns the claims of a token that the issuer has signed for our audience.
     pub(crate) async fn verify(&self, trust: &Trust, token: &str) -> Result<Claims, ProviderError> {
         let Trust { issuer, audience, .. } = trust;
-        let keys = self.keys_of(issuer).await.map_err(|why| {
-            ProviderError::Unavailable(format!("cannot get the keys of {issuer}: {why}"))
-        })?;
+        let keys = |ttl| async move {
+            self.keys_of(issuer, ttl).await.map_err(|why| {
+                ProviderError::Unavailable(format!("cannot get the keys of {issuer}: {why}"))
+            })
+        };
         let now = Duration::from_millis(quorate_api::time::now().0).as_secs_f64();
         let expected = Expected { issuer, client_id: audience, nonce: None, now };
-        id_token::validate(token, &keys, expected).map_err(|why| {
+        let mut checked = id_token::validate(token, &*keys(KEYS_TTL).await?, expected);
+        if checked.is_err() {
+            // The issuer may have a new key.
+            checked = id_token::validate(token, &*keys(FAILURE_TTL).await?, expected);
+        }
+        checked.map_err(|why| {
             ProviderError::Invalid(if why == id_token::WRONG_AUDIENCE {
                 format!("invalid ID token: request it for the audience {audience}, and no other")
             } else {
@@ -57,18 +64,19 @@ impl Issuers {
         })
     }
 
-    async fn keys_of(&self, issuer: &str) -> Result<Arc<KeySet>, String> {
+    async fn keys_of(&self, issuer: &str, ttl: Duration) -> Result<Arc<KeySet>, String> {
         let cached = {
             let mut all = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(all.entry(issuer.to_owned()).or_default())
         };
         let mut cached = cached.lock().await;
-        if let Some((found, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
+        if let Some((found, at)) = &*cached
+            && at.elapsed() < if found.is_ok() { ttl } else { FAILURE_TTL }
+        {
             return found.clone();
         }
         let found = self.fetch_keys(issuer).await.map(Arc::new);
-        let ttl = if found.is_ok() { KEYS_TTL } else { FAILURE_TTL };
-        *cached = Some((found.clone(), Instant::now() + ttl));
+        *cached = Some((found.clone(), Instant::now()));
         found
     }
 

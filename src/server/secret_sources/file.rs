@@ -34,10 +34,23 @@ pub(super) fn read_value(path: &Path) -> io::Result<Secret> {
     Ok(Secret::new(line.unwrap_or(text)))
 }
 
+/// Checks that the folder is mounted.
+pub(super) async fn check(folder: &Path) -> Result<(), Failure> {
+    let folder = folder.to_owned();
+    let checked = tokio::task::spawn_blocking(move || check_mount(&folder)).await;
+    checked.map_err(|error| Failure::transient(error.to_string()))?
+}
+
+fn check_mount(folder: &Path) -> Result<(), Failure> {
+    if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return Ok(());
+    }
+    Err(Failure::transient(format!("{} is empty or unreadable; is it mounted?", folder.display())))
+}
+
 fn explain(folder: &Path, relative: &str, error: &io::Error) -> Failure {
-    if !folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
-        let folder = folder.display();
-        return Failure::transient(format!("{folder} is empty or unreadable; is it mounted?"));
+    if let Err(outage) = check_mount(folder) {
+        return outage;
     }
     let message = format!("cannot read {}: {error}", folder.join(relative).display());
     let lasting = [

@@ -8,12 +8,12 @@ mod file;
 mod vault;
 mod vault_config;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_model::{Name, Namespace, SecretSource, SourcePath, check_secret_length};
+use quorate_model::{Name, Namespace, SecretSource, SourcePath, UnixMs, check_secret_length};
 use quorate_runtime::http::Network;
 use quorate_runtime::http::failure::Failure;
 use quorate_runtime::protocol::secret::Secret;
@@ -29,6 +29,9 @@ const VALUE_TTL: Duration = Duration::from_secs(10);
 
 /// How long a failure is remembered, which limits the requests to a store in trouble.
 const FAILURE_TTL: Duration = Duration::from_secs(2);
+
+/// How often each node checks its access to a store that works.
+const CHECK_EVERY: Duration = Duration::from_secs(30);
 
 /// The timeout of a read, with its sign-in.
 const READ_MAX: Duration = Duration::from_secs(20);
@@ -48,6 +51,8 @@ type Fields = BTreeMap<String, Secret>;
 enum Place {
     File(Namespace, SourcePath),
     Vault(SourcePath),
+    /// Has no fields. Reading it checks this node's access to the store.
+    Entrance(Store),
 }
 
 impl Place {
@@ -62,6 +67,7 @@ impl Place {
         match self {
             Self::File(..) => Store::Folder,
             Self::Vault(_) => Store::Vault,
+            Self::Entrance(store) => *store,
         }
     }
 }
@@ -225,13 +231,44 @@ impl Sources {
         self.cache().outages.iter().map(describe).collect()
     }
 
-    /// Tries each store that is down, so that its outage ends even if no task asks.
-    pub(crate) fn probe(self: &Arc<Self>) {
-        let mut cache = self.cache();
-        let places: Vec<_> = cache.outages.values().map(|outage| outage.place.clone()).collect();
-        for place in places {
-            self.start_read(&mut cache, place);
+    /// Checks the stores of these secrets, so that an outage begins and ends even if no task asks.
+    /// It waits only for a store that is not known to be down.
+    pub(crate) async fn check(self: &Arc<Self>, secrets: &[(Name, SecretSource)]) {
+        let used = secrets.iter().map(|(name, source)| Place::of(name, source).0.store());
+        let (used, mut due) = (used.collect::<BTreeSet<_>>(), Vec::new());
+        {
+            let mut cache = self.cache();
+            cache.outages.retain(|store, _| used.contains(store));
+            for store in used {
+                let entrance = Place::Entrance(store);
+                if let Some(place) = cache.outages.get(&store).map(|it| it.place.clone()) {
+                    cache.answers.remove(&entrance);
+                    self.start_read(&mut cache, place);
+                } else if cache
+                    .answers
+                    .get(&entrance)
+                    .is_none_or(|it| it.1.elapsed() >= CHECK_EVERY)
+                {
+                    due.push(entrance);
+                }
+            }
         }
+        for entrance in due {
+            self.record(&entrance, self.read(&entrance).await);
+        }
+    }
+
+    /// Returns the file of Vault's token and the end of that token, if it is near.
+    pub(crate) fn expiry(&self) -> Option<(&Path, UnixMs)> {
+        self.vault.as_ref()?.expiry()
+    }
+
+    /// Describes the outage that keeps a secret from this node, unless it has an earlier answer.
+    pub(crate) fn obstacle(&self, name: &Name, source: &SecretSource) -> Option<String> {
+        let ((place, _), cache) = (Place::of(name, source), self.cache());
+        let outage = cache.outages.get(&place.store())?;
+        let is_known = cache.answers.contains_key(&place);
+        (!is_known).then(|| self.unavailable(place.store(), &outage.symptom))
     }
 
     /// Reads a secret that has never been read, so that its value is known in a later outage.
@@ -257,16 +294,18 @@ impl Sources {
     }
 
     async fn read(&self, place: &Place) -> Result<Fields, Failure> {
-        let lacks = |flag| Failure::permanent(format!("this node was started without {flag}"));
+        // Another node may have the setting, and lead next.
+        let lacks = |flag| Failure::transient(format!("this node was started without {flag}"));
+        let folder = || self.folder.as_ref().ok_or_else(|| lacks("--secrets-dir"));
+        let vault = || self.vault.as_ref().ok_or_else(|| lacks("--vault"));
         let read = async {
             match place {
                 Place::File(namespace, key) => {
-                    let folder = self.folder.as_ref().ok_or_else(|| lacks("--secrets-dir"))?;
-                    Ok([(String::new(), file::read(folder, namespace, key).await?)].into())
+                    Ok([(String::new(), file::read(folder()?, namespace, key).await?)].into())
                 }
-                Place::Vault(path) => {
-                    self.vault.as_ref().ok_or_else(|| lacks("--vault"))?.read(path).await
-                }
+                Place::Vault(path) => vault()?.read(path).await,
+                Place::Entrance(Store::Folder) => file::check(folder()?).await.map(|()| [].into()),
+                Place::Entrance(Store::Vault) => vault()?.check().await.map(|()| [].into()),
             }
         };
         let late = |_| Failure::transient(format!("no answer within {READ_MAX:?}"));

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
-use quorate_model::SourcePath;
+use quorate_api::time::now;
+use quorate_model::{DurationMs, SourcePath, UnixMs};
 use quorate_runtime::http::failure::Failure;
 use quorate_runtime::http::{HttpRequest, LOOPBACK, Network, RequestOptions, Response, TlsOptions};
 use quorate_runtime::protocol::secret::Secret;
@@ -30,6 +32,10 @@ const QUOTE_MAX: usize = 200;
 /// limit, and two kinds of standby.
 const PASSING: [u16; 4] = [412, 429, 472, 473];
 
+const MOUNTS: &str = "sys/internal/ui/mounts";
+
+const DAY_SECONDS: u64 = 24 * 3_600;
+
 /// A configured server.
 #[derive(Debug)]
 pub(super) struct Vault {
@@ -40,6 +46,16 @@ pub(super) struct Vault {
     trust: TlsOptions,
     /// The token of the latest sign-in, and when to replace it.
     session: Mutex<Option<(Secret, Option<Instant>)>>,
+    /// The end of a token that lives longer than a day, in the last tenth of its life. Vault Agent
+    /// replaces a token before that.
+    expiry: std::sync::Mutex<Option<UnixMs>>,
+}
+
+/// Lifetimes in seconds. They are zero for a token that never expires.
+#[derive(Deserialize)]
+struct OwnToken {
+    creation_ttl: u64,
+    ttl: u64,
 }
 
 #[derive(Deserialize)]
@@ -88,6 +104,7 @@ impl Vault {
             allowed: allowed.iter().copied().chain(LOOPBACK).collect(),
             trust,
             session: Mutex::new(None),
+            expiry: std::sync::Mutex::default(),
         })
     }
 
@@ -97,7 +114,7 @@ impl Vault {
 
     /// Reads the newest version of the secret at a path.
     pub(super) async fn read(&self, path: &SourcePath) -> Result<Fields, Failure> {
-        let mount = self.get(&format!("sys/internal/ui/mounts/{path}")).await?;
+        let mount = self.get(&format!("{MOUNTS}/{path}")).await?;
         let Data::<Mount> { data: mount } = parse(&mount)?;
         // Reading from another engine can create credentials.
         if !matches!(mount.engine.as_str(), "kv" | "generic") {
@@ -124,18 +141,43 @@ impl Vault {
         Ok(fields.map(|(name, value): (String, String)| (name, Secret::new(value))).collect())
     }
 
-    /// Sends a GET request, and signs in again if Vault no longer knows the token.
+    /// Checks the credential, and notes when a token from a file expires.
+    pub(super) async fn check(&self) -> Result<(), Failure> {
+        let response = self.get("auth/token/lookup-self").await?;
+        // The policy may deny the lookup. A server replaces the token of its own sign-in.
+        let own = parse::<Data<OwnToken>>(&response).ok().map(|it| it.data);
+        let own = own.filter(|_| matches!(self.login, Login::TokenFile(_)));
+        let notice = own.filter(|it| it.creation_ttl > DAY_SECONDS).and_then(|it| {
+            let is_near = it.ttl <= (it.creation_ttl / 10).min(14 * DAY_SECONDS);
+            is_near.then(|| now().after(DurationMs(it.ttl * 1_000)))
+        });
+        *self.expiry.lock().unwrap_or_else(PoisonError::into_inner) = notice;
+        Ok(())
+    }
+
+    /// Returns the token file and the end of its token, if that is near.
+    pub(super) fn expiry(&self) -> Option<(&Path, UnixMs)> {
+        let at = *self.expiry.lock().unwrap_or_else(PoisonError::into_inner);
+        Some((self.login.file(), at?))
+    }
+
+    /// Sends a GET request, and signs in again if Vault no longer knows the token. A credential
+    /// that Vault rejects is no fault of any task, so it counts as an outage.
     async fn get(&self, path: &str) -> Result<Response, Failure> {
-        let token = self.token(None).await?;
-        let response = self.send(path, Some(&token), None).await?;
-        if response.status != StatusCode::FORBIDDEN {
-            return Ok(response);
+        let mut rejected = None;
+        for _ in 0..2 {
+            let token = self.token(rejected.as_ref()).await?;
+            let response = self.send(path, Some(&token), None).await?;
+            // Any valid token may list its mounts, whatever its policy.
+            if response.status != StatusCode::FORBIDDEN
+                || self.send(MOUNTS, Some(&token), None).await?.status != StatusCode::FORBIDDEN
+            {
+                return Ok(response);
+            }
+            rejected = Some(token);
         }
-        let own = self.send("auth/token/lookup-self", Some(&token), None).await?;
-        if own.status != StatusCode::FORBIDDEN {
-            return Ok(response);
-        }
-        self.send(path, Some(&self.token(Some(&token)).await?), None).await
+        let file = self.login.file().display();
+        Err(Failure::transient(format!("the token has expired or was revoked; replace {file}")))
     }
 
     /// Returns a token other than `rejected`, if one can be had.
@@ -163,7 +205,10 @@ impl Vault {
         let response = self.send(&path, None, Some(body.to_string())).await?;
         if !response.status.is_success() {
             let reason = describe(&response).replace(credential.reveal(), "***");
-            return Err(Failure::permanent(format!("Vault refused the sign-in ({reason})")));
+            let file = self.login.file().display();
+            return Err(Failure::transient(format!(
+                "it refused the sign-in ({reason}); check {file}"
+            )));
         }
         let SignIn { auth: Lease { client_token, lease_duration } } = parse(&response)?;
         let lasts = Duration::from_secs(lease_duration.into()) * 2 / 3;

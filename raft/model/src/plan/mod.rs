@@ -56,7 +56,7 @@ pub use connection::{
 };
 pub use dates::{
     DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PlannedDates,
-    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, interval_window, window_ranges,
+    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};

@@ -154,8 +154,7 @@ fn triggers_read(run: &Run, definition: &Definition) -> Vec<DateInput> {
             || matches!(&run.trigger, Trigger::Event { trigger, .. } if *trigger != spec.name);
         let Some((window, _)) = spec.reads() else { continue };
         for workflow in spec.source.upstreams().iter().filter(|_| !is_other) {
-            let windows =
-                [window].into_iter().chain(crate::plan::interval_window(definition, spec));
+            let windows = [window].into_iter().chain(definition.interval_window(spec));
             inputs.extend(windows.map(|window| DateInput {
                 workflow: workflow.clone(),
                 task: spec.task.0.clone(),

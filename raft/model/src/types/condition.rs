@@ -20,6 +20,8 @@ pub enum Condition {
     Token(Name),
     /// This namespace has a queued task that no live worker can run.
     NoWorker(Namespace),
+    /// The credential with which this node reads secrets expires soon.
+    StoreCredential(u64),
 }
 
 impl Condition {
@@ -30,6 +32,7 @@ impl Condition {
             Self::Certificate(_) => "certificate",
             Self::SecretKey(_) => "secret_key",
             Self::SecretStore(_) => "secret_store",
+            Self::StoreCredential(_) => "store_credential",
             Self::Token(_) => "token",
             Self::NoWorker(_) => "no_worker",
         }
@@ -39,9 +42,10 @@ impl Condition {
     #[must_use]
     pub fn node(&self) -> Option<u64> {
         match self {
-            Self::Certificate(node) | Self::SecretKey(node) | Self::SecretStore(node) => {
-                Some(*node)
-            }
+            Self::Certificate(node)
+            | Self::SecretKey(node)
+            | Self::SecretStore(node)
+            | Self::StoreCredential(node) => Some(*node),
             Self::Token(_) | Self::NoWorker(_) => None,
         }
     }
@@ -50,7 +54,10 @@ impl Condition {
     #[must_use]
     pub fn namespace(&self) -> Option<Namespace> {
         match self {
-            Self::Certificate(_) | Self::SecretKey(_) | Self::SecretStore(_) => None,
+            Self::Certificate(_)
+            | Self::SecretKey(_)
+            | Self::SecretStore(_)
+            | Self::StoreCredential(_) => None,
             Self::Token(name) => Some(name.namespace()),
             Self::NoWorker(namespace) => Some(namespace.clone()),
         }
@@ -61,7 +68,10 @@ impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.kind();
         match self {
-            Self::Certificate(node) | Self::SecretKey(node) | Self::SecretStore(node) => {
+            Self::Certificate(node)
+            | Self::SecretKey(node)
+            | Self::SecretStore(node)
+            | Self::StoreCredential(node) => {
                 write!(f, "{kind}/node-{node}")
             }
             Self::Token(name) => write!(f, "{kind}/{name}"),

@@ -11,7 +11,7 @@ use crate::types::alert_outbox::{CHANNELS_MAX, Channel};
 use crate::types::calendar::Calendar;
 use crate::types::connection::Connection;
 use crate::types::environment_history::EnvironmentHistory;
-use crate::types::id::{Json, Name};
+use crate::types::id::{Json, Name, UnixMs};
 use crate::types::namespace::{Audience, Namespace};
 use crate::types::secret::Sealed;
 use crate::types::task::LogStamp;
@@ -207,7 +207,7 @@ pub struct Setting {
     pub(crate) history: Since<5, Option<Box<EnvironmentHistory>>>,
     /// The earlier values of a calendar, oldest first, each with the time of its replacement.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub(crate) earlier_calendars: Since<5, Vec<(crate::UnixMs, crate::Calendar)>>,
+    pub(crate) earlier_calendars: Since<5, Vec<(UnixMs, Calendar)>>,
 }
 
 /// The first version of a setting that no log entry has stored.

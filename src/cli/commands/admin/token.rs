@@ -5,6 +5,7 @@ use std::io::Write as _;
 
 use quorate_client::CreateTokenRequest;
 use quorate_model::{Name, Role, WorkflowPattern};
+use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::TokenUse;
 use quorate_wire::view::{NewToken, TokenView};
@@ -116,7 +117,7 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
             let id_token = prompt_secret("the ID token", &format!("token exchange {name}"))?;
             // The job has no token yet, so it cannot look the namespace up.
             let client = namespace::select(global, connect::cluster_client(global).await?)?;
-            let made = client.exchange_token(&name, &id_token).await?;
+            let made = client.exchange_token(&name, &id_token).await.map_err(without_login_hint)?;
             print_id(&mut out, &output, "token", &made.token, &made)?;
         }
         TokenVerb::Ls(output) => {
@@ -134,6 +135,14 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     }
     out.flush()?;
     Ok(Exit::Done)
+}
+
+/// The usual hint is for people.
+fn without_login_hint(error: quorate_client::Error) -> anyhow::Error {
+    if error.code() == Some(Code::Unauthorized.text()) {
+        return Failure::new(Exit::Denied, error.to_string()).into();
+    }
+    error.into()
 }
 
 fn claim(text: &str) -> Result<(String, String), &'static str> {

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::{Feature, Since};
 use crate::state::State;
+use crate::types::calendar::Calendar;
 use crate::types::environment_history::EnvironmentHistory;
-use crate::types::id::Name;
+use crate::types::id::{Name, UnixMs};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
 use crate::types::setting::{SETTING_BYTES_MAX, Setting, SettingKind, SettingValue};
@@ -95,7 +96,7 @@ impl PutSetting {
 }
 
 /// Returns the earlier values of a calendar that is being replaced.
-fn calendars_after(old: &Setting, state: &State) -> Vec<(crate::UnixMs, crate::Calendar)> {
+fn calendars_after(old: &Setting, state: &State) -> Vec<(UnixMs, Calendar)> {
     let SettingValue::Calendar(days) = &old.value else { return Vec::new() };
     let dropped = (old.earlier_calendars.len() + 1).saturating_sub(EARLIER_CALENDARS_MAX);
     old.earlier_calendars

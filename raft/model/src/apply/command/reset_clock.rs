@@ -17,6 +17,7 @@ use crate::types::reply::Reply;
 use crate::types::run::{Run, RunStatus, Trigger};
 use crate::types::schedule::{Next, Schedule};
 use crate::types::task::{Task, TaskStatus};
+use crate::types::token_terms::SIGN_IN_LIFETIME;
 use crate::types::wait::Progress;
 use crate::types::workflow::{Action, TaskDefinition, Term, Wait};
 
@@ -234,7 +235,7 @@ impl Shift {
         for token in state.tokens.values_mut() {
             token.expires_at.iter_mut().for_each(|at| self.since(token.created.at, at));
             // The job of a sign-in that was dated ahead exchanges its ID token again.
-            token.sign_ins.0.retain(|(_, until)| *until <= self.to.after(crate::SIGN_IN_LIFETIME));
+            token.sign_ins.0.retain(|(_, until)| *until <= self.to.after(SIGN_IN_LIFETIME));
             token.used_at.iter_mut().chain([&mut token.created.at]).for_each(|at| self.past(at));
         }
         for session in state.accounts.0.sessions.values_mut().map(Arc::make_mut) {

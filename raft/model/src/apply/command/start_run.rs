@@ -18,7 +18,7 @@ use crate::state::handover::is_date_awaited;
 use crate::state::writers::{self, values_digest};
 use crate::types::concurrency::{ConcurrencyTicket, DateOptions};
 use crate::types::date_record::hash_vars;
-use crate::types::id::{Json, Name, RunId, UnixMs};
+use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
 use crate::types::intervention::{Attribution, Intervention, InterventionKind};
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
@@ -330,7 +330,7 @@ impl StartRun {
         }
         propagate::create_run(state, output, run, new, *options);
         for &index in marked.iter() {
-            state.queue_task_triggers(crate::TaskId { run, index });
+            state.queue_task_triggers(TaskId { run, index });
         }
         Ok(Reply::RunStarted { run, version })
     }

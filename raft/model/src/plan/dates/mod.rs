@@ -35,7 +35,7 @@ use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::run::{ArchivedRun, Run, RunEnd};
 use crate::types::standing::Standing;
-use crate::types::workflow::{Definition, EventSource, TriggerDefinition};
+use crate::types::workflow::{Definition, INTERVAL_WINDOWS};
 pub use frame::Frame;
 pub use gate::{PlannedDates, Reader};
 pub use moves::MovedDay;
@@ -47,11 +47,6 @@ pub(super) use timetable::Timetable;
 /// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
 /// to hold the last date that was due.
 pub const PREVIOUS: &str = "previous";
-
-/// The periods of an `all` trigger, each with the window of the upstream dates in its data interval.
-/// That is the period before the logical date, with its end and without its start.
-const INTERVAL_WINDOWS: [(&str, &str); 2] =
-    [("same_day", "interval_day"), ("same_hour", "interval_hour")];
 
 /// The newest dates among which a run is sought that shows a version to have been in use.
 const USED_DATES_MAX: usize = 20;
@@ -469,16 +464,6 @@ pub fn window_ranges(
     let zone = timezone.and_then(Zone::named).unwrap_or_default();
     let found = Window::read(window).map(|it| it.stretches(at.0, &zone)).unwrap_or_default();
     found.into_iter().map(|(from, to)| UnixMs(from)..UnixMs(to)).collect()
-}
-
-/// Returns the window that the date of an `all` trigger reads besides the one that fires it, if the
-/// workflow selects its data by the interval.
-#[must_use]
-pub fn interval_window(definition: &Definition, spec: &TriggerDefinition) -> Option<&'static str> {
-    let EventSource::AllRuns { window, .. } = &spec.source else { return None };
-    let (_, found) = INTERVAL_WINDOWS.iter().find(|(period, _)| period == window)?;
-    let reader = || super::interval_reader(definition, &crate::ReusedTasks::default(), false);
-    (definition.conventions.checks_types && reader().is_some()).then_some(found)
 }
 
 fn instant(at: UnixMs) -> Range<UnixMs> {

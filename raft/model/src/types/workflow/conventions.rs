@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Definition, TaskDefinition};
+use super::{Definition, EventSource, TaskDefinition, TriggerDefinition};
 use crate::types::id::DurationMs;
 use crate::types::run::RunEnd;
 
@@ -18,6 +18,23 @@ pub struct Conventions {
     pub teardown_timeout: Option<DurationMs>,
     /// Whether the start of an empty data interval is undefined.
     pub hides_empty_interval: bool,
+    /// Whether the dates of an `all` trigger read the upstream dates in their data interval.
+    pub reads_upstream_interval: bool,
+}
+
+/// The periods of an `all` trigger, each with the window of the upstream dates in its data interval.
+/// That is the period before the logical date, with its end and without its start.
+pub(crate) const INTERVAL_WINDOWS: [(&str, &str); 2] =
+    [("same_day", "interval_day"), ("same_hour", "interval_hour")];
+
+impl Definition {
+    /// Returns the window that the date of an `all` trigger reads besides the one that fires it.
+    #[must_use]
+    pub fn interval_window(&self, trigger: &TriggerDefinition) -> Option<&'static str> {
+        let EventSource::AllRuns { window, .. } = &trigger.source else { return None };
+        let (_, found) = INTERVAL_WINDOWS.iter().find(|(period, _)| period == window)?;
+        self.conventions.reads_upstream_interval.then_some(found)
+    }
 }
 
 /// Settings of one task.

@@ -47,6 +47,7 @@ use crate::types::version_tag::VersionTag;
 pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
 pub use commit::GitCommit;
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
+pub(crate) use conventions::INTERVAL_WINDOWS;
 pub use conventions::{AfterStop, Bystands, Conduct, Conventions};
 pub use for_each::{COPIED_BYTES_MAX, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX};
 pub use graph::Graph;
