@@ -292,13 +292,13 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Reads a secret's source unless a recent value is known, so that [`unseal`](Self::unseal) and
-    /// [`signs`](Self::signs) have it. They report a refusal.
+    /// [`signs`](Self::signs) have it. They report a refusal. Returns the outage, if the value is an old one.
     ///
     /// # Errors
     ///
     /// Describes the outage, if the store is down and no value is known.
-    async fn load_secret(&self, _name: &Name) -> Result<(), String> {
-        Ok(())
+    async fn load_secret(&self, _name: &Name) -> Result<Option<String>, String> {
+        Ok(None)
     }
 
     /// Reads a secret's source now, or decrypts the secret.

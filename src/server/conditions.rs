@@ -221,7 +221,8 @@ fn expiry_of(at: UnixMs, now: UnixMs) -> String {
 
 fn certificate(node: u64, at: UnixMs, now: UnixMs) -> Option<Finding> {
     let level = if at <= now { Level::Bad } else { Level::Warning };
-    let message = format!("the HTTPS certificate {}; replace --tls-cert", expiry_of(at, now));
+    let message =
+        format!("the HTTPS certificate or its chain {}; replace --tls-cert", expiry_of(at, now));
     let condition = Condition::Certificate(node);
     (at <= now.after(NOTICE)).then_some(Finding { condition, message, level })
 }

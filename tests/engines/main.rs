@@ -5,6 +5,7 @@
 mod conformance;
 mod docker;
 mod docker_engine;
+mod hadoop;
 mod harness;
 mod imported;
 mod kubernetes;

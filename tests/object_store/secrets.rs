@@ -286,3 +286,67 @@ fn node_without_the_store_says_so_and_asks_a_webhook_to_come_again() {
     node.run("secret rm HOOK --yes").exits(0);
     eventually("the condition ends", || node.run("cluster health").out.contains("good"));
 }
+
+#[test]
+fn refused_secret_id_does_not_lock_the_role() {
+    let Some(vault) = vault() else { return skipped() };
+    vault.run("kv put secret/app key=shared-value");
+    vault.allow(&["secret/data/app"]);
+    vault.run("auth enable approle");
+    vault.run("write auth/approle/role/quorate token_policies=quorate");
+    let role = vault.run("read -field=role_id auth/approle/role/quorate/role-id");
+    let file = vault.file("id", "outdated");
+    let login = format!("[approle]\nrole_id = \"{role}\"\nsecret_id_file = \"{file}\"");
+    let node = Node::started(&format!("--vault {}", vault.settings(&login)));
+    node.run("namespace set default --vault-path secret").exits(0);
+    node.run("secret set KEY --from vault:secret/app#key").exits(0);
+    let run = node.submit("use", "secrets: [KEY]\nrun: 'true'");
+    eventually("the task waits", || {
+        node.run(&format!("why {run}")).out.contains("refused the sign-in")
+    });
+    // Long enough for two more reads.
+    std::thread::sleep(std::time::Duration::from_secs(6));
+    assert_eq!(vault.requests("update", "auth/approle/login"), 1);
+    vault.file("id", &vault.run("write -f -field=secret_id auth/approle/role/quorate/secret-id"));
+    node.run(&format!("wait {run}")).exits(0);
+}
+
+#[test]
+fn webhook_has_the_newest_key_in_an_outage() {
+    let Some(vault) = vault() else { return skipped() };
+    vault.run("kv put secret/hook key=retired-key");
+    vault.allow(&["secret/data/hook"]);
+    let node = Node::started(&format!("--vault {}", vault.token_settings()));
+    node.run("namespace set default --vault-path secret").exits(0);
+    node.run("secret set HOOK --from vault:secret/hook#key").exits(0);
+    let file =
+        node.user.file("hooked.yaml", "triggers: [{name: push, webhook: HOOK}]\nrun: 'true'");
+    node.run(&format!("apply {file}")).exits(0);
+    let send = |key: &str| {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key.as_bytes());
+        let tag = ring::hmac::sign(&key, b"{}");
+        let tag =
+            tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
+        let mut curl = node.user.program("curl");
+        curl.args([
+            "-so",
+            "/dev/null",
+            "-w",
+            "%{http_code}",
+            "-d",
+            "{}",
+            "-H",
+            "content-type: application/json",
+        ]);
+        curl.args(["-H", &format!("x-hub-signature-256: sha256={tag}")]);
+        let url = format!("http://{}/v1/workflows/hooked/triggers/push", node.address);
+        String::from_utf8(curl.arg(url).output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(send("current-key"), "401");
+    vault.run("kv put secret/hook key=current-key");
+    let reads = vault.requests("read", "secret/data/hook");
+    eventually("the node reads it", || vault.requests("read", "secret/data/hook") > reads);
+    vault.run("operator seal");
+    node.run("secret test HOOK").exits(1);
+    assert_eq!([send("retired-key"), send("current-key")], ["503", "201"]);
+}

@@ -368,6 +368,8 @@ fn data_source(one: &Value) -> DataSource {
         address: text(params.get("jdbcUrl").unwrap_or_else(|| &params["host"])),
         user: text(&params["user"]),
         options: written.chain(mapped).collect(),
+        server_principal: text(&params["principal"]),
+        login: [text(&params["loginUserKeytabUsername"]), text(&params["loginUserKeytabPath"])],
     }
 }
 

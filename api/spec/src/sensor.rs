@@ -21,8 +21,8 @@ use crate::template::Role;
 /// The default poll interval.
 const POLL_DEFAULT: DurationMs = DurationMs(60_000);
 
-/// The timeout of one poll. A poll that times out is repeated.
-const POLL_TIME_MAX: DurationMs = DurationMs(60_000);
+/// The default timeout of one poll. A poll that times out is repeated.
+const POLL_TIME_DEFAULT: DurationMs = DurationMs(60_000);
 
 /// Maximum number of checks in one poll. They all run concurrently.
 pub(crate) const SENSORS_MAX: usize = 20;
@@ -61,14 +61,14 @@ pub(crate) static ARRIVAL: Schema = Schema {
 };
 
 /// Applies the settings of a sensor task: each poll is short and safe to repeat.
-pub(crate) fn as_sensor(task: TaskDefinition) -> TaskDefinition {
+pub(crate) fn as_sensor(task: TaskDefinition, limit: Option<DurationMs>) -> TaskDefinition {
     let (retry, on_lost, on_master_loss) = (Retry::default(), OnLost::Retry, OnMasterLoss::Stop);
     TaskDefinition {
         retry,
         on_lost,
         on_master_loss,
         disconnect_grace: Default::default(),
-        timeout: Some(POLL_TIME_MAX),
+        timeout: limit.or(Some(POLL_TIME_DEFAULT)),
         deadline: None,
         has_new_action: Since(
             s3::lists_objects(&task.action) || sql_options::are_used(&task.action),

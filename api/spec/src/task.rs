@@ -216,7 +216,11 @@ pub(crate) fn body<'n>(
     }
     let mut task = worker_settings(reader, fields, path, (index, task), keys, defaults);
     http_timing::resolve(reader, fields.get("http"), &mut task);
-    (if task.poll.is_some() { sensor::as_sensor(task) } else { task }, targets)
+    if task.poll.is_some() {
+        task = sensor::as_sensor(task, wait::poll_timeout(reader, fields));
+    }
+    task.conduct.0.has_new_params |= task.conduct.tracks_yarn || uses::has_client(&task.action);
+    (task, targets)
 }
 
 /// Returns the [`OPTIONAL_KEYS`] that apply to an action, and reports those that do not.
@@ -279,6 +283,7 @@ fn worker_settings<'n>(
         refuses_preemption: task.poll.is_none()
             && conventions::refuses_preemption(reader, fields, defaults),
         has_journal: fields.get("journal").is_some_and(|item| reader.flag(item)),
+        tracks_yarn: fields.get("yarn").is_some_and(|item| reader.flag(item)),
         has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
         ..Conduct::default()
     });

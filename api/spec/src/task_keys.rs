@@ -152,6 +152,8 @@ pub(crate) static TASK: Schema = Schema {
         "typed_outputs" [Work, NoWait]: {"type": "boolean", "default": false},
         /// Marks the script as a Python flow, which records its calls. `@flow` sets this key.
         "journal" [Single, Work, NoWait]: {"type": "boolean", "default": false},
+        /// Records the YARN applications that the script submits, and kills them unless it succeeds.
+        "yarn" [Single, Hook, Script, Optional]: {"type": "boolean", "default": false},
         /// Exit codes with which the script skips the task, or asks to be started again later.
         "exit_codes" [Single, Work, Optional, NoWait]: {"$ref": "#/$defs/exit_codes"},
         /// Python virtual environment for the script. Replaces the workflow's.

@@ -48,6 +48,8 @@ pub(crate) static WAIT: Schema = Schema {
         ..TERM.shared(|_| true),
         /// Poll interval for `file`, `http` or `sql`. At least one second.
         "poll" | "interval" | "poke_interval": {"$ref": "#/$defs/timeout", "default": "1m"},
+        /// Maximum time for one poll. A poll that takes longer is cancelled, and repeated.
+        "poll_timeout": {"$ref": "#/$defs/timeout", "default": "1m"},
         /// Maximum time to wait. Defaults to one week if the condition might never be met.
         "timeout": {"$ref": "#/$defs/timeout"},
         /// Whether the task fails or is skipped on timeout. With `continue_on_failure: true`,
@@ -213,6 +215,21 @@ pub(crate) fn read<'n>(
         on_timeout: wait.on_timeout,
     };
     (action, Some(poll))
+}
+
+/// Reads `poll_timeout` of a task that polls.
+pub(crate) fn poll_timeout<'n>(
+    reader: &mut Reader<'n>,
+    task: &Fields<'n, '_>,
+) -> Option<DurationMs> {
+    let item = task.get("wait")?;
+    let Value::Map(entries) = &item.node.value else { return None };
+    let (key, node) = entries.iter().find(|(key, _)| key.text == "poll_timeout")?;
+    reader.timeout(Item {
+        node,
+        key: Some(key),
+        path: crate::report::Path::Key(&item.path, "poll_timeout"),
+    })
 }
 
 /// Checks the limits and reads the options that apply to the whole condition.

@@ -57,8 +57,12 @@ pub(crate) struct AppState {
 }
 
 impl AppState {
-    /// Makes the backend read a secret's source, if it has one.
-    pub(crate) async fn load_secret(&self, name: &quorate_model::Name) -> Result<(), ApiError> {
+    /// Makes the backend read a secret's source, if it has one. Returns the outage, if the value
+    /// is an old one.
+    pub(crate) async fn load_secret(
+        &self,
+        name: &quorate_model::Name,
+    ) -> Result<Option<String>, ApiError> {
         let loaded = self.backend.load_secret(name).await;
         loaded.map_err(|outage| ApiError::new(Code::SecretStoreUnavailable, outage))
     }

@@ -72,8 +72,10 @@ pub(super) async fn fire(
         let found = state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
         found.map_or_else(|| name.namespace().resolve(&secret), |(stored, _)| stored.clone())
     });
-    app.load_secret(&secret).await?;
-    let id = verify(&write, &secret)?;
+    let outage = app.load_secret(&secret).await?;
+    // The sender may have a newer key than this node.
+    let doubt = outage.map(|outage| ApiError::new(Code::SecretStoreUnavailable, outage));
+    let id = verify(&write, &secret).map_err(|refusal| doubt.unwrap_or(refusal))?;
     let body = event_body::decode(&write.context.headers, &write.body);
     if body.as_ref().is_ok_and(|body| is_ping(&write.context.headers, body)) {
         return ignored("the request is a GitHub ping, and its signature is valid");

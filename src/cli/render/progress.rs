@@ -146,6 +146,7 @@ pub(crate) fn why(attempt: &AttemptView) -> Option<String> {
         }
         (AttemptState::Returned, ..) => Some("returned by its worker before starting".to_owned()),
         (AttemptState::Preempted, ..) => Some("preempted by higher-priority work".to_owned()),
+        (AttemptState::Stopped, ..) if attempt.error.is_some() => attempt.error.clone(),
         (AttemptState::Failed | AttemptState::Stopped, _, _, Some(reason)) => Some(reason.clone()),
         (AttemptState::Failed, Some(code), ..) => Some(match &attempt.error {
             Some(error) => format!("exit code {code}: {error}"),

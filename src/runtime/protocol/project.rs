@@ -58,6 +58,18 @@ pub struct Project {
     /// Whether the script is a flow, whose calls the worker records.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_journal: Since<5, bool>,
+    /// The duties of a process that stays beside the task.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub escort: Since<5, Escort>,
+}
+
+/// What a task needs done for as long as it runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Escort {
+    /// Whether to record the YARN applications that the task submits.
+    pub tracks_yarn: bool,
+    /// The principal for which to keep a Kerberos ticket, and the path of its keytab.
+    pub kerberos: Option<(String, String)>,
 }
 
 impl Project {

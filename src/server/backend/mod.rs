@@ -339,11 +339,11 @@ impl Backend for NodeBackend {
         Ok(self.keyring.open(name, sealed).map_err(|error| key_error(&error))?.reveal().to_owned())
     }
 
-    async fn load_secret(&self, name: &Name) -> Result<(), String> {
+    async fn load_secret(&self, name: &Name) -> Result<Option<String>, String> {
         let source = self.node.with_state(|state| state.secret(name.as_str())?.source());
-        let Some(source) = source else { return Ok(()) };
+        let Some(source) = source else { return Ok(None) };
         self.keyring.sources.load(name, &source).await;
-        self.keyring.sources.obstacle(name, &source).map_or(Ok(()), Err)
+        self.keyring.sources.outage_of(name, &source)
     }
 
     async fn test_secret(&self, name: &Name, sealed: &Sealed) -> Result<(), KeyError> {

@@ -192,6 +192,7 @@ impl Sources {
     /// Reads a secret now, whatever is known about it.
     pub(crate) async fn test(&self, name: &Name, source: &SecretSource) -> Result<(), String> {
         let (place, _) = Place::of(name, source);
+        self.vault.iter().for_each(Vault::forget_refusal);
         let read = self.read(&place).await;
         let outage = read.as_ref().err().filter(|failure| failure.is_transient()).cloned();
         self.record(&place, read);
@@ -263,18 +264,22 @@ impl Sources {
         self.vault.as_ref()?.expiry()
     }
 
-    /// Describes the outage that keeps a secret from this node, unless it has an earlier answer.
-    pub(crate) fn obstacle(&self, name: &Name, source: &SecretSource) -> Option<String> {
+    /// Describes the outage of a secret's store, as an error unless this node has an earlier answer.
+    pub(crate) fn outage_of(
+        &self,
+        name: &Name,
+        source: &SecretSource,
+    ) -> Result<Option<String>, String> {
         let ((place, _), cache) = (Place::of(name, source), self.cache());
-        let outage = cache.outages.get(&place.store())?;
-        let is_known = cache.answers.contains_key(&place);
-        (!is_known).then(|| self.unavailable(place.store(), &outage.symptom))
+        let Some(outage) = cache.outages.get(&place.store()) else { return Ok(None) };
+        let text = self.unavailable(place.store(), &outage.symptom);
+        if cache.answers.contains_key(&place) { Ok(Some(text)) } else { Err(text) }
     }
 
-    /// Reads a secret that has never been read, so that its value is known in a later outage.
+    /// Keeps a recent value of a secret that is needed even in an outage.
     pub(crate) fn remember(self: &Arc<Self>, name: &Name, source: &SecretSource) {
-        let is_known = self.cache().answers.contains_key(&Place::of(name, source).0);
-        if !is_known {
+        let read_at = self.cache().answers.get(&Place::of(name, source).0).map(|(_, at)| *at);
+        if read_at.is_none_or(|at| at.elapsed() >= VALUE_TTL * 2) {
             self.poll(name, source);
         }
     }

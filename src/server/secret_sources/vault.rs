@@ -34,6 +34,10 @@ const PASSING: [u16; 4] = [412, 429, 472, 473];
 
 const MOUNTS: &str = "sys/internal/ui/mounts";
 
+/// How long a refused secret ID is not sent again. By default, Vault locks the role for all nodes
+/// after five failures that are less than 15 minutes apart.
+const REFUSAL_TTL: Duration = Duration::from_secs(3_600);
+
 const DAY_SECONDS: u64 = 24 * 3_600;
 
 /// A configured server.
@@ -49,6 +53,8 @@ pub(super) struct Vault {
     /// The end of a token that lives longer than a day, in the last tenth of its life. Vault Agent
     /// replaces a token before that.
     expiry: std::sync::Mutex<Option<UnixMs>>,
+    /// An AppRole secret ID that Vault has refused, when, and why.
+    refusal: std::sync::Mutex<Option<(Secret, Instant, Failure)>>,
 }
 
 /// Lifetimes in seconds. They are zero for a token that never expires.
@@ -105,6 +111,7 @@ impl Vault {
             trust,
             session: Mutex::new(None),
             expiry: std::sync::Mutex::default(),
+            refusal: std::sync::Mutex::default(),
         })
     }
 
@@ -190,6 +197,13 @@ impl Vault {
             return Ok(token.clone());
         }
         let credential = self.credential().await?;
+        let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((refused, at, failure)) = refusal
+            && refused == credential
+            && at.elapsed() < REFUSAL_TTL
+        {
+            return Err(failure);
+        }
         let (mount, body) = match &self.login {
             Login::TokenFile(_) => return Ok(credential),
             Login::AppRole(AppRole { role_id, mount, .. }) => (
@@ -204,17 +218,36 @@ impl Vault {
         let path = format!("auth/{}/login", mount.trim_matches('/'));
         let response = self.send(&path, None, Some(body.to_string())).await?;
         if !response.status.is_success() {
-            let reason = describe(&response).replace(credential.reveal(), "***");
-            let file = self.login.file().display();
-            return Err(Failure::transient(format!(
-                "it refused the sign-in ({reason}); check {file}"
-            )));
+            return Err(self.refused(&response, credential));
         }
         let SignIn { auth: Lease { client_token, lease_duration } } = parse(&response)?;
         let lasts = Duration::from_secs(lease_duration.into()) * 2 / 3;
         let token = Secret::new(client_token);
         *session = Some((token.clone(), (lease_duration > 0).then(|| Instant::now() + lasts)));
         Ok(token)
+    }
+
+    /// Explains a refused sign-in, and notes a secret ID that must not be sent again.
+    fn refused(&self, response: &Response, credential: Secret) -> Failure {
+        let (reason, file) =
+            (describe(response).replace(credential.reveal(), "***"), self.login.file());
+        let is_approle = matches!(self.login, Login::AppRole(_));
+        if is_approle && response.status == StatusCode::FORBIDDEN {
+            let advice = "the role may be locked; see sys/locked-users in Vault";
+            return Failure::transient(format!("it refused the sign-in ({reason}); {advice}"));
+        }
+        let failure = Failure::transient(format!(
+            "it refused the sign-in ({reason}); check {}",
+            file.display()
+        ));
+        let refusal = is_approle.then(|| (credential, Instant::now(), failure.clone()));
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
+        failure
+    }
+
+    /// Allows one more sign-in with a refused secret ID.
+    pub(super) fn forget_refusal(&self) {
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Reads the credential anew, because an agent or Kubernetes replaces it.

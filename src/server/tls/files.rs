@@ -93,7 +93,12 @@ impl CertificateFiles {
     }
 }
 
-pub(super) fn validity(pair: &CertifiedKey) -> Option<(UnixTime, UnixTime)> {
+/// Returns when the first certificate of a chain expires.
+pub(super) fn end_of_chain(pair: &CertifiedKey) -> Option<UnixTime> {
+    pair.cert.iter().filter_map(|it| certificate_validity(it)).map(|(_, until)| until).min()
+}
+
+fn validity(pair: &CertifiedKey) -> Option<(UnixTime, UnixTime)> {
     certificate_validity(pair.cert.first()?)
 }
 

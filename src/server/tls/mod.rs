@@ -167,7 +167,7 @@ impl Https {
 
     /// Returns when the operator's certificate expires. The node renews its own in time.
     pub(crate) fn expires_at(&self) -> Option<quorate_model::UnixMs> {
-        let (_, until) = files::validity(self.served.lock().given.as_ref()?)?;
+        let until = files::end_of_chain(self.served.lock().given.as_ref()?)?;
         Some(quorate_model::UnixMs(until.as_secs().saturating_mul(1_000)))
     }
 

@@ -207,6 +207,8 @@ impl Agent {
             // The next job of the kind repeats this if the queue is full.
             let _ = jobs.janitor.try_send(Chore::Used(engine.kind()));
         }
+        let is_script = start.project.as_ref().is_some_and(|it| it.escort.tracks_yarn);
+        let engine = if is_script { Ok(Arc::new(crate::remote::YarnScript) as _) } else { engine };
         let (controls, watched) = watch::channel(Controls { stop, ..Controls::default() });
         let files = Files::new(Plan::of(&start), host);
         let context = JobContext::new(start, order, Arc::clone(&jobs.services));

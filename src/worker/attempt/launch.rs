@@ -1,17 +1,18 @@
 //! Wraps a task's command in the steps that set up its environment.
 //!
 //! ```text
-//! shell: source the setup script, extend PATH ─► quorate task python: activate the venv ─► task
+//! shell: source the setup script, extend PATH ─► quorate task escort: Kerberos and YARN
+//!   ─► quorate task python: activate the venv ─► task
 //! ```
-//! Each step is left out if the task does not need it, and replaces itself with the next by `exec`.
+//! Each step is left out if the task does not need it. All but the escort `exec` the next one.
 //! The keeper therefore sees one ordinary task, and the output of every step is in the task log.
 
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::protocol::project::Project;
+use quorate_runtime::protocol::project::{Escort, Project};
 
 use crate::error::Refusal;
-use crate::task::{find_program, python};
+use crate::task::{escort, find_program, python};
 use crate::workspace::Workspace;
 
 /// Reports that the setup script exited. Even code 0 is a failure, since the task has not run.
@@ -62,6 +63,11 @@ impl Launcher {
                 .write(&file, serde_json::to_vec(&spec).map_err(|error| error.to_string())?)?;
             argv = self.task_command.clone();
             argv.extend([python::KIND.to_owned(), file.to_string_lossy().into_owned()]);
+        }
+        if *project.escort != Escort::default() {
+            let spec = serde_json::json!(escort::Spec::Run(project.escort.0.clone(), argv));
+            argv = self.task_command.clone();
+            argv.extend([escort::KIND.to_owned(), spec.to_string()]);
         }
         if project.setup.is_none() && project.path.is_empty() {
             return Ok(argv);

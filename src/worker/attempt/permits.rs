@@ -42,6 +42,8 @@ pub(super) enum BuiltIn {
         output_bytes_max: u64,
         is_detached: bool,
     },
+    /// A script with an escort that records its YARN applications.
+    Yarn,
 }
 
 impl BuiltIn {
@@ -54,6 +56,9 @@ impl BuiltIn {
                 is_detached: it.is_detached,
             }));
         }
+        if tracking.is_some() {
+            return Some(Self::Yarn);
+        }
         if kind == WorkKind::Http {
             return Some(Self::Http);
         }
@@ -63,7 +68,7 @@ impl BuiltIn {
     /// Returns the variable that makes the task ask for permits.
     pub(super) fn variable(self) -> Option<(String, String)> {
         let mode = match self {
-            Self::Http | Self::Sensor => return None,
+            Self::Http | Self::Sensor | Self::Yarn => return None,
             Self::UntrackedSql => permit::LOCAL,
             Self::Sql { is_detached: true, .. } => permit::OPTIONAL,
             Self::Sql { is_detached: false, .. } => permit::REQUIRED,
@@ -88,6 +93,7 @@ impl Attempt {
                 return Box::pin(self.supervise_flow(departure, leader)).await;
             }
             None | Some(BuiltIn::Http | BuiltIn::Sensor) => return self.watch(departure).await,
+            Some(BuiltIn::Yarn) => (Some(leader), 0),
             Some(BuiltIn::UntrackedSql) => (None, OUTPUT_BYTES_MAX as u64),
             Some(BuiltIn::Sql { output_bytes_max, .. }) => (Some(leader), output_bytes_max),
         };
@@ -118,7 +124,8 @@ impl Attempt {
 
     /// Returns the error of a poll that can never succeed. A plain exit would be polled again.
     pub(super) fn invalid_poll(&self, status: Status) -> Option<String> {
-        let is_invalid = self.built_in.is_some() && status == Status::Code(INVALID_POLL.into());
+        let is_invalid = self.built_in.is_some_and(|it| it != BuiltIn::Yarn)
+            && status == Status::Code(INVALID_POLL.into());
         // A setup script may exit with the same code, but it does not tag its error with a kind.
         let is_own = |error: &String| {
             let kind = error.split_once(": ").and_then(|(tag, _)| WorkKind::named(tag));
@@ -135,6 +142,11 @@ impl Attempt {
         else {
             return None;
         };
+        if built_in == BuiltIn::Yarn {
+            let is_settled = matches!(last_request(&self.workspace), Some(Request::Settled(_)));
+            let has_succeeded = (*cause, *status) == (Cause::Itself, Status::Code(0));
+            return (is_settled || has_succeeded).then_some(Ending::Other);
+        }
         // Unlike a script, these programs exit with 0 only if the work is done, also after SIGTERM.
         let has_succeeded = *status == Status::Code(0);
         if has_succeeded {

@@ -198,6 +198,8 @@ pub(crate) fn prepare_program(
 ) -> Result<Spawn, Refusal> {
     let (dispatch, workspace) = (context.dispatch(), context.workspace());
     let (mut project, mut env) = (context.project().clone(), context.given_env.clone());
+    // Only a script records applications, and not the program that takes them over.
+    project.escort.0.tracks_yarn = false;
     let namespace = context.namespace();
     let isolated =
         host.isolator.confine(abilities, &namespace, workspace, &mut project, &mut env)?;

@@ -25,6 +25,7 @@ mod sql;
 mod ssh;
 mod status;
 mod submissions;
+mod yarn_script;
 
 pub use context::JobContext;
 pub(crate) use context::Stream;
@@ -40,3 +41,4 @@ pub use settings::Settings;
 pub(crate) use settings::Site;
 pub(super) use spark::{spark_driver, starts_spark_driver};
 pub(crate) use submissions::{SHUTDOWN_PATIENCE, Submission, Submissions};
+pub(super) use yarn_script::YarnScript;

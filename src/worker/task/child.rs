@@ -72,6 +72,9 @@ pub fn run(kind: &str, spec: &Path) -> ExitCode {
     if kind == super::python::KIND {
         return super::python::run(spec);
     }
+    if kind == super::escort::KIND {
+        return super::escort::run(spec);
+    }
     crate::keepalive::watch_connections();
     let done = read(spec).and_then(|spec| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -88,6 +91,11 @@ pub fn run(kind: &str, spec: &Path) -> ExitCode {
             if failure.is_transient() { MAY_PASS.into() } else { ExitCode::FAILURE }
         }
     }
+}
+
+/// Returns the folder of the attempt that this process belongs to.
+pub(super) fn workspace() -> Option<std::path::PathBuf> {
+    Path::new(&std::env::var_os(MARKER)?).parent().map(Path::to_owned)
 }
 
 fn read(spec: &Path) -> Result<Value, Failure> {

@@ -2,6 +2,7 @@
 //! executes itself, instead of running an external program, also has an arm in [`execute`].
 
 mod child;
+pub(super) mod escort;
 mod file;
 mod http;
 pub(super) mod permit;
@@ -10,7 +11,9 @@ mod sensor;
 mod shell;
 #[cfg(feature = "sql")]
 mod sql;
+mod ticket;
 pub(super) mod uses;
+pub(super) mod yarn;
 
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -30,6 +30,6 @@ fn every_task_kind_is_in_the_suite() {
 #[test]
 fn every_shipped_template_is_in_the_suite() {
     let tested: BTreeSet<_> = ROUTES.iter().map(|route| route.template).collect();
-    let shipped = quorate_spec::uses::SHIPPED.map(|(name, _)| name);
-    assert_eq!(tested, BTreeSet::from(shipped), "add a row to ROUTES");
+    let shipped = quorate_spec::uses::all_shipped().map(|(name, _)| name);
+    assert_eq!(tested, shipped.collect(), "add a row to ROUTES");
 }

@@ -46,6 +46,8 @@ pub(super) const ROUTES: &[Route] = &[
     route("flink", "conf", "jar", properties, ""),
     route("flink", "args", "jar", arguments, ""),
     route("flink", "args", "python", parsers::pyflink, ""),
+    route("flink-detached", "conf", "jar", properties, ""),
+    route("flink-detached", "args", "jar", arguments, ""),
     route("flink-sql", "conf", "sql", properties, ""),
     route("flink-yarn", "conf", "jar", properties, "padded separators newlines"),
     route("flink-yarn", "args", "python", parsers::pyflink, YARN_ARGS),
@@ -73,7 +75,8 @@ const TOOLS: [(&str, &str); 7] = [
     ("datax.py", r#"job=$(cat "$2"); eval "java ${1#--params=} \"\$job\"""#),
     (
         "curl",
-        r#"if [ -e "$TO" ]; then printf '{"state":"FINISHED"}\n200'
+        r#"case $* in */overview) exec printf '{}\n200' ;; esac
+        if [ -e "$TO" ]; then printf '{"state":"FINISHED"}\n200'
         else printf 'NotFoundException %s\n404' "$*"; fi"#,
     ),
     (
@@ -117,7 +120,7 @@ impl Route {
             let job: Value = sent.iter().map(|it| (it.name, format!("${{{}}}", it.name))).collect();
             with[self.work] = json!(job.to_string());
         }
-        if self.template == "flink" {
+        if matches!(self.template, "flink" | "flink-detached") {
             with["url"] = json!("http://flink.invalid:8081");
         }
         task(host, &self.id(suffix), self.template, &with)

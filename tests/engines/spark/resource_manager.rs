@@ -17,6 +17,7 @@ struct Request {
     method: String,
     target: String,
     body: String,
+    head: Vec<String>,
 }
 
 /// The status, extra headers and body of a response.
@@ -51,7 +52,7 @@ fn read(stream: &TcpStream) -> Option<Request> {
     let mut body = String::new();
     reader.take(length.unwrap_or(0)).read_to_string(&mut body).ok()?;
     let mut words = head.first()?.split(' ').map(str::to_owned);
-    Some(Request { method: words.next()?, target: words.next()?, body })
+    Some(Request { method: words.next()?, target: words.next()?, body, head: head.clone() })
 }
 
 /// Starts a server that demands Kerberos.
@@ -84,6 +85,10 @@ pub(crate) struct State {
     pub(crate) ignores_user: bool,
     /// By id, the latest attempt and the number of preempted drivers, if not 1 and 0.
     pub(crate) attempts: BTreeMap<String, (u32, u32)>,
+    /// Whether a request needs SPNEGO or its cookie, as with Hadoop's `AuthenticationFilter`.
+    pub(crate) needs_kerberos: bool,
+    /// How often a client has negotiated. Only the newest cookie is valid.
+    pub(crate) sign_ins: usize,
     /// The target of every request.
     pub(crate) requests: Vec<String>,
 }
@@ -145,6 +150,19 @@ impl ResourceManager {
 
     fn respond(&self, request: &Request, own: &str) -> Reply {
         let mut state = self.state();
+        let has =
+            |start: &str| request.head.iter().any(|line| line.to_lowercase().starts_with(start));
+        // Every SPNEGO token with a Kerberos ticket starts like this.
+        if state.needs_kerberos && has("authorization: negotiate yii") {
+            state.sign_ins += 1;
+            let cookie = format!("Set-Cookie: hadoop.auth=\"s={}\"; HttpOnly\r\n", state.sign_ins);
+            return (200, cookie, String::new());
+        } else if state.needs_kerberos
+            && !has(&format!("cookie: hadoop.auth=\"s={}\"", state.sign_ins))
+        {
+            let headers = "WWW-Authenticate: Negotiate\r\nSet-Cookie: hadoop.auth=; HttpOnly\r\n";
+            return (401, headers.to_owned(), String::new());
+        }
         state.requests.push(request.target.clone());
         let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
         let query: BTreeMap<_, _> = query.split('&').filter_map(|it| it.split_once('=')).collect();

@@ -118,7 +118,7 @@ fn applications_succeed_fail_and_stop() {
     await_end(rig, &unknown, "failed");
     assert_contains(&rig.task(&unknown, "job").to_string(), "set `web_url`");
     await_end(rig, &locked, "failed");
-    assert_contains(&rig.task(&locked, "job").to_string(), "does not support Kerberos");
+    assert_contains(&rig.task(&locked, "job").to_string(), "it needs Kerberos (SPNEGO)");
     assert_eq!(["locked", "rejected", "unconfirmed"].map(|name| yarn.calls(name)), [0, 1, 1]);
     let state = server.state();
     assert!(state.killed.iter().all(|killed| *killed == id("stopped")));
@@ -246,4 +246,27 @@ fn second_driver_is_killed_unless_the_task_allows_it() {
     yarn.set_state("allowed", "FINISHED", "SUCCEEDED");
     assert_contains(&await_end(rig, &allowed, "succeeded"), "YARN made 2 attempts");
     assert!(!server.state().killed.contains(&id("allowed")));
+}
+
+#[test]
+fn worker_signs_in_with_the_ticket_of_the_connection() {
+    let Some(kdc) = crate::hadoop::Kdc::start() else {
+        return quorate_test_support::skip::skipped();
+    };
+    let yarn = Yarn::start("10s");
+    let (rig, shared) = (&yarn.rig, yarn.rig.shared().display().to_string());
+    yarn.server.state().needs_kerberos = true;
+    let _worker = worker(rig, "w");
+    kdc.connect(rig, "cluster", "yarn://cluster");
+    let run = rig.submit(&format!(
+        "tasks:\n- id: job\n  connections: [cluster]\n  environment: kerberos\n  \
+         env: {{SHARED: '{shared}', HADOOP_CONF_DIR: '{shared}'}}\n  \
+         spark: {{master: yarn, application: signed, deploy_mode: cluster}}\n"
+    ));
+    await_id(rig, &run);
+    // The cookie expires.
+    yarn.server.state().sign_ins += 100;
+    rig.quorate(&format!("cancel {run}")).exits(0);
+    yarn.confirm_kill(&run, "signed");
+    assert_contains(&kdc.log(), "etl@TEST.LOCAL for HTTP/127.0.0.1@TEST.LOCAL");
 }

@@ -163,13 +163,14 @@ fn incomplete_flink_sql_is_completed_or_refused_before_it_runs() {
 }
 
 #[test]
-fn flink_job_fails_unless_its_whole_program_was_submitted() {
+fn detached_flink_job_fails_unless_its_whole_program_was_submitted() {
     let tools = Tools::new();
     let curl = r#"for url; do :; done
 if [ -e "$STATE" ]; then printf '{"name":"a","state":"FINISHED"}\n200'
 else printf '{"errors":["NotFoundException: Job %s not found"]}\n404' "${url##*/}"; fi"#;
     tools.add("curl", curl);
-    let task = " [{id: a, uses: flink, with: {url: 'http://flink.example:81/', jar: a.jar}}]";
+    let task =
+        " [{id: a, uses: flink-detached, with: {url: 'http://flink.example:81/', jar: a.jar}}]";
     for (flink, code, expected) in [
         (r#"touch "$STATE""#, 0, "<-Drest.address=flink.example> <-Drest.port=81>"),
         (r#"touch "$STATE"; exit 1"#, 3, "the program failed after it had submitted job"),

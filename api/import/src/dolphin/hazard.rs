@@ -133,8 +133,7 @@ impl Context<'_, '_> {
             self.note("it shares /tmp with other programs only on a worker with --trust-namespace");
         }
         if self.uses_kerberos() {
-            let reason = "it uses Kerberos, so each worker needs the keytab and krb5.conf; the \
-                worker's own requests have no ticket";
+            let reason = "it uses Kerberos, so each worker needs the keytab and krb5.conf";
             if body.launch.is_some() { self.note(reason) } else { self.changed(reason) }
         }
         if body.launch.is_some() {

@@ -217,6 +217,10 @@ pub(crate) struct DataSource {
     pub(crate) user: String,
     /// The driver's options that are not in the URL.
     pub(crate) options: BTreeMap<String, String>,
+    /// The Kerberos principal of the server, or empty.
+    pub(crate) server_principal: String,
+    /// The client's Kerberos principal and its keytab. Each may be empty.
+    pub(crate) login: [String; 2],
 }
 
 /// A configured alert plugin.

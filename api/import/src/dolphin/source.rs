@@ -65,6 +65,11 @@ impl DataSource {
     /// how they take options, so only those of MySQL and PostgreSQL get them.
     fn jdbc_url(&self) -> (String, Vec<String>) {
         let (mut url, mut lost) = (self.address.clone(), Vec::new());
+        // Hive's driver finds the server's principal before its other options.
+        if !self.server_principal.is_empty() && !url.contains(";principal=") {
+            let end = url.find(['?', '#']).unwrap_or(url.len());
+            url.insert_str(end, &format!(";principal={}", self.server_principal));
+        }
         for (key, value) in &self.options {
             let pair = format!("{key}={}", value.replace(' ', "%20"));
             if native_scheme(&self.kind).is_none() || has_credential(&pair) {
@@ -147,6 +152,13 @@ impl Context<'_, '_> {
             let (url, lost) = known.connection_url()?;
             let mut connection = Map::new().with("url", url);
             connection.set_nonempty("user", &known.user);
+            if let [principal, keytab] = &known.login
+                && !principal.is_empty()
+                && !keytab.is_empty()
+            {
+                connection
+                    .set("options", Map::new().with("principal", principal).with("keytab", keytab));
+            }
             let probe = Map::new().with("connections", Map::new().with(&name, connection.clone()));
             quorate_spec::project::read_project(&probe.to_document()).ok()?;
             Some((connection, lost))
@@ -156,7 +168,16 @@ impl Context<'_, '_> {
             self.notes.need(NeedKind::Connection, &name, purpose);
             return name;
         };
-        connection.set("secret", self.source_secret(source, "PASSWORD", "the password"));
+        if connection.get("options").is_some() {
+            self.needs_work(format!("put the keytab of the connection {name} on each worker"));
+        } else if source.known.as_ref().is_some_and(|it| !it.server_principal.is_empty()) {
+            self.needs_work(format!(
+                "the data source uses Kerberos; add the options `principal` and `keytab` to the \
+                 connection {name}"
+            ));
+        } else {
+            connection.set("secret", self.source_secret(source, "PASSWORD", "the password"));
+        }
         self.report_lost(source, &lost);
         if native_scheme(&source.kind).is_none() {
             self.needs_work(format!("add the JDBC driver to the connection {name}, as `jars`"));

@@ -98,21 +98,20 @@ pub(super) fn convert(context: &mut Context<'_, '_>, params: &Fields) -> Convert
     let application = tools::main_file(context, params)?;
     let arguments = params.word("mainArgs");
     let findings = context.notes.findings.len();
-    // The `spark` task kind follows a job through YARN's web API, which needs a ticket.
-    if job.is_cluster && context.uses_kerberos() {
-        context.changed(
-            "the job uses Kerberos, so the task is a script that does not follow the job after a \
-             worker is lost",
-        );
-    } else if let Some(spark) = native(context, &job, &application, &arguments) {
+    if let Some(spark) = native(context, &job, &application, &arguments) {
+        if job.is_cluster && context.uses_kerberos() {
+            context.needs_work(
+                "if YARN's web interface needs Kerberos, add a connection with `principal` and \
+                 `keytab` to the task's `connections`",
+            );
+        }
         return Ok(Body::of("spark", spark));
-    } else {
-        context.notes.findings.truncate(findings);
-        context.changed(
-            "the options need a shell, so the task is a script that does not follow \
-             the job after a worker is lost",
-        );
     }
+    context.notes.findings.truncate(findings);
+    context.changed(
+        "the options need a shell, so the task is a script that does not follow \
+         the job after a worker is lost",
+    );
     context.resources(params)?;
     let mut lines = vec!["\"${SPARK_HOME:+$SPARK_HOME/bin/}spark-submit\"".to_owned()];
     lines.extend(job.options());

@@ -204,7 +204,13 @@ fn finish(
     let jdbc = format!("a URL such as {}..., with --jar and --user", jdbc_scheme(source));
     let example = match dialect {
         _ if source.is_guessed => "a URL that starts with mysql:// or postgres://",
-        Dialect::Hive | Dialect::Oracle | Dialect::SqlServer | Dialect::Standard => &jdbc,
+        Dialect::Hive
+        | Dialect::ClickHouse
+        | Dialect::BigQuery
+        | Dialect::Snowflake
+        | Dialect::Oracle
+        | Dialect::SqlServer
+        | Dialect::Standard => &jdbc,
         Dialect::Postgres => "a URL such as postgres://USER@HOST/DATABASE",
         Dialect::MySql | Dialect::MySqlWithoutEscapes | Dialect::Sqlite => {
             "a URL such as mysql://USER@HOST/DATABASE"

@@ -36,7 +36,7 @@ enum Piece<'t> {
 
 /// Returns whether strings have backslash escapes.
 fn has_escapes(dialect: Dialect) -> bool {
-    dialect.is_mysql() || dialect == Dialect::Hive
+    dialect.is_mysql() || dialect.profile().has_escapes
 }
 
 fn pieces(sql: &str, dialect: Dialect) -> Vec<Piece<'_>> {

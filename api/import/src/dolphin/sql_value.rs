@@ -207,7 +207,9 @@ pub(super) fn last_word(text: &str) -> &str {
 fn rules(dialect: Dialect) -> &'static [(&'static str, &'static str)] {
     match dialect {
         Dialect::MySql | Dialect::MySqlWithoutEscapes => &[("\\", "\\\\"), ("'", "''")],
-        Dialect::Hive => &[("\\", "\\\\"), ("'", "\\'")],
+        Dialect::Hive | Dialect::ClickHouse | Dialect::BigQuery | Dialect::Snowflake => {
+            &[("\\", "\\\\"), ("'", "\\'")]
+        }
         Dialect::Postgres
         | Dialect::Sqlite
         | Dialect::Oracle

@@ -98,7 +98,11 @@ pub(super) fn convert_all(
         if body.is_plain_bash && !is_default {
             task.set("shell", vec!["bash"]);
         }
+        // DolphinScheduler kills the applications in the log of any process.
+        let is_remote = matches!(body.keys.get("uses"), Some(Yaml::Text(name)) if ["flink", "flink-yarn"].contains(&name.as_str()));
+        let tracks_yarn = is_converted && body.has(&["run", "uses"]) && !is_remote;
         task.extend(body.keys);
+        task.set_nonempty("yarn", tracks_yarn.then_some(true));
         task.set_nonempty("env", body.env);
         body.secrets.sort();
         body.secrets.dedup();

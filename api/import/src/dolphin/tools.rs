@@ -104,7 +104,6 @@ pub(super) fn flink(context: &mut Context<'_, '_>, params: &Fields) -> Converted
             "the REST address of the Flink cluster",
         );
         inputs.set("url", "${{ vars.flink_url }}");
-        context.changed("the program runs detached, and must start exactly one job");
     } else if mode != "application" {
         context.changed(
             "the job runs in YARN application mode, so its main method runs in the cluster",

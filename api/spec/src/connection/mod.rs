@@ -138,6 +138,8 @@ fn check(endpoint: &Endpoint) -> Result<(), String> {
         "use s3://BUCKET/PREFIX, and set the options `endpoint` and `region`"
     } else if service == Some(Service::Http) && user.as_ref().is_some_and(|it| it.contains(':')) {
         "the user of an HTTP connection cannot contain a colon"
+    } else if options.contains_key("principal") != options.contains_key("keytab") {
+        "Kerberos needs both `principal` and `keytab`"
     } else if user.is_some() && options.contains_key("header") {
         "a connection with the option `header` sends no user; remove one of them"
     } else {
@@ -148,8 +150,9 @@ fn check(endpoint: &Endpoint) -> Result<(), String> {
 
 fn check_option(scheme: &str, key: &str, value: &str) -> Result<(), String> {
     let known: &[&str] = match scheme {
-        "jdbc" => &["connect_timeout"],
-        "http" | "https" => &["header", "ca", "cert", "key", "verify"],
+        "jdbc" => &["connect_timeout", "principal", "keytab"],
+        "hdfs" | "yarn" => &["principal", "keytab"],
+        "http" | "https" => &["header", "ca", "cert", "key", "verify", "principal", "keytab"],
         "ssh" => &["known_hosts", "config"],
         "s3" => &["endpoint", "region", "ca"],
         _ => return Err("this kind of connection takes its options in the URL".to_owned()),
@@ -164,6 +167,7 @@ fn check_option(scheme: &str, key: &str, value: &str) -> Result<(), String> {
     let is_token = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let wanted = match key {
         "connect_timeout" if value.parse::<u32>().is_err() => "a number of seconds",
+        "principal" if value.starts_with('-') => "a name such as etl@EXAMPLE.COM",
         "verify" if value.parse::<bool>().is_err() => "true or false",
         "header" if !value.chars().all(is_token) => "the name of a header, such as X-Api-Key",
         "known_hosts" if text.split_whitespace().count() < 3 => "the output of `ssh-keyscan HOST`",

@@ -12,6 +12,7 @@ mod spark;
 pub mod spark_rules;
 mod sql;
 mod sql_control;
+mod sql_dialect;
 mod sql_file;
 mod sql_list;
 pub(super) mod sql_options;

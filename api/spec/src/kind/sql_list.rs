@@ -178,7 +178,12 @@ impl<'a> Expansion<'a> {
         let width = self.width(keyword - usize::from(is_negated));
         vec![match self.dialect {
             Dialect::Sqlite => String::new(),
-            Dialect::Hive | Dialect::SqlServer | Dialect::Standard => {
+            Dialect::Hive
+            | Dialect::ClickHouse
+            | Dialect::BigQuery
+            | Dialect::Snowflake
+            | Dialect::SqlServer
+            | Dialect::Standard => {
                 format!("SELECT {} WHERE 1 = 0", vec!["NULL"; width].join(", "))
             }
             Dialect::MySql | Dialect::MySqlWithoutEscapes | Dialect::Oracle => {

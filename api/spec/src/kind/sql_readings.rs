@@ -50,6 +50,7 @@ impl Readings {
                     Dialect::Sqlite,
                     Dialect::Oracle,
                     Dialect::SqlServer,
+                    Dialect::ClickHouse,
                     Dialect::Hive,
                 ]
             },
@@ -69,7 +70,7 @@ impl Readings {
             let is_needed = |reading: &Reading| {
                 reading.has_batch && !reading.is_foreign
                     || readings.is_empty()
-                        && dialect == Dialect::Hive
+                        && dialect.profile().has_escapes
                         && (has_backslash || has_choice)
             };
             if setting.dialect.is_none()

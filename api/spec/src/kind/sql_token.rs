@@ -2,66 +2,10 @@
 
 use std::any::TypeId;
 
-use sqlparser::dialect::{self, MsSqlDialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
+use sqlparser::dialect;
 use sqlparser::tokenizer::{self, Location, Tokenizer, Whitespace};
 
-/// The lexical rules of a database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
-    /// PostgreSQL.
-    Postgres,
-    /// MySQL and MariaDB.
-    MySql,
-    /// MySQL and MariaDB in the SQL mode `NO_BACKSLASH_ESCAPES`.
-    MySqlWithoutEscapes,
-    /// SQLite.
-    Sqlite,
-    /// Hive, Spark and other databases whose strings have backslash escapes.
-    Hive,
-    /// Oracle.
-    Oracle,
-    /// SQL Server.
-    SqlServer,
-    /// Any other database.
-    Standard,
-}
-
-impl Dialect {
-    /// Returns the dialect that the scheme of a database URL selects.
-    pub fn of_url(url: &str) -> Option<Self> {
-        match url.split_once(':')?.0 {
-            "postgres" | "postgresql" => Some(Self::Postgres),
-            "mysql" | "mariadb" => Some(Self::MySql),
-            "sqlite" => Some(Self::Sqlite),
-            "jdbc" => Some(match url.split(':').nth(1)? {
-                "postgresql" | "redshift" => Self::Postgres,
-                "mysql" | "mariadb" => Self::MySql,
-                "hive2" | "kyuubi" | "spark" | "databricks" | "impala" | "clickhouse" | "ch"
-                | "snowflake" | "bigquery" | "databend" => Self::Hive,
-                "oracle" | "dm" => Self::Oracle,
-                "sqlserver" | "jtds" => Self::SqlServer,
-                _ => Self::Standard,
-            }),
-            _ => None,
-        }
-    }
-
-    /// Returns whether Quorate has its own driver for this dialect. The others need JDBC.
-    pub fn is_native(self) -> bool {
-        self.is_mysql() || matches!(self, Self::Postgres | Self::Sqlite)
-    }
-
-    /// Returns the line that ends a procedural block in the database's client.
-    pub fn batch_end(self) -> Option<&'static str> {
-        let ends = [(Self::Oracle, "/"), (Self::SqlServer, "GO")];
-        ends.into_iter().find(|(dialect, _)| *dialect == self).map(|(_, end)| end)
-    }
-
-    /// Returns whether this is MySQL or MariaDB, in any SQL mode.
-    pub fn is_mysql(self) -> bool {
-        matches!(self, Self::MySql | Self::MySqlWithoutEscapes)
-    }
-}
+pub use super::sql_dialect::Dialect;
 
 /// SQL that cannot be scanned.
 #[derive(Debug)]
@@ -122,15 +66,7 @@ struct Rules {
 
 impl Rules {
     fn of(dialect: Dialect) -> Self {
-        let base: &'static dyn dialect::Dialect = match dialect {
-            Dialect::Postgres | Dialect::Hive | Dialect::Oracle | Dialect::Standard => {
-                &PostgreSqlDialect {}
-            }
-            Dialect::SqlServer => &MsSqlDialect {},
-            Dialect::MySql | Dialect::MySqlWithoutEscapes => &MySqlDialect {},
-            Dialect::Sqlite => &SQLiteDialect {},
-        };
-        Self { base, dialect }
+        Self { base: dialect.profile().base, dialect }
     }
 }
 
@@ -148,11 +84,8 @@ impl dialect::Dialect for Rules {
     }
 
     fn is_delimited_identifier_start(&self, char: char) -> bool {
-        match (self.dialect, char) {
-            (Dialect::Hive | Dialect::Standard, '`') => true,
-            (Dialect::Hive, _) => false,
-            _ => self.base.is_delimited_identifier_start(char),
-        }
+        let quotes = self.dialect.profile().name_quotes;
+        quotes.map_or_else(|| self.base.is_delimited_identifier_start(char), |it| it.contains(char))
     }
 
     fn supports_quote_delimited_string(&self) -> bool {
@@ -160,7 +93,7 @@ impl dialect::Dialect for Rules {
     }
 
     fn supports_string_literal_backslash_escape(&self) -> bool {
-        matches!(self.dialect, Dialect::MySql | Dialect::Hive)
+        self.dialect.profile().has_escapes
     }
 
     fn supports_string_escape_constant(&self) -> bool {
@@ -176,8 +109,7 @@ impl dialect::Dialect for Rules {
     }
 
     fn supports_hash_comment(&self) -> bool {
-        // ClickHouse and BigQuery have them, and the others have no other use for `#`.
-        self.dialect == Dialect::Hive || self.base.supports_hash_comment()
+        self.dialect.profile().has_hash_comments
     }
 
     fn requires_single_line_comment_whitespace(&self) -> bool {

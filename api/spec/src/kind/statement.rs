@@ -16,6 +16,9 @@ pub const SERVER_ZONE: &str = "server";
 /// The field of `response` that has the columns as DolphinScheduler's text.
 pub const DOLPHIN_FIELD: &str = "dolphin";
 
+/// The prefixes of Hive's variables, as in `hivevar:day`.
+const VARIABLE_SPACES: [&str; 5] = ["hivevar", "hiveconf", "metaconf", "system", "env"];
+
 /// One SQL statement.
 #[derive(Clone, Debug, Default)]
 pub struct Statement {
@@ -186,7 +189,7 @@ impl Scanner<'_> {
             Scan { scanner: self, text, delimiter, from: 0, is_choice: false, current, reading };
         for (at, token) in tokens.iter().enumerate() {
             let previous = at.checked_sub(1).map(|at| &tokens[at]);
-            scan.is_choice = self.dialect == Dialect::Hive && is_choice(&tokens[at..]);
+            scan.is_choice = self.dialect.profile().has_choice && is_choice(&tokens[at..]);
             scan.token(previous, token, tokens.get(at + 1))?;
         }
         scan.reading.ends_in_block = scan.current.blocks > 0
@@ -208,6 +211,8 @@ struct Current {
     brackets: Vec<bool>,
     /// The number of open `BEGIN ... END` blocks.
     blocks: usize,
+    /// The offset of a colon in the name of a Hive variable, if a parameter has that name too.
+    namesake: Option<usize>,
 }
 
 struct Scan<'a, 't> {
@@ -348,7 +353,7 @@ impl Scan<'_, '_> {
                 current.brackets.push(previous.is_some_and(is_subscript));
             }
             (_, "]") => current.brackets.truncate(current.brackets.len().saturating_sub(1)),
-            (_, ":") => self.colon(previous, token),
+            (_, ":") => self.colon(previous, token)?,
             _ => {}
         }
         Ok(())
@@ -403,7 +408,11 @@ impl Scan<'_, '_> {
             current.blocks += usize::from(match self.scanner.dialect {
                 Dialect::Postgres => is_routine && precedes(&["atomic"]),
                 Dialect::Sqlite => is_routine && current.blocks == 0,
-                Dialect::Standard | Dialect::Hive => {
+                Dialect::Standard
+                | Dialect::Hive
+                | Dialect::ClickHouse
+                | Dialect::BigQuery
+                | Dialect::Snowflake => {
                     let is_inside = current.blocks > 0 || current.statement.words.len() == 1;
                     let opens =
                         next.is_some() && !precedes(&AFTER_BEGIN) && !precedes(&[";", "name"]);
@@ -425,14 +434,22 @@ impl Scan<'_, '_> {
     }
 
     /// Ends a fragment if the colon starts a bind parameter, and not a slice or a label.
-    fn colon(&mut self, previous: Neighbor<'_, '_>, colon: &Token<'_>) {
+    fn colon(&mut self, previous: Neighbor<'_, '_>, colon: &Token<'_>) -> Result<(), ScanError> {
         let rest = &self.text[colon.end()..];
         let name = &rest[..rest.find(|char| !is_word(char)).unwrap_or(rest.len())];
         if name.is_empty() || name.starts_with(|char: char| char.is_ascii_digit()) {
-            return;
+            return Ok(());
         }
         let is_attached =
             previous.is_some_and(|token| token.end() == colon.at && token.is_operand());
+        let is_variable = previous.is_some_and(|token| token.is(&VARIABLE_SPACES));
+        if is_attached && is_variable && self.scanner.dialect.profile().has_commands {
+            let is_set = self.current.statement.word(0) == "set";
+            if is_set && self.scanner.bound.contains(&name) {
+                self.current.namesake = Some(colon.at);
+            }
+            return Ok(());
+        }
         let is_subscript = self.current.brackets.last() == Some(&true);
         let is_parameter = match (is_attached, is_subscript) {
             // A trigger's `:new.id`.
@@ -443,11 +460,17 @@ impl Scan<'_, '_> {
             (true, true) => false,
             (true, false) | (false, true) => self.scanner.bound.contains(&name),
         };
+        if let Some(at) = self.current.namesake.filter(|_| is_parameter) {
+            let message = "SET would keep the quotes around the value; use the parameter in the \
+                           statements, in place of the variable";
+            return Err(ScanError { at, message: message.to_owned() });
+        }
         if is_parameter {
             let fragment = self.text[self.from..colon.at].to_owned();
             self.current.statement.pieces.extend([fragment, name.to_owned()]);
             self.from = colon.end() + name.len();
         }
+        Ok(())
     }
 
     /// Ends the current statement at `at`. The next one starts at `from`.
@@ -523,6 +546,7 @@ mod tests {
             (MySql, r#"set @x := 'it\'s :a', @y = "\" :b", @z = `:c` # :d"#, ""),
             (MySql, "create procedure p() again:loop leave again; end loop", ""),
             (MySql, "select 1 limit:n", "n"),
+            (Hive, "set hivevar:n=1; select ${hivevar:n}, :x", "x"),
             (Sqlite, "select [a :b], `:c`, :x", "x"),
         ] {
             let found = split(dialect, text);
@@ -556,7 +580,12 @@ mod tests {
                 &["create table event (begin date)", "b"],
             ),
             (Sqlite, "a [;]; b", &["a [;]", "b"]),
-            (Hive, "select a ? b : c # it's; d\n; e", &["select a ? b : c # it's; d", "e"]),
+            (Hive, "set a=b#c;\nd", &["set a=b#c", "d"]),
+            (
+                Dialect::ClickHouse,
+                "select a ? b : c # it's; d\n; e",
+                &["select a ? b : c # it's; d", "e"],
+            ),
             (
                 SqlServer,
                 "begin tran t\ndelete a; commit\nexec b",
@@ -610,6 +639,7 @@ mod tests {
             (Postgres, "select $1", 7, ":day"),
             (Sqlite, "select ?", 7, ":day"),
             (Postgres, "a;\n\\copy b", 3, "`run` task"),
+            (Hive, "set hivevar:n = :n", 11, "keep the quotes"),
             (MySql, "delimiter\na", 0, "DELIMITER needs"),
         ] {
             let error = scanner(dialect).script(text).unwrap_err();

@@ -104,6 +104,9 @@ pub struct Hooks {
     pub submit_timeout_ms: u64,
     /// Whether the engine never runs two jobs of one name, so that `submit` may be repeated.
     pub unique_names: bool,
+    /// Runs a program that starts jobs and waits for them. It replaces `find` and `submit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
 }
 
 /// The checked value of an input, as a script receives it. It may contain secrets.

@@ -79,7 +79,7 @@ pub(crate) static HOOKS: Schema = Schema {
     pointer: "/$defs/hooks",
     rules: shape! {
         /// Scripts that manage a job on another engine.
-        {"required": ["find", "submit", "follow", "cancel"]}
+        {"required": ["follow", "cancel"], "oneOf": [{"required": ["find", "submit"]}, {"required": ["client"]}]}
     },
     keys: keys! {
         /// Longest pause between two runs of `follow`.
@@ -95,6 +95,9 @@ pub(crate) static HOOKS: Schema = Schema {
         "find": {"type": "string", "minLength": 1},
         /// Creates the job. Prints `::job submitted ID` or `::job refused REASON`.
         "submit": {"type": "string", "minLength": 1},
+        /// Runs a program that starts jobs, in place of `find` and `submit`. Adds a line `ID [LINK]`
+        /// to the file `$QUORATE_JOBS` for each job.
+        "client": {"type": "string", "minLength": 1},
         /// Prints `::job running`, `::job succeeded`, `::job failed` or `::job gone`.
         "follow": {"type": "string", "minLength": 1},
         /// Asks the engine to stop the job.
@@ -218,7 +221,18 @@ fn script<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> String {
 fn hooks<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Hooks> {
     let fields = reader.fields(item.node, &item.path, &HOOKS)?;
     let help = "a remote job needs all four hooks: find, submit, follow and cancel";
+    let client = fields.get("client").map(|item| script(reader, item));
     let [find, submit, follow, cancel] = ["find", "submit", "follow", "cancel"].map(|key| {
+        if client.is_some() && matches!(key, "find" | "submit") {
+            if let Some(item) = fields.get(key) {
+                reader.bad_value(
+                    item,
+                    Code::Conflict,
+                    format!("`client` replaces `{key}`; remove one"),
+                );
+            }
+            return String::new();
+        }
         reader.need(&fields, key, help).map(|item| script(reader, item)).unwrap_or_default()
     });
     let poll = fields.get("poll").and_then(|item| {
@@ -235,6 +249,7 @@ fn hooks<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Hooks> {
         submit,
         follow,
         cancel,
+        client,
         poll_ms: poll.unwrap_or(POLL_DEFAULT).0,
         submit_timeout_ms: submit_timeout.unwrap_or(SUBMIT_TIMEOUT_DEFAULT).0,
         unique_names: fields.get("unique_names").is_some_and(|item| reader.flag(item)),

@@ -38,7 +38,15 @@ pub use crate::format::format_template;
 /// The JSON Schema of a template file: draft 2020-12.
 pub const JSON_SCHEMA: &str = include_str!("template.schema.json");
 
-/// The templates that are part of Quorate, by name.
+/// Lists the templates that are part of Quorate, by name.
+pub fn all_shipped() -> impl Iterator<Item = (&'static str, &'static str)> + Clone {
+    let mut all = SHIPPED.to_vec();
+    all.push(("flink-detached", include_str!("shipped/flink-detached.yaml")));
+    all.sort_unstable();
+    all.into_iter()
+}
+
+/// The templates of release 0.2.0. The length is a part of the type, so [`all_shipped`] adds the rest.
 pub const SHIPPED: [(&str, &str); 9] = [
     ("datax", include_str!("shipped/datax.yaml")),
     ("dbt", include_str!("shipped/dbt.yaml")),
@@ -60,8 +68,8 @@ const INTERPRETED: [(&str, &str, &str); 4] = [
     ("sqoop", "args", "\""),
 ];
 
-/// The task keys that apply to a template with a script. The last two do not apply with hooks.
-const KEYS: [&str; 9] = [
+/// The task keys that apply to a template with a script. The last three do not apply with hooks.
+const KEYS: [&str; 10] = [
     "inputs",
     "python",
     "workdir",
@@ -71,6 +79,7 @@ const KEYS: [&str; 9] = [
     "artifacts",
     "on_master_loss",
     "disconnect_grace",
+    "yarn",
 ];
 
 /// The templates that a workflow has named so far.
@@ -85,7 +94,7 @@ pub(crate) struct Used {
 /// Returns the text of a shipped template.
 #[must_use]
 pub fn shipped(name: &str) -> Option<&'static str> {
-    SHIPPED.iter().find(|(other, _)| *other == name).map(|(_, text)| *text)
+    all_shipped().find(|(other, _)| *other == name).map(|(_, text)| text)
 }
 
 /// The error for an entry of [`Inspection::hidden`](crate::project::Inspection::hidden) that exists.
@@ -102,8 +111,8 @@ pub fn hidden_error(file: &DeclaredFile) -> Diagnostic {
 pub fn missing_error(file: &DeclaredFile) -> Diagnostic {
     let path = &file.pattern;
     let name = path.strip_prefix("templates/").and_then(|rest| rest.strip_suffix(".yaml"));
-    let names = SHIPPED.map(|(name, _)| name);
-    let help = match name.and_then(|name| name::nearest(name, names)) {
+    let names: Vec<_> = all_shipped().map(|(name, _)| name).collect();
+    let help = match name.and_then(|name| name::nearest(name, names.iter().copied())) {
         Some(near) => format!("did you mean the shipped template `{near}`?"),
         None => format!("create it beside the workflow file, or use one of {}", names.join(", ")),
     };
@@ -114,9 +123,15 @@ pub fn missing_error(file: &DeclaredFile) -> Diagnostic {
 pub(crate) fn keys(kind: &str) -> Option<&'static [&'static str]> {
     match WorkKind::named(kind) {
         Some(WorkKind::Uses) => Some(&KEYS),
-        Some(WorkKind::Hooks) => Some(&KEYS[..KEYS.len() - 2]),
+        Some(WorkKind::Hooks) => Some(&KEYS[..KEYS.len() - 3]),
         _ => None,
     }
+}
+
+/// Whether a task's template has the hook `client`, which workers before 0.5.0 lack.
+pub(crate) fn has_client(action: &quorate_model::workflow::Action) -> bool {
+    matches!(action, quorate_model::workflow::Action::Work { kind, params }
+        if WorkKind::Hooks.is(kind.as_str()) && params.value()["hooks"]["client"].is_string())
 }
 
 /// Reads `uses` and `with`. Returns the task's kind and parameters.

@@ -9,7 +9,7 @@ use quorate_model::workflow::{Action, SlotKind, TaskDefinition};
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::{JSON_SCHEMA, SHIPPED, format_template, read_template};
+use super::{JSON_SCHEMA, all_shipped, format_template, read_template};
 use crate::project::{self, FileKind, MISSING_BUNDLE, ProjectFiles};
 use crate::{Diagnostic, parse};
 
@@ -232,7 +232,7 @@ fn invalid_templates_are_rejected() {
 #[test]
 fn shipped_templates_are_valid_and_formatted() {
     let schema = jsonschema::draft202012::new(&serde_json::from_str(JSON_SCHEMA).unwrap()).unwrap();
-    for (name, text) in SHIPPED {
+    for (name, text) in all_shipped() {
         let template = read_template(text).unwrap_or_else(|found| panic!("{name}: {found:?}"));
         assert_eq!(template.warnings, [], "{name}");
         assert_eq!(template.about.len(), template.input_count(), "{name} lacks a description");

@@ -2,7 +2,7 @@
 
 use crate::apply::output::Output;
 use crate::apply::{alert, job, journal, preemption, propagate, reschedule, wait};
-use crate::format::Since;
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
@@ -98,7 +98,7 @@ fn finish(
     state: &mut State,
     output: &mut Output,
     task: TaskId,
-    (mut outcome, usage, error): (Outcome, Usage, Option<String>),
+    (mut outcome, usage, mut error): (Outcome, Usage, Option<String>),
     job_end: JobEnd,
     on_lost: OnLost,
 ) {
@@ -113,6 +113,10 @@ fn finish(
         && !matches!(outcome, Outcome::Broken { .. })
     {
         next_step = Disposition::Absence(poll);
+        if running.stop == Some(StopReason::TimedOut) && state.has(Feature::PollLimit) {
+            error =
+                Some("the last poll was cancelled at its time limit; raise `poll_timeout`".into());
+        }
     }
     if let Some(doubt) = running.job.as_ref().and_then(|job| job.doubt.as_ref()) {
         let is_repeated = doubt.may_repeat && repeats(state, task, next_step, &outcome);

@@ -124,6 +124,8 @@ features! {
         CalendarHistory: "A calendar keeps its earlier days",
         SecretSources: "Secrets that have a source",
         Conditions: "The `condition` event",
+        Escorts: "`yarn` on a script, Kerberos in a connection, and the hook `client`",
+        PollLimit: "A poll that has timed out names `poll_timeout`",
         TokenTerms: "Tokens for CI jobs, and tokens that read only metrics",
     }
 }

@@ -92,6 +92,12 @@ pub struct SetArgs {
     /// Class of a JDBC driver that does not register itself
     #[arg(long, value_name = "CLASS")]
     driver: Option<String>,
+    /// Kerberos principal for which each attempt gets a ticket, such as etl@EXAMPLE.COM
+    #[arg(long, value_name = "NAME", requires = "keytab")]
+    principal: Option<String>,
+    /// Keytab of that principal, on the worker or in the project
+    #[arg(long, value_name = "PATH", requires = "principal")]
+    keytab: Option<String>,
     /// Setting that the URL cannot express, such as header=X-Api-Key (repeatable)
     #[arg(long = "option", value_name = "KEY=VALUE", value_parser = pair)]
     options: Vec<(String, String)>,
@@ -170,13 +176,15 @@ fn set(global: &Global, args: SetArgs) -> anyhow::Result<Exit> {
         password = Some(prompt_secret(&format!("password for {name}"), &command)?);
     }
     let workflows = (args.all_workflows || !workflows.is_empty()).then_some(workflows);
-    let given =
-        Connection { url, user, secret, jars, driver, options: options.into_iter().collect() };
+    let kerberos = [("principal", args.principal), ("keytab", args.keytab)].into_iter();
+    let kerberos = kerberos.filter_map(|(key, value)| Some((key.to_owned(), value?)));
+    let options = options.into_iter().chain(kerberos).collect();
+    let given = Connection { url, user, secret, jars, driver, options };
     block_on(async {
         let access = ConnectionAccess { password, extra, workflows };
         let put = connect::client(global).await?.put_connection(name, &given, &access).await?;
         let url = given.url.trim().to_ascii_lowercase();
-        if service(&url).is_none() {
+        if service(&url).is_none() && !given.options.contains_key("principal") {
             let scheme = Parts::of(&url).scheme;
             eprint_warning(
                 Warning::ScriptOnlyConnection,

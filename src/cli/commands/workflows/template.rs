@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_spec::uses::{self, JSON_SCHEMA, SHIPPED};
+use quorate_spec::uses::{self, JSON_SCHEMA};
 
 use crate::render::stdio::stdout;
 use crate::session::exit::{Exit, Failure};
@@ -38,7 +38,7 @@ pub(crate) fn template(args: &TemplateArgs) -> anyhow::Result<Exit> {
     } else if args.schema {
         out.write_all(JSON_SCHEMA.as_bytes())?;
     } else {
-        for (name, text) in SHIPPED {
+        for (name, text) in uses::all_shipped() {
             let about = uses::read_template(text).map(|template| template.description);
             writeln!(out, "{name:12}{}", about.unwrap_or_default())?;
         }

@@ -30,7 +30,12 @@ pub(super) fn expand(
     let has_setup = task.project.as_ref().is_some_and(|project| project.setup.is_some());
     let mut order = Order { params: task.params.value(), env: &mut task.env, secrets, has_setup };
     match order.expand(task.kind.as_str(), connections, keyring, format) {
-        Ok(()) => task.params = Json::new(&order.params),
+        Ok(kerberos) => {
+            task.params = Json::new(&order.params);
+            if kerberos.is_some() {
+                task.project.0.get_or_insert_default().escort.0.kerberos = kerberos;
+            }
+        }
         Err(reason) => task.secrets = Err(reason),
     }
 }
@@ -69,6 +74,12 @@ impl Open {
 
     fn is_jdbc(&self) -> bool {
         self.endpoint.url.starts_with("jdbc:")
+    }
+
+    /// The principal and the keytab.
+    fn kerberos(&self) -> Option<(String, String)> {
+        let option = |key: &str| self.endpoint.options.get(key).cloned();
+        option("principal").zip(option("keytab"))
     }
 
     /// The user and the password, percent-encoded.
@@ -124,13 +135,14 @@ struct Order<'t> {
 }
 
 impl Order<'_> {
+    /// Returns the Kerberos login for the task's programs. A JDBC session makes its own.
     fn expand(
         &mut self,
         kind: &str,
         connections: &AttemptConnections,
         keyring: &Keyring,
         format: FormatVersion,
-    ) -> Result<(), String> {
+    ) -> Result<Option<(String, String)>, String> {
         let AttemptConnections { pinned, variables } = connections;
         let mut places = connection_places(kind, &self.params);
         places.retain(|it| it.service != Service::Database || pinned.contains_key(&it.name));
@@ -155,7 +167,20 @@ impl Order<'_> {
         for (prefix, name) in variables {
             self.add_variables(prefix, &opened[name]);
         }
-        Ok(())
+        if opened.values().any(|it| it.kerberos().is_some()) && !format.has(Feature::Escorts) {
+            return Err(
+                "the worker is too old for Kerberos; upgrade it to 0.5.0 or later".to_owned()
+            );
+        }
+        let logins: BTreeMap<_, _> =
+            variables.values().filter_map(|it| opened[it].kerberos()).collect();
+        if logins.len() > 1 {
+            let names: Vec<_> = logins.keys().collect();
+            return Err(format!(
+                "a task has one Kerberos ticket, but its connections name {names:?}"
+            ));
+        }
+        Ok(logins.into_iter().next())
     }
 
     /// Reads the variable that overrides a connection.
@@ -233,6 +258,9 @@ impl Order<'_> {
             },
             Service::Database if open.is_jdbc() && !format.has(Feature::Jdbc) => {
                 "the worker is too old for JDBC, so no statement was run; upgrade it to 0.3.0"
+            }
+            Service::Http if open.kerberos().is_some() => {
+                "an `http` task cannot use Kerberos; run `curl --negotiate` in a script"
             }
             Service::Database | Service::Http | Service::Ssh | Service::Bucket => {
                 return self.add_settings(place, open);

@@ -118,6 +118,13 @@ impl Sessions {
             let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
             return ToWorker::Start(Box::new(task));
         }
+        if !format.has(Feature::Escorts)
+            && task.project.as_ref().is_some_and(|it| it.escort.tracks_yarn)
+        {
+            let reason = "the worker is too old for `yarn`; upgrade it to 0.5.0 or later";
+            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
+            return ToWorker::Start(Box::new(task));
+        }
         if !format.has(Feature::ProjectFiles) && needs_format_2(&task) {
             return ToWorker::Start(Box::new(refused(task)));
         }
@@ -284,8 +291,8 @@ fn job_order(
 ) -> Option<JobOrder> {
     let (run, job) = (state.runs().get(&task.run)?, flight.job.as_deref());
     let spec = state.definition(run.definition).tasks.get(task.position())?;
-    let is_tracked =
-        state.has(Feature::SqlCheckpoints) && KindFacts::of(spec.action.kind()).has_session;
+    let is_tracked = spec.conduct.tracks_yarn
+        || state.has(Feature::SqlCheckpoints) && KindFacts::of(spec.action.kind()).has_session;
     let tracking = is_tracked.then(|| Tracking {
         state: job.and_then(|job| job.checkpoint.as_ref()).map(|last| last.state.clone()),
         output_bytes_max: run.output_bytes_max() as u64,
@@ -328,6 +335,10 @@ fn project(
         resumes: Since(false),
         prefers_installed: Since(false),
         has_journal: Since(state.task_definition(task).is_ok_and(|it| it.conduct.has_journal)),
+        escort: Since(quorate_runtime::protocol::project::Escort {
+            tracks_yarn: state.task_definition(task).is_ok_and(|it| it.conduct.tracks_yarn),
+            kerberos: None,
+        }),
         script: Since(script(state, task)),
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
         replicate_artifacts: state.are_artifacts_taken(task),

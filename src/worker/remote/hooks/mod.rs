@@ -7,12 +7,15 @@
 //! | `follow` | `running [STATUS]`, `succeeded`, `failed [REASON]`, `gone [REASON]` |
 //! | `cancel` | none; `follow` confirms the end |
 //!
+//! A template with `client` in place of `find` and `submit` is [attached].
+//!
 //! A hook that fails, times out or gives no such [answer] means "cannot tell". `follow` is polled,
 //! so no process exists while a job waits. `absent` allows a second submission only if the template
 //! declares unique names, because the first one may still be on its way. For the same reason, a
 //! stopped task keeps looking for such a job for `submit_timeout`.
 
 mod answer;
+mod attached;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -83,7 +86,11 @@ impl Engine for Hooks {
             context, uses, template, scripts, turns, turn: None, submissions: 0, logged_lines: 0,
             settles_at: None,
         };
-        Ok(Box::new(job))
+        Ok(if job.scripts.client.is_some() {
+            Box::new(attached::Attached::new(job))
+        } else {
+            Box::new(job)
+        })
     }
 }
 
@@ -158,13 +165,25 @@ impl Hook {
 impl HookJob {
     /// Runs a hook. An error means that it never started.
     async fn run(&self, hook: Hook, id: &str) -> Result<Ran, String> {
-        let Scripts { common, find, submit, follow, cancel, submit_timeout_ms, .. } = &self.scripts;
+        let Scripts { find, submit, follow, cancel, submit_timeout_ms, .. } = &self.scripts;
         let (script, timeout) = match hook {
             Hook::Find => (find, QUERY_TIMEOUT),
             Hook::Submit => (submit, Duration::from_millis(*submit_timeout_ms)),
             Hook::Follow => (follow, QUERY_TIMEOUT),
             Hook::Cancel => (cancel, QUERY_TIMEOUT),
         };
+        self.context
+            .run(
+                self.program(hook.name(), script, id)?
+                    .capture_stdout(STDOUT_BYTES_MAX)
+                    .timeout(timeout),
+            )
+            .await
+    }
+
+    /// Writes a hook's script, and returns the program that runs it.
+    fn program(&self, name: &str, script: &str, id: &str) -> Result<Program, String> {
+        let common = &self.scripts.common;
         let separator = if common.is_empty() || common.ends_with('\n') { "" } else { "\n" };
         let script = format!("{common}{separator}{script}");
         // The interpreter is looked up when the program starts, on the task's own `PATH`.
@@ -173,18 +192,16 @@ impl HookJob {
         let invocation = self.uses.invocation(&self.template, &script, &place)?;
         if let Some(text) = &invocation.script {
             replace(&workspace.script(), text)
-                .map_err(|error| format!("cannot write the `{}` hook: {error}", hook.name()))?;
+                .map_err(|error| format!("cannot write the `{name}` hook: {error}"))?;
         }
         let mut program = Program::new(invocation.argv)
             .env("QUORATE_JOB_NAME", self.context.name())
             .env("QUORATE_JOB_ID", id)
-            .env("QUORATE_LOGGED_LINES", self.logged_lines.to_string())
-            .capture_stdout(STDOUT_BYTES_MAX)
-            .timeout(timeout);
+            .env("QUORATE_LOGGED_LINES", self.logged_lines.to_string());
         for (name, value) in invocation.inputs.unwrap_or_default() {
             program = program.env(name, value);
         }
-        self.context.run(program).await
+        Ok(program)
     }
 
     /// Reads the result of `find`. `None` means that the job is absent.
@@ -242,7 +259,7 @@ impl HookJob {
         let end = match answer.word.as_str() {
             "running" => None,
             "succeeded" => Some(End::Exited(0)),
-            "failed" => Some(End::Failed(answer.reason("the job failed"))),
+            "failed" | "cancelled" => Some(End::Failed(answer.reason("the job failed"))),
             "gone" => Some(End::Lost(answer.reason("the job no longer exists"))),
             _ => return Err(Hook::Follow.unanswered()),
         };

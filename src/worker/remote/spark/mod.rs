@@ -10,6 +10,7 @@ mod cluster;
 mod driver_log;
 mod launcher;
 mod spec;
+mod spnego;
 mod standalone;
 mod web;
 mod yarn;

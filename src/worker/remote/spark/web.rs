@@ -14,6 +14,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until};
 use url::Url;
 
+use super::spnego::SignIns;
+
 /// The time between two polls of one cluster manager.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -30,6 +32,7 @@ pub(super) struct Web {
     allowed: Vec<Network>,
     /// The index of the address that answered last.
     preferred: AtomicUsize,
+    pub(super) sign_ins: SignIns,
 }
 
 impl Web {
@@ -56,6 +59,7 @@ impl Web {
             headers: headers.iter().map(header).collect::<Result<_, _>>()?,
             allowed: allowed.to_vec(),
             preferred: AtomicUsize::new(0),
+            sign_ins: SignIns::default(),
         })
     }
 
@@ -107,7 +111,10 @@ impl Web {
         let options = RequestOptions { allowed, trust: &trust, redirects_max, timeout };
         let mut url = address(url)?;
         for _ in 0..=REDIRECTS_MAX {
-            let response = Box::pin(options.ask(self.request(&url, body))).await?;
+            let mut response = Box::pin(options.ask(self.request(&url, body))).await?;
+            if wants_kerberos(&response) && Box::pin(self.sign_ins.renew(&url)).await? {
+                response = Box::pin(options.ask(self.request(&url, body))).await?;
+            }
             let location = response.header("location").filter(|_| response.status.is_redirection());
             let Some(to) = location.and_then(|to| url.join(to).ok()) else { return Ok(response) };
             if url.scheme() == "https" && to.scheme() != "https" {
@@ -122,6 +129,7 @@ impl Web {
         let is_listed = self.urls.iter().any(|listed| listed.origin() == url.origin());
         let mut headers = if is_listed { self.headers.clone() } else { HeaderMap::new() };
         headers.insert(header::ACCEPT, HeaderValue::from_static("application/json, */*;q=0.5"));
+        headers.extend(self.sign_ins.cookie(url).map(|cookie| (header::COOKIE, cookie)));
         if body.is_some() {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         }
@@ -130,18 +138,21 @@ impl Web {
     }
 }
 
+fn wants_kerberos(response: &Response) -> bool {
+    let challenge = response.header("www-authenticate").unwrap_or_default().to_ascii_lowercase();
+    response.status == StatusCode::UNAUTHORIZED && challenge.contains("negotiate")
+}
+
 /// Fails unless the status says that the request succeeded.
 pub(super) fn check(response: &Response) -> Result<(), Failure> {
     let status = response.status;
-    let challenge = response.header("www-authenticate").unwrap_or_default().to_ascii_lowercase();
     let fix = if status.is_success() {
         return Ok(());
     } else if status.is_redirection() {
         // A standby ResourceManager that knows no active one redirects without a location.
         return Err(Failure::transient("it is a standby, and knows no active server"));
-    } else if challenge.contains("negotiate") {
-        "; the worker does not support Kerberos (SPNEGO), so set `web_url` and `web_headers` to a \
-         gateway such as Knox, or use `deploy_mode: client`"
+    } else if wants_kerberos(response) {
+        "; it needs Kerberos (SPNEGO), so give the task a connection with `principal` and `keytab`"
     } else if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         "; check the credentials in `web_headers`"
     } else {

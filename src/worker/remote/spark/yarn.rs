@@ -245,9 +245,16 @@ impl Yarn {
         }
         let web = Web::new("the ResourceManager", &urls, &spec.web_headers, &self.shared.allowed);
         let (web, user) = (web.map_err(Failure::permanent)?, self.user().await?);
-        let key = (urls, spec.web_headers.clone(), Some(user.clone()));
+        // A cookie must not serve a job that has another ticket, or none.
+        let context = &self.launcher.context;
+        let project = context.project();
+        let login = (&project.escort.kerberos, &project.setup, context.env().get("KRB5CCNAME"));
+        let identity = format!("{:?}", (&user, context.namespace(), login));
+        let key = (urls, spec.web_headers.clone(), Some(identity));
         let server = ResourceManager { web, user, poll: Poll::new() };
-        Ok(Arc::clone(self.server.insert(self.shared.resource_managers.share(key, server))))
+        let server = self.shared.resource_managers.share(key, server);
+        server.web.sign_ins.offer(&self.launcher);
+        Ok(Arc::clone(self.server.insert(server)))
     }
 
     /// Returns the user as whom `spark-submit` creates the application.

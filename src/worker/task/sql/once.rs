@@ -49,7 +49,11 @@ fn definitions(dialect: Dialect) -> Vec<String> {
             ("nvarchar(200) COLLATE Latin1_General_BIN2", "bigint", &["nvarchar(max)"], "")
         }
         Dialect::Oracle => ("varchar2(200 char)", "number(19)", &["clob"], ""),
-        Dialect::Standard | Dialect::Hive => ("varchar(200)", "bigint", &["clob", "text"], ""),
+        Dialect::Standard
+        | Dialect::Hive
+        | Dialect::ClickHouse
+        | Dialect::BigQuery
+        | Dialect::Snowflake => ("varchar(200)", "bigint", &["clob", "text"], ""),
         Dialect::Postgres | Dialect::Sqlite => ("varchar(200)", "bigint", &["text"], ""),
     };
     let create = |outputs| {

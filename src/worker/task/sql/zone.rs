@@ -2,7 +2,7 @@
 
 use quorate_spec::sql::{Dialect, SERVER_ZONE};
 
-use super::super::child::Failure;
+use super::super::child::{Failure, log_line};
 use super::session::Session;
 
 /// Sets the zone. The JDBC drivers of other servers take it from their JVM.
@@ -21,6 +21,9 @@ pub(super) async fn set<S: Session>(session: &mut S, zone: &str) -> Result<(), F
     }
     if dialect == Dialect::Postgres {
         return session.command(&format!("SET TIME ZONE '{zone}'")).await;
+    }
+    if dialect == Dialect::Hive {
+        return set_on_hive(session, zone).await;
     }
     if !dialect.is_mysql() {
         return Ok(());
@@ -42,6 +45,22 @@ pub(super) async fn set<S: Session>(session: &mut S, zone: &str) -> Result<(), F
             failure.message()
         ))
     })
+}
+
+/// Hive and Spark each ignore the other's setting. Hive before 3 refuses its own.
+async fn set_on_hive<S: Session>(session: &mut S, zone: &str) -> Result<(), Failure> {
+    for setting in ["spark.sql.session.timeZone", "hive.local.time.zone"] {
+        match session.command(&format!("SET {setting}={zone}")).await {
+            Err(failure) if session.ping().await.is_ok() => {
+                let why = failure.message();
+                log_line(format_args!(
+                    "note: the server refused {setting}={zone}, so it may use its own zone: {why}"
+                ));
+            }
+            done => done?,
+        }
+    }
+    Ok(())
 }
 
 /// The offset of the workflow's zone, if its clocks never change. The task did not ask for the zone,

@@ -1,5 +1,5 @@
 kind: template
-description: Run a Flink job on a session cluster
+description: Run a Flink program on a session cluster
 inputs:
   url:
     type: string
@@ -14,73 +14,60 @@ inputs:
   args: {type: list, required: false, description: The program's arguments.}
 one_of: [jar, python]
 outputs:
-  job_id: The id of the Flink job.
+  job_id: The id of the last Flink job.
 hooks:
   common: |
     PATH=${FLINK_HOME:+$FLINK_HOME/bin:}$PATH
-    url=${INPUT_URL%/}
-    # Flink accepts a job id from the client, so the id follows from the job's name.
-    id=$(printf %s "$QUORATE_JOB_NAME" | sha256sum | cut -c 1-32)
-    link="$url/#/job/$id"
-    # Prints the job's state, or UNKNOWN if Flink says that it has no such job.
-    state() {
-      local reply pattern='"state": *"([A-Z_]+)"'
-      reply=$(curl -sS --max-time 30 -w '\n%{http_code}' "$url/jobs/$id") || return
-      if [[ $reply == *$'\n'200 && $reply =~ $pattern ]]; then
-        echo "${BASH_REMATCH[1]}"
-      elif [[ $reply == *NotFoundException*"$id"*$'\n'404 ]]; then
-        echo UNKNOWN
-      else
-        echo "unexpected reply from $url, with status ${reply##*$'\n'}" >&2
-        return 1
-      fi
-    }
-    cancel() { curl -fsS --max-time 30 -o /dev/null -X PATCH "$url/jobs/$id?mode=cancel"; }
-  find: |
-    state=$(state)
-    if [[ $state == UNKNOWN ]]; then echo "::job absent"; else echo "::job found $id $link"; fi
-  submit: |
+    url=${INPUT_URL%/} id=$QUORATE_JOB_ID
+  client: |
     # In an ASCII locale, Java replaces all other characters of an argument.
     [[ $(locale charmap 2> /dev/null) != ANSI* ]] || export LANG=C.UTF-8
     address=${url#*://}
-    words=(run --detached --target remote)
+    # The client must outlast a restart of the JobManager, because its failure cancels the job.
+    words=(run --target remote -Drest.retry.max-attempts=100000)
     for entry in "${input_conf[@]}"; do words+=("-D$entry"); done
     words+=("-Drest.address=${address%:*}" "-Drest.port=${address##*:}")
-    words+=("-D\$internal.pipeline.job-id=$id")
     [[ -z $INPUT_CLASS ]] || words+=(--class "$INPUT_CLASS")
     [[ -z $INPUT_PARALLELISM ]] || words+=(--parallelism "$INPUT_PARALLELISM")
     words+=("${input_options[@]}")
     if [[ -n $INPUT_JAR ]]; then words+=("$INPUT_JAR"); else words+=(--python "$INPUT_PYTHON"); fi
     # The client and then its Python driver would take an argument such as -p as their own option.
     [[ -n $INPUT_JAR || $INPUT_ARGS == '[]' ]] || words+=(-- --)
-    log=$(mktemp "$PWD/.flink.XXXXXX")
-    trap 'rm -f "$log"' EXIT
-    code=0
-    flink "${words[@]}" "${input_args[@]}" 2>&1 | tee "$log" >&2 || code=$?
-    state=$(state)
-    if [[ $state != UNKNOWN ]] && ((code == 0)); then
-      echo "::job submitted $id $link"
-    elif [[ $state != UNKNOWN ]]; then
-      # The program failed after its first job had started. That job alone is no success.
-      until [[ $state =~ ^(FINISHED|FAILED|CANCELED)$ ]]; do
-        cancel || true
-        sleep 1
-        state=$(state) || true
-      done
-      echo "::job refused the program failed after it had submitted job $id, which is now over"
-    elif ((code > 128)) || grep -qE 'Failed to (execute|submit)|Job has been submitted' "$log"; then
-      # The request may still be on its way.
-      exit 1
-    else
-      echo "::job refused flink run submitted no job and exited with code $code"
-    fi
+    # The client logs a job before it sends it, and prints it only when the job has begun.
+    export FLINK_LOG_DIR=$(mktemp -d "$PWD/.flink.XXXXXX") FLINK_IDENT_STRING=task
+    log=$FLINK_LOG_DIR/flink-task-client-$HOSTNAME.log
+    touch "$log"
+    pattern="(Submitting job '.*' \(|^Job has been submitted with JobID )([0-9a-f]{32})"
+    record() { sed -unE "s,.*$pattern.*,\2 $url/#/job/\2,p" "$@" >> "$QUORATE_JOBS"; }
+    trap '' TERM
+    tail -n +1 -F -s 0.1 "$log" 2> /dev/null > >(record) &
+    trap 'kill -KILL $!; record "$log"; rm -rf "$FLINK_LOG_DIR"' EXIT
+    (trap - TERM; exec flink "${words[@]}" "${input_args[@]}") | tee -a "$log"
   follow: |
-    state=$(state)
+    reply=$(curl -sS --max-time 30 -w '\n%{http_code}' "$url/jobs/${id:-overview}")
+    pattern='"state": *"([A-Z_]+)"'
+    if [[ -z $id && $reply == *$'\n'200 ]]; then
+      state=READY
+    elif [[ $reply == *$'\n'200 && $reply =~ $pattern ]]; then
+      state=${BASH_REMATCH[1]}
+    elif [[ $reply == *NotFoundException*"$id"*$'\n'404 ]]; then
+      state=UNKNOWN
+    else
+      echo "unexpected reply from $url, with status ${reply##*$'\n'}" >&2
+      exit 1
+    fi
     case $state in
       FINISHED) echo "::output job_id=$id"; echo "::job succeeded" ;;
-      FAILED) echo "::job failed the Flink job failed; see $link" ;;
-      CANCELED) echo "::job failed the Flink job was cancelled" ;;
+      FAILED)
+        trace=$(curl -sS --max-time 30 "$url/jobs/$id/exceptions") || true
+        pattern='"stacktrace": *"(([^"\\]|\\.)*)"'
+        [[ $trace =~ $pattern ]] && trace=$(printf %b "${BASH_REMATCH[1]}") || trace=
+        # The last cause is the program's own exception.
+        cause=$(grep -v '^[[:space:]]' <<< "$trace" | tail -n 1) || true
+        echo "::job failed the Flink job failed${cause:+: ${cause#Caused by: }}; see $url/#/job/$id"
+        ;;
+      CANCELED) echo "::job cancelled the Flink job was cancelled" ;;
       UNKNOWN) echo "::job gone the Flink cluster no longer knows job $id" ;;
       *) echo "::job running $state" ;;
     esac
-  cancel: cancel
+  cancel: curl -fsS --max-time 30 -o /dev/null -X PATCH "$url/jobs/$id?mode=cancel"

@@ -107,7 +107,9 @@ impl UpdateJob {
             .filter(|running| Dispatch::of(task, running) == self.dispatch)
             .ok_or(Rejection::StaleAttempt { task, attempt, current: found.attempts_begun })?;
         if let JobChange::Checkpoint(next) = &self.change {
-            let error = if running.stop.is_some() {
+            // An application exists whether or not its record is accepted.
+            let is_fact = state.task_definition(task).is_ok_and(|it| it.conduct.tracks_yarn);
+            let error = if running.stop.is_some() && !is_fact {
                 JobError::Stopping(task)
             } else if !(1..=JOB_ID_BYTES_MAX).contains(&next.id.len()) {
                 JobError::BadId(task)

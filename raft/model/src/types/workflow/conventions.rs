@@ -52,6 +52,8 @@ pub struct Conduct {
     pub has_new_params: bool,
     /// Whether the script is a flow, which records its calls in a [`Journal`](crate::Journal).
     pub has_journal: bool,
+    /// Whether the script's YARN applications are checkpoints, so that they end with it.
+    pub tracks_yarn: bool,
 }
 
 /// Edges that neither handle a failure nor keep it from being handled.

@@ -25,6 +25,8 @@ import java.util.regex.Pattern;
  */
 final class Runner {
     private static final String MARK = "\1quorate\1";
+    private static final String LOG_MARK = "\1server\1";
+    private static final int LOG_SECONDS = 2;
     private static final int ROWS_PER_FETCH = 1000;
     private static final int CHARS_PER_REPLY = 256 * 1024;
     private static final int WARNINGS_MAX = 10_000;
@@ -129,6 +131,7 @@ final class Runner {
     private String scheme;
     /** Whether the driver's text is the server's own, which has values that Java lacks. */
     private boolean hasWireText;
+    private boolean isHive;
     private boolean isManual;
     private boolean hasManyResults;
     private int fetchSize = ROWS_PER_FETCH;
@@ -264,7 +267,7 @@ final class Runner {
         String state = sql == null ? "" : Objects.toString(sql.getSQLState(), "");
         int number = sql == null ? 0 : sql.getErrorCode();
         // Hive also reports a failed job as 08S01, but with a number.
-        boolean isBroken = state.startsWith("08") && number <= 0
+        boolean isBroken = state.startsWith("08") && (isHive ? number == 0 : number <= 0)
             || error instanceof SQLRecoverableException;
         Throwable cause = error;
         for (int depth = 0; cause != null && depth < CAUSES_MAX; depth++) {
@@ -287,6 +290,7 @@ final class Runner {
         String url = request.next();
         scheme = url.split(":")[1];
         hasWireText = List.of("postgresql", "redshift", "mysql", "mariadb").contains(scheme);
+        isHive = List.of("hive2", "kyuubi").contains(scheme);
         String name = request.next();
         List<URL> jars = new ArrayList<>();
         for (String jar; (jar = request.next()) != null; ) {
@@ -436,7 +440,42 @@ final class Runner {
         PreparedStatement prepared = request.hasNext() ? prepare(sql, request) : null;
         statement = prepared == null ? connection.createStatement() : prepared;
         optional(() -> { statement.setFetchSize(fetchSize); return 0; }, 0);
+        if (isHive && prepared == null) {
+            return advance(executeWithLog(statement, sql), List.of());
+        }
         return advance(prepared == null ? statement.execute(sql) : prepared.execute(), List.of());
+    }
+
+    /** Copies Hive's log of a statement while it runs. Its errors say little without that log. */
+    private static boolean executeWithLog(Statement running, String sql) throws SQLException {
+        CountDownLatch ended = new CountDownLatch(1);
+        Thread copier = new Thread(() -> {
+            try {
+                while (!ended.await(LOG_SECONDS, TimeUnit.SECONDS)) {
+                    copyLog(running);
+                }
+            } catch (InterruptedException stopped) {
+                Thread.currentThread().interrupt();
+            }
+        });
+        copier.start();
+        try {
+            return running.execute(sql);
+        } finally {
+            ended.countDown();
+            copyLog(running);
+        }
+    }
+
+    private static synchronized void copyLog(Statement running) {
+        try {
+            Method read = running.getClass().getMethod("getQueryLog");
+            for (List<?> lines; !(lines = (List<?>) read.invoke(running)).isEmpty(); ) {
+                lines.forEach(line -> System.out.println(LOG_MARK + line));
+            }
+        } catch (ReflectiveOperationException | RuntimeException noLog) {
+            return;
+        }
     }
 
     /** Moves to the next result that has rows. A later result of a batch can be an error. */

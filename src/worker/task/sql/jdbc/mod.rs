@@ -18,6 +18,7 @@ use serde_json::Value;
 use sqlx::Error;
 
 use super::super::child::{AttemptIdentity, Failure};
+use super::super::ticket::Ticket;
 use super::ability::{Abilities, Channel as _};
 use super::connection::Target;
 use super::session::{
@@ -109,7 +110,7 @@ impl Session for Jdbc {
         // These servers get the zone as a setting. In Java's zone, their drivers would move a time
         // that a clock change skips.
         let zone = zone.filter(|_| !target.dialect.is_native()).unwrap_or("UTC");
-        let mut runner = Runner::start(url.secrets(), zone)?;
+        let mut runner = Runner::start(url.secrets(), zone, ticket(url)?)?;
         let Some(Product { product, quote, folds_up }) = runner.call(request).await? else {
             return Err(Error::InvalidArgument(format!(
                 "no driver in the connection's jars accepts this jdbc:{} URL; check the URL, or {}",
@@ -355,6 +356,22 @@ impl Jdbc {
             next = self.runner.fetch(true).await;
         }
     }
+}
+
+fn ticket(url: &Url) -> Result<Option<Ticket>, Error> {
+    let obtained = match (&url.principal, &url.keytab) {
+        (None, None) => return Ok(None),
+        (Some(principal), Some(keytab)) => Ticket::obtain(principal, keytab),
+        _ => Err(Failure::permanent("Kerberos needs both `principal` and `keytab`")),
+    };
+    obtained.map(Some).map_err(|failure| {
+        let message = failure.message().to_owned();
+        if failure.is_transient() {
+            std::io::Error::other(message).into()
+        } else {
+            Error::InvalidArgument(message)
+        }
+    })
 }
 
 fn open_request(url: &Url, application: &str) -> Result<Request, String> {

@@ -15,6 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
+use super::super::super::ticket::{CACHE_VARIABLE, Ticket};
 use super::super::ability::Channel;
 use super::super::notice;
 use super::super::session::Canceller;
@@ -24,6 +25,9 @@ const SOURCE: &str = include_str!("Runner.java");
 
 /// The start of a reply.
 const MARK: &[u8] = b"\x01quorate\x01";
+
+/// The start of a line from the server's log.
+const LOG_MARK: &str = "\x01server\x01";
 
 /// Maximum size of a reply, and so of a row.
 const REPLY_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -145,10 +149,35 @@ pub(super) struct Runner {
     pub(super) is_in_doubt: bool,
     /// The labelled warnings in the last reply.
     warnings: Vec<(String, String)>,
+    _ticket: Option<Ticket>,
+}
+
+/// Makes Java use the task's ticket and settings, as `kinit` does. The task's own options win.
+fn kerberos_flags(has_ticket: bool) -> Vec<String> {
+    let has_ticket = has_ticket || std::env::var_os(CACHE_VARIABLE).is_some();
+    let settings = [
+        ("javax.security.auth.useSubjectCredsOnly", has_ticket.then(|| "false".to_owned())),
+        (
+            "java.security.krb5.conf",
+            std::env::var("KRB5_CONFIG").ok().filter(|it| !it.contains(':')),
+        ),
+    ];
+    let own = ["JDK_JAVA_OPTIONS", "JAVA_TOOL_OPTIONS"]
+        .map(|it| std::env::var(it).unwrap_or_default())
+        .concat();
+    let settings = settings.into_iter().filter(|(key, _)| !own.contains(key));
+    let flags = settings.filter_map(|(key, value)| Some(format!("-D{key}={}", value?)));
+    // Hadoop 2 looks the realm up in there.
+    let opens = "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED";
+    flags.chain(has_ticket.then(|| opens.to_owned())).collect()
 }
 
 impl Runner {
-    pub(super) fn start(secrets: Vec<String>, zone: &str) -> std::io::Result<Self> {
+    pub(super) fn start(
+        secrets: Vec<String>,
+        zone: &str,
+        ticket: Option<Ticket>,
+    ) -> std::io::Result<Self> {
         let folder = tempfile::tempdir()?;
         let source = folder.path().join("Runner.java");
         std::fs::write(&source, SOURCE)?;
@@ -160,6 +189,8 @@ impl Runner {
             .args(FLAGS)
             .arg(format!("-Duser.timezone={zone}"))
             .arg(format!("-Djava.io.tmpdir={}", std::env::temp_dir().display()))
+            .args(kerberos_flags(ticket.is_some()))
+            .envs(ticket.iter().map(|ticket| (CACHE_VARIABLE, ticket.cache())))
             .args([Path::new("-cp"), folder.path(), &source])
             // In an ASCII locale, Java cannot open a jar with other characters in its path.
             .env("LC_ALL", "C.UTF-8")
@@ -177,7 +208,17 @@ impl Runner {
         });
         let (folder, warnings) = (Some(folder), Vec::new());
         let (is_manual, is_in_doubt) = (false, false);
-        Ok(Self { child, requests, replies, folder, secrets, is_manual, is_in_doubt, warnings })
+        Ok(Self {
+            child,
+            requests,
+            replies,
+            folder,
+            secrets,
+            is_manual,
+            is_in_doubt,
+            warnings,
+            _ticket: ticket,
+        })
     }
 
     pub(super) fn canceller(&self) -> Canceller {
@@ -230,6 +271,10 @@ impl Runner {
                 return Ok(line);
             }
             let text = String::from_utf8_lossy(&line);
+            if let Some(text) = text.strip_prefix(LOG_MARK) {
+                notice::log("server log", &self.masked(text.trim_end()));
+                continue;
+            }
             if text.contains("jdk.compiler") {
                 lack = Some("this Java is a JRE, which lacks the compiler that JDBC tasks need");
             } else if text.contains("main class") || text.contains("option: --add-opens") {

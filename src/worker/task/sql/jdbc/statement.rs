@@ -107,7 +107,7 @@ impl Jdbc {
     /// semicolon only where the server needs one.
     fn trimmed(&self, statement: &Statement, sql: &str) -> String {
         let (comments, code) = sql.split_at(statement.leading_bytes);
-        let is_kept = self.dialect != Dialect::Hive && !comments.contains("--");
+        let is_kept = !self.dialect.profile().drops_comments && !comments.contains("--");
         let sql = if is_kept { sql } else { code }.trim();
         if statement.is_batch(self.dialect) {
             return sql.to_owned();

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The keys of Quorate's options.
-const KEYS: [&str; 6] = ["jars", "driver", "user", "password", "connect_timeout", "timezone"];
+const KEYS: [&str; 8] =
+    ["jars", "driver", "user", "password", "connect_timeout", "timezone", "principal", "keytab"];
 
 /// The ends of the keys in a driver's URL whose values are hidden in messages.
 const SECRET_KEYS: [&str; 4] = ["password", "pwd", "token", "secret"];
@@ -33,6 +34,8 @@ pub(in super::super) struct Url {
     pub(super) driver: Option<String>,
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
+    pub(super) principal: Option<String>,
+    pub(super) keytab: Option<String>,
     pub(in super::super) connect_timeout: Option<Duration>,
     pub(in super::super) timezone: Option<String>,
 }
@@ -46,6 +49,8 @@ impl Url {
             && let Some((key, value)) = word.split_once('=')
             && (KEYS.contains(&key) || !head.contains([';', '(', '?']))
             && !(head.ends_with(';') && value.contains(';'))
+            // Alone, it is the server's, as in `jdbc:hive2://h/; principal=hive/_HOST`.
+            && !(key == "principal" && head.ends_with(';'))
         {
             found.set(key, value)?;
             url = head.trim_end();
@@ -71,6 +76,8 @@ impl Url {
             "driver" => _ = self.driver.get_or_insert_with(|| decode(value)),
             "user" => _ = self.user.get_or_insert_with(|| decode(value)),
             "password" => _ = self.password.get_or_insert_with(|| decode(value)),
+            "principal" => _ = self.principal.get_or_insert_with(|| decode(value)),
+            "keytab" => _ = self.keytab.get_or_insert_with(|| decode(value)),
             "timezone" => _ = self.timezone.get_or_insert_with(|| decode(value)),
             "connect_timeout" => {
                 let limit = quorate_runtime::database_url::timeout(value)?;
