@@ -4,7 +4,8 @@
 //! after the script. The list is a [checkpoint](super::permit), so a take-over can do the same.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::child::{log_line, workspace};
 use super::permit::{self, ANSWER_FILE, Answer, Ending, REQUEST_FILE, Request};
 use super::ticket::CACHE_VARIABLE;
 
-/// What the clients log before the id: Hadoop's own, Spark, Flink, and Hive on MapReduce. Hive on
+/// What the clients log before the id: Hadoop's own after the submission, Spark, Flink, and Hive on MapReduce. Hive on
 /// Tez is left out, because its application is a session that other queries share.
 const SUBMISSIONS: [&str; 4] = [
     "Submitted application application_",
@@ -31,8 +32,9 @@ const ACTIVE: &str = "NEW,NEW_SAVING,SUBMITTED,ACCEPTED,RUNNING";
 /// How many applications a checkpoint holds. The newest are kept.
 const APPLICATIONS_MAX: usize = 2_000;
 
-/// How far the clock of the ResourceManager may be behind.
-const SKEW_MS: u64 = 60_000;
+/// Runs the command, after the code with which a task repeats what its script does to find Hadoop.
+const LAUNCH: &str = r#"eval "${YARN_SETUP-}" >&2
+PATH=${HADOOP_HOME:+$HADOOP_HOME/bin:}$PATH exec yarn application "$@""#;
 
 /// How long a task that has ended waits for the commit of its last checkpoint.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -41,6 +43,8 @@ const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Submitted {
     pub(crate) applications: Vec<String>,
+    /// The newest one that YARN has certainly accepted.
+    pub(crate) accepted: Option<String>,
     /// When the script began, in Unix milliseconds.
     pub(crate) since: u64,
     /// The exit code, if the script has failed by itself.
@@ -59,6 +63,10 @@ fn submitted_in(line: &str) -> Option<String> {
 impl Submitted {
     /// Kills the applications, and returns once YARN lists none of them as active.
     pub(super) fn sweep(&self, cache: Option<&str>) -> Result<(), String> {
+        // Another cluster would list none of the applications either.
+        if let Some(id) = &self.accepted {
+            yarn(&["-status", id], "Start-Time", cache)?;
+        }
         let mut others = BTreeSet::new();
         loop {
             let list =
@@ -75,11 +83,11 @@ impl Submitted {
                 let start = report.lines().find_map(|it| it.trim().strip_prefix("Start-Time :"));
                 // With ACLs, the time is 0 for a user who may not view the application.
                 let start: u64 = start.and_then(|text| text.trim().parse().ok()).unwrap_or(0);
-                if start + SKEW_MS < self.since {
-                    log_line(format_args!("quorate: {id} is not this script's, so it goes on"));
+                if start < self.since {
+                    say(&format!("by YARN's clock, {id} began before this script, so it goes on"));
                     others.insert(id.to_owned());
                 } else {
-                    log_line(format_args!("quorate: killing {id}"));
+                    say(&format!("killing {id}"));
                     yarn(&["-kill", id], "", cache)?;
                 }
             }
@@ -87,16 +95,26 @@ impl Submitted {
     }
 }
 
+/// Logs to stdout, because the last line of stderr is the task's error.
+fn say(text: &str) {
+    drop(writeln!(std::io::stdout(), "quorate: {text}"));
+}
+
 /// Runs `yarn application`, whose output must have the text `expected`.
 fn yarn(arguments: &[&str], expected: &str, cache: Option<&str>) -> Result<String, String> {
-    let own = std::env::var_os("HADOOP_HOME").map(|home| Path::new(&home).join("bin/yarn"));
-    let mut command = Command::new(own.filter(|it| it.exists()).unwrap_or_else(|| "yarn".into()));
-    command.arg("application").args(arguments).envs(cache.map(|it| (CACHE_VARIABLE, it)));
-    let ran = command.stdin(Stdio::null()).output();
-    let ran = ran.map_err(|error| format!("cannot run yarn: {error}; set HADOOP_HOME or PATH"))?;
+    let mut command = Command::new("bash");
+    command.args(["--norc", "-c", LAUNCH, "yarn"]).args(arguments);
+    let ran = command.envs(cache.map(|it| (CACHE_VARIABLE, it))).stdin(Stdio::null()).output();
+    let ran = ran.map_err(|error| format!("cannot run bash: {error}"))?;
     let (out, err) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     if ran.status.success() && out.contains(expected) {
         return Ok(out.into_owned());
+    }
+    let advice = "if the script itself sets up Hadoop, put that code in the variable YARN_SETUP";
+    if ran.status.code() == Some(127) {
+        return Err(format!("the command `yarn` is missing; set HADOOP_HOME or PATH, or {advice}"));
+    } else if out.contains("doesn't exist") {
+        return Err(format!("YARN does not know {}; {advice}", arguments[1]));
     }
     // A Java stack trace ends with indented frames, which say little.
     let last = err.lines().rfind(|line| line.starts_with(|char: char| !char.is_whitespace()));
@@ -122,10 +140,15 @@ impl Recorder {
     }
 
     pub(super) fn read(&self, line: &[u8]) {
-        let Some(id) = submitted_in(&String::from_utf8_lossy(line)) else { return };
+        let line = String::from_utf8_lossy(line);
+        let Some(id) = submitted_in(&line) else { return };
         let (submitted, sequence) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if !submitted.applications.contains(&id) {
-            submitted.applications.push(id);
+        let is_new = !submitted.applications.contains(&id);
+        if is_new || line.contains(SUBMISSIONS[0]) && submitted.accepted.as_ref() != Some(&id) {
+            if line.contains(SUBMISSIONS[0]) {
+                submitted.accepted = Some(id.clone());
+            }
+            submitted.applications.extend(is_new.then_some(id));
             submitted
                 .applications
                 .drain(..submitted.applications.len().saturating_sub(APPLICATIONS_MAX));

@@ -11,12 +11,13 @@ const YARN: &str = r#"cd "$SHARED"
 case $2 in
 -list) echo "Total number of applications (states: [$4]):0"
   for id in application_*; do [ ! -e "$id" ] || printf '%s\tetl\tSPARK\n' "$id"; done ;;
--status) printf 'Application Report : \n\tStart-Time : %s\n' "$(cat "$3")" ;;
+-status) [ -e "known-$3" ] || { echo "Application with id '$3' doesn't exist in RM"; exit 255; }
+  printf 'Application Report : \n\tStart-Time : %s\n' "$(cat "known-$3")" ;;
 -kill) echo "kill $3" >> ledger; rm "$3" ;;
 esac"#;
 
 const SUBMIT: &str = r#"id=application_1_$QUORATE_ATTEMPT
-date +%s000 > "$SHARED/$id"; echo "submit $id" >> "$SHARED/ledger"
+date +%s%3N | tee "$SHARED/known-$id" > "$SHARED/$id"; echo "submit $id" >> "$SHARED/ledger"
 echo "INFO impl.YarnClientImpl: Submitted application $id" >&2"#;
 
 fn start() -> Rig {
@@ -46,8 +47,11 @@ fn await_record(rig: &Rig, run: &str) {
 fn failure_kills_only_own_applications_and_success_kills_none() {
     let rig = start();
     let _worker = rig.worker("w", &[], &[]);
-    fs::write(rig.shared().join("application_1_8"), "1000").unwrap();
-    fs::write(rig.shared().join("application_1_9"), "9000000000000").unwrap();
+    let now = jiff::Timestamp::now().as_millisecond();
+    for (id, start) in [("application_1_8", now), ("application_1_9", now + 3_600_000)] {
+        fs::write(rig.shared().join(id), "").unwrap();
+        fs::write(rig.shared().join(format!("known-{id}")), start.to_string()).unwrap();
+    }
     let script = "echo Submitted application application_1_8; yarn application -list; submit\n\
                   echo ::output n=$QUORATE_ATTEMPT; [ $QUORATE_ATTEMPT = 2 ] || exit 42";
     let run = submit(&rig, "retry: {limit: 1, delay: 10ms}", script);
@@ -98,4 +102,21 @@ fn application_of_a_lost_worker_ends_before_the_next_attempt() {
     first.kill();
     await_end(&rig, &run, "succeeded");
     assert_eq!(ledger(&rig), "submit 1, kill 1, submit 3");
+}
+
+#[test]
+fn script_that_selects_its_cluster_waits_unless_it_tells_yarn() {
+    let rig = start();
+    let _worker = rig.worker("w", &[], &[]);
+    let (shared, select) = (rig.shared().display().to_string(), "export SHARED=$SHARED/other");
+    fs::create_dir(rig.shared().join("other")).unwrap();
+    let submit = |setup: &str| {
+        let env = format!("env: {{SHARED: '{shared}', YARN_SETUP: '{setup}'}}");
+        rig.submit(&format!(
+            "tasks: [{{id: job, yarn: true, {env}, run: '{select}; submit; false'}}]"
+        ))
+    };
+    await_end(&rig, &submit(select), "failed");
+    assert!(!rig.shared().join("other/application_1_1").exists());
+    rig.await_why(&submit(""), "YARN does not know application_1_1");
 }

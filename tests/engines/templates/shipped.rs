@@ -207,3 +207,21 @@ fi"#;
             .prints("submitted job application_17_0001");
     }
 }
+
+#[test]
+fn flink_program_fails_for_a_job_that_the_cluster_forgets_meanwhile() {
+    let tools = Tools::new();
+    let curl = r#"for url; do :; done
+case $url in
+*/overview | */exceptions) printf '{}\n200' ;;
+*) if mkdir "$STATE"; then printf '{"state":"FAILED"}\n200'
+   else printf 'NotFoundException %s\n404' "$url"; fi ;;
+esac"#;
+    tools.add("curl", curl);
+    let flink = r#"printf 'Job has been submitted with JobID %032d\n' 7
+until [ -e "$STATE" ]; do sleep 0.1; done; sleep 1"#;
+    tools.add("flink", flink);
+    let task = " [{id: a, uses: flink, with: {url: 'http://flink.example:81', jar: a.jar}}]";
+    let ran = tools.run(task).exits(3).prints("the Flink job failed");
+    assert!(!ran.out.contains("Killed"), "{}", ran.out);
+}

@@ -32,6 +32,8 @@ pub(super) const EVALUATE: &str = "eval \"$DOLPHIN_ENV\"$'\\n:'";
 const SETUP: &str = r#"if [ -z "$DOLPHIN_ENV_IN_TASK" ]; then
   set +ae; BASEDIR=$PWD; eval "$DOLPHIN_ENV"
   export DATAX_HOME DATAX_LAUNCHER FLINK_HOME PYTHON_HOME PYTHON_LAUNCHER SEATUNNEL_HOME SPARK_HOME
+else
+  YARN_SETUP='BASEDIR=$PWD; eval "$DOLPHIN_ENV"'
 fi
 "#;
 

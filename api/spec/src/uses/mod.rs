@@ -128,6 +128,22 @@ pub(crate) fn keys(kind: &str) -> Option<&'static [&'static str]> {
     }
 }
 
+/// Gives the tasks that use `flink` the hooks of earlier releases, for a cluster that is not
+/// finalized. Its workers may lack the hook `client`.
+pub fn detach_flink(definition: &mut quorate_model::workflow::Definition) {
+    for task in definition.tasks.iter_mut().filter(|task| has_client(&task.action)) {
+        let quorate_model::workflow::Action::Work { params, .. } = &mut task.action else {
+            continue;
+        };
+        let mut call = params.value();
+        let earlier = shipped("flink-detached").and_then(|text| read_template(text).ok());
+        if let Some(earlier) = earlier.filter(|_| call["template"] == "flink") {
+            call["hooks"] = serde_json::json!(earlier.call.hooks);
+            (*params, task.conduct.0.has_new_params) = (quorate_model::Json::new(&call), false);
+        }
+    }
+}
+
 /// Whether a task's template has the hook `client`, which workers before 0.5.0 lack.
 pub(crate) fn has_client(action: &quorate_model::workflow::Action) -> bool {
     matches!(action, quorate_model::workflow::Action::Work { kind, params }

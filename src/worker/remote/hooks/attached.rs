@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_model::command::JobChange;
 use quorate_model::{Doubt, JOB_ID_BYTES_MAX};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::answer::Answer;
 use super::{Hook, HookJob, NOT_RUNNABLE, POLL_MIN};
@@ -27,6 +27,9 @@ const READ_EVERY: Duration = Duration::from_millis(100);
 
 /// The size of that file, which holds about 10,000 jobs.
 const JOBS_BYTES_MAX: u64 = 1024 * 1024;
+
+/// How long a poll may keep new jobs from being recorded.
+const POLL_BESIDE_MAX: Duration = Duration::from_secs(5);
 
 /// How long the client may take to exit. Its jobs run on meanwhile.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -45,13 +48,14 @@ pub(super) struct Attached {
     client: Client,
     /// The jobs whose end is not confirmed, oldest first.
     jobs: Vec<Handle>,
-    /// The ids that were read from the file.
-    seen: std::collections::BTreeSet<String>,
+    /// The jobs that were read from the file, in order.
+    named: Vec<Handle>,
+    read_bytes: usize,
     is_committed: bool,
     /// The first job that has not succeeded.
     failure: Option<End>,
-    /// Whether a job has run to its end.
-    has_effect: bool,
+    /// Whether a job may have run to its end.
+    may_have_effect: bool,
 }
 
 impl Attached {
@@ -59,8 +63,17 @@ impl Attached {
         let ids = hooks.context.committed().map(|handle| handle.id).unwrap_or_default();
         let ids = ids.split_whitespace().filter(|id| *id != NO_JOB);
         let jobs = ids.map(|id| Handle { id: id.to_owned(), link: None }).collect();
-        let (client, seen) = (Client::Elsewhere, std::collections::BTreeSet::new());
-        Self { hooks, client, jobs, seen, is_committed: true, failure: None, has_effect: false }
+        let (client, named) = (Client::Elsewhere, Vec::new());
+        Self {
+            hooks,
+            client,
+            jobs,
+            named,
+            read_bytes: 0,
+            is_committed: true,
+            failure: None,
+            may_have_effect: false,
+        }
     }
 
     fn file(&self) -> PathBuf {
@@ -75,17 +88,22 @@ impl Attached {
             open_to_read(&self.file())
                 .and_then(|it| it.take(JOBS_BYTES_MAX).read_to_string(&mut text)),
         );
-        for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
+        let new = text.get(self.read_bytes..).unwrap_or_default();
+        for line in new.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
+            self.read_bytes += line.len();
             let named = Answer { log: Vec::new(), word: String::new(), rest: line.to_owned() };
-            if let Some(job) = named.handle().filter(|job| self.seen.insert(job.id.clone())) {
+            if let Some(job) =
+                named.handle().filter(|job| self.named.iter().rev().all(|it| it.id != job.id))
+            {
                 self.hooks.context.note(&format!("the client starts job {}", job.id));
-                self.jobs.push(job);
+                self.jobs.push(job.clone());
+                self.named.push(job);
                 self.is_committed = false;
             }
         }
-        let Some(last) = self.jobs.last().filter(|_| !self.is_committed) else { return };
+        let Some(last) = self.named.last().filter(|_| !self.is_committed) else { return };
         let mut id = last.id.clone();
-        for job in self.jobs.iter().rev().skip(1) {
+        for job in self.named.iter().rev().skip(1) {
             if id.len() + job.id.len() < JOB_ID_BYTES_MAX {
                 id = format!("{} {id}", job.id);
             }
@@ -96,66 +114,81 @@ impl Attached {
         self.is_committed = true;
     }
 
-    /// Waits until the client has exited.
+    /// Waits until the client has exited. Its jobs are polled meanwhile, because the engine may
+    /// forget a result before that.
     async fn await_client(&mut self) {
+        let (every, mut polled) =
+            (Duration::from_millis(self.hooks.scripts.poll_ms), Instant::now());
         while let Client::Running(running) = &mut self.client {
             if let Ok(ran) = timeout(READ_EVERY, running.wait()).await {
                 self.client = Client::Ended(ran.exit);
+            } else if polled.elapsed() >= every {
+                // The next poll repeats one that fails.
+                drop(timeout(POLL_BESIDE_MAX, self.poll(false, true)).await);
+                polled = Instant::now();
             }
             self.record().await;
         }
         self.record().await;
     }
 
+    /// Polls each open job once, and cancels it if it `must_stop`. With `is_expected`, a job may be
+    /// cancelled by the client itself, or may be too new or too old for the engine to know.
+    async fn poll(&mut self, must_stop: bool, is_expected: bool) -> Result<(), String> {
+        let mut at = 0;
+        while let Some(job) = self.jobs.get(at).cloned() {
+            let answer = Hook::Follow.answer(&self.hooks.run(Hook::Follow, &job.id).await?)?;
+            self.hooks.log(&answer.log);
+            let may_arrive = answer.word == "gone" && matches!(self.client, Client::Running(_));
+            if answer.word == "running" || may_arrive {
+                self.hooks.context.set_status(if may_arrive { "" } else { &answer.rest });
+                if must_stop {
+                    // The job may have just ended, so only the next poll counts.
+                    self.hooks.run(Hook::Cancel, &job.id).await?;
+                }
+                at += 1;
+                continue;
+            }
+            let failure = match answer.word.as_str() {
+                "succeeded" => None,
+                "gone" if must_stop || is_expected => None,
+                "cancelled"
+                    if must_stop || is_expected && !matches!(self.client, Client::Elsewhere) =>
+                {
+                    None
+                }
+                "failed" | "cancelled" => Some(End::Failed(answer.reason("the job failed"))),
+                "gone" => Some(End::Lost(answer.reason("the job no longer exists"))),
+                _ => return Err(Hook::Follow.unanswered()),
+            };
+            self.may_have_effect |= failure.is_none();
+            self.failure = self.failure.take().or(failure);
+            self.jobs.remove(at);
+        }
+        Ok(())
+    }
+
     /// Polls until every job has ended. With `must_stop`, or after a failure, it cancels them.
     async fn await_jobs(&mut self, must_stop: bool) -> Result<(), String> {
-        let (mut pause, mut is_first) = (POLL_MIN, true);
-        loop {
-            let mut at = 0;
-            while let Some(job) = self.jobs.get(at).cloned() {
-                let answer = Hook::Follow.answer(&self.hooks.run(Hook::Follow, &job.id).await?)?;
-                self.hooks.log(&answer.log);
-                let is_stopping = must_stop || self.failure.is_some();
-                // A client may cancel a job of its own, and may outlast the engine's memory of one.
-                let is_own_doing = is_first && matches!(self.client, Client::Ended(_));
-                let failure = match answer.word.as_str() {
-                    "running" => {
-                        self.hooks.context.set_status(&answer.rest);
-                        if is_stopping {
-                            // The job may have just ended, so only the next poll counts.
-                            self.hooks.run(Hook::Cancel, &job.id).await?;
-                        }
-                        at += 1;
-                        continue;
-                    }
-                    "succeeded" => None,
-                    "cancelled" | "gone" if is_stopping || is_own_doing => None,
-                    "failed" | "cancelled" => Some(End::Failed(answer.reason("the job failed"))),
-                    "gone" => Some(End::Lost(answer.reason("the job no longer exists"))),
-                    _ => return Err(Hook::Follow.unanswered()),
-                };
-                self.has_effect |= answer.word == "succeeded";
-                self.failure = self.failure.take().or(failure);
-                self.jobs.remove(at);
-            }
-            if self.jobs.is_empty() {
-                // The last status must not stay in the attempt's record as its cause.
-                self.hooks.context.set_status("");
-                let cleared = JobChange::Status { text: String::new(), needs_operator: false };
-                self.hooks.context.commit(cleared).await;
-                return Ok(());
-            }
-            is_first = false;
+        let mut pause = POLL_MIN;
+        self.poll(must_stop, true).await?;
+        while !self.jobs.is_empty() {
             self.hooks.wait(&mut pause).await;
+            self.poll(must_stop || self.failure.is_some(), false).await?;
         }
+        // The last status must not stay in the attempt's record as its cause.
+        self.hooks.context.set_status("");
+        let cleared = JobChange::Status { text: String::new(), needs_operator: false };
+        self.hooks.context.commit(cleared).await;
+        Ok(())
     }
 
     /// The end of a task whose client has no result.
     async fn lost(&self) -> End {
-        if !self.has_effect {
+        if !self.may_have_effect {
             return End::Lost("the client was lost".to_owned());
         }
-        let reason = "its jobs have finished, but the client was lost, so the rest of the program \
+        let reason = "its jobs are over, but the client was lost, so the rest of the program \
                       may not have run";
         let doubt = Doubt { reason: reason.to_owned(), may_repeat: false };
         self.hooks.context.commit(JobChange::InDoubt(doubt)).await;

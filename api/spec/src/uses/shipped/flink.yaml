@@ -41,6 +41,7 @@ hooks:
     record() { sed -unE "s,.*$pattern.*,\2 $url/#/job/\2,p" "$@" >> "$QUORATE_JOBS"; }
     trap '' TERM
     tail -n +1 -F -s 0.1 "$log" 2> /dev/null > >(record) &
+    disown
     trap 'kill -KILL $!; record "$log"; rm -rf "$FLINK_LOG_DIR"' EXIT
     (trap - TERM; exec flink "${words[@]}" "${input_args[@]}") | tee -a "$log"
   follow: |
