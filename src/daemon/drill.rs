@@ -12,13 +12,13 @@ use super::config::Config;
 const MARK: &str = "drill";
 
 /// Marks a data directory as that of a drill.
-pub(crate) fn mark(data: &Path) -> io::Result<()> {
-    std::fs::File::create(data.join(MARK))?.sync_all()?;
-    std::fs::File::open(data)?.sync_all()
+pub(crate) fn mark(folder: &Path) -> io::Result<()> {
+    std::fs::File::create(folder.join(MARK))?.sync_all()?;
+    std::fs::File::open(folder)?.sync_all()
 }
 
-pub(super) fn is_marked(data: &Path) -> bool {
-    data.join(MARK).exists()
+pub(super) fn is_marked(folder: &Path) -> bool {
+    folder.join(MARK).exists()
 }
 
 /// Drops the settings with which a drill would reach the real cluster or write to its stores.

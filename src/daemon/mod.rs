@@ -219,15 +219,9 @@ impl Server {
         let files = open_files(&config, &node, &sessions)?;
         let notifier = Arc::new(notifier(&config, &node, &access, Arc::clone(&keyring)));
         let samples = MetricsHistory::default();
-        let backend = NodeBackend::new(
-            node.clone(),
-            Arc::clone(&sessions),
-            keyring,
-            Arc::clone(&notifier),
-            probe,
-            files.clone(),
-            samples.clone(),
-        );
+        let (open, alerts, stores) = (Arc::clone(&sessions), Arc::clone(&notifier), files.clone());
+        let backend =
+            NodeBackend::new(node.clone(), open, keyring, alerts, probe, stores, samples.clone());
         let caps = Caps::new(config.max_live_runs, config.max_workflows);
         let backend = Arc::new(backend.with_caps(caps).with_https(access.https.clone()));
         let (caps, saved) = (Arc::clone(&backend.caps), Arc::clone(&backend.saved));

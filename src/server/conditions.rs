@@ -170,22 +170,7 @@ impl Conditions {
 
     /// Makes sure that any node can check a webhook's signature during an outage.
     fn remember_webhook_secrets(&self) {
-        let mut found = BTreeMap::new();
-        self.node.with_state(|state| {
-            for (name, workflow) in state.workflows() {
-                for trigger in &state.definition(workflow.latest().1.definition).triggers {
-                    let EventSource::Webhook { secret } = &trigger.source else { continue };
-                    let stored =
-                        state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
-                    found.extend(
-                        stored.and_then(|(name, it)| {
-                            Some((name.clone(), it.value.sealed()?.source()?))
-                        }),
-                    );
-                }
-            }
-        });
-        for (name, source) in &found {
+        for (name, source) in &self.node.with_state(webhook_sources) {
             self.keyring.sources.remember(name, source);
         }
     }
@@ -213,6 +198,22 @@ impl Conditions {
         });
         ended.chain(begun).collect()
     }
+}
+
+/// Returns the secrets of webhooks that have a source.
+fn webhook_sources(state: &State) -> BTreeMap<quorate_model::Name, quorate_model::SecretSource> {
+    let mut found = BTreeMap::new();
+    for (name, workflow) in state.workflows() {
+        for trigger in &state.definition(workflow.latest().1.definition).triggers {
+            let EventSource::Webhook { secret } = &trigger.source else { continue };
+            let stored =
+                state.find_setting(SettingKind::Secret, &name.namespace(), secret.as_str());
+            found.extend(
+                stored.and_then(|(name, it)| Some((name.clone(), it.value.sealed()?.source()?))),
+            );
+        }
+    }
+    found
 }
 
 fn expiry_of(at: UnixMs, now: UnixMs) -> String {
@@ -245,7 +246,8 @@ fn without_worker(state: &State, now: UnixMs) -> Vec<Finding> {
         let waited = ready.map(|ready| now.since(ready.at)).filter(|it| *it >= NO_WORKER_LISTED);
         let Some((waited, run)) = waited.zip(state.runs().get(&head.task.run)) else { continue };
         let Some(reason) = state.blocked_reason(head.task).filter(lacks_worker) else { continue };
-        let known = oldest.entry(run.workflow.namespace()).or_insert((waited, reason.clone()));
+        let known =
+            oldest.entry(run.workflow.namespace()).or_insert_with(|| (waited, reason.clone()));
         if waited > known.0 {
             *known = (waited, reason);
         }

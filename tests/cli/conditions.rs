@@ -10,10 +10,10 @@ use crate::user::{Running, Server, User, until};
 
 /// Starts a server without tokens, and waits until it listens. Its output goes to the file `log`.
 fn serve(user: &mut User, flags: &str) -> Running {
-    let (data, log) = (user.home.path().join("data"), user.home.path().join("log"));
+    let (folder, log) = (user.home.path().join("data"), user.home.path().join("log"));
     let line =
         "quorate server --no-tokens --no-worker --listen 127.0.0.1:0 --http-allow 127.0.0.1/32";
-    let mut command = user.command(&format!("{line} --data {} {flags}", data.display()));
+    let mut command = user.command(&format!("{line} --data {} {flags}", folder.display()));
     let file = fs::File::create(&log).unwrap();
     command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
     let running = Running { child: command.spawn().unwrap(), streams: None };

@@ -88,7 +88,7 @@ fn overdue_period_alerts_once_across_a_leader_kill_and_ends_with_a_recovery() {
     );
     let store = |cluster: &Cluster, name: &str, head: &str| {
         let text = format!("edition: 3\n{head}\ntasks: [{{id: a, noop: true}}]");
-        let put = Request::new("PUT", &format!("/v1/workflows/{name}")).yaml(&text);
+        let put = Request::new("PUT", format!("/v1/workflows/{name}")).yaml(&text);
         assert!(cluster.client.request(&put).is_ok());
     };
     store(&cluster, "sales", "schedule: {every: 2s, paused: true}\ncatchup: all");

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use quorate::internal::protocol::{FromWorker, ToWorker, from_connection};
 use quorate_api::STREAMS_MAX;
@@ -15,6 +16,7 @@ use quorate_raft::ClusterId;
 use quorate_raft::codec::{self, Service};
 use quorate_test_exchange::{Answer, Ask, Play, Step};
 use quorate_test_support::environment::isolate;
+use quorate_test_support::issuer::Issuer;
 use quorate_test_support::ports;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -27,7 +29,9 @@ const SIGNATURE: &str = "sha256=4e0c1698f03003b2d6a7f5fda3271ba990f4c9a431d9a8e5
 
 /// Routes that do not replay a response for an idempotency key: the request is rejected before the
 /// log, changes nothing, or returns a secret that is not stored.
-const NOT_KEPT: [&str; 6] = [
+const NOT_KEPT: [&str; 8] = [
+    "/v1/secrets/PG_URL/test",
+    "/v1/tokens/job/exchange",
     "/v1/bulk/workflows/get",
     "/v1/worker-credentials",
     "/v1/workflows/one/triggers/main",
@@ -35,6 +39,19 @@ const NOT_KEPT: [&str; 6] = [
     "/v1/sessions",
     "/v1/tokens",
 ];
+
+/// Puts a real issuer and its ID token in place of those in a request.
+fn with_issuer(node: SocketAddr, body: &str) -> String {
+    static ISSUER: LazyLock<Issuer> = LazyLock::new(Issuer::start);
+    if body.contains("id_token") {
+        let status = Request::new("GET", "/v1/cluster").timeout(SOON).send(node).expect("it is up");
+        let status: Value = serde_json::from_slice(&status.body).expect("the status is JSON");
+        let audience = format!("quorate:{}", status["id"].as_str().expect("it has an id"));
+        let token = ISSUER.token(&serde_json::json!({"sub": "etl", "aud": audience}));
+        return serde_json::json!({"id_token": token}).to_string();
+    }
+    body.replace(r#""issuer": "http://127.0.0.1:1""#, &format!(r#""issuer": "{}""#, ISSUER.url))
+}
 
 fn send(node: SocketAddr, ask: &Ask, key: Option<&str>) -> Answer {
     if ask.target == "/v1/events" {
@@ -53,6 +70,7 @@ fn send(node: SocketAddr, ask: &Ask, key: Option<&str>) -> Answer {
         if ask.is_signed { request.header("x-hub-signature-256", SIGNATURE) } else { request };
     // A real node connects to the member that the requests add.
     let (body, closed) = (ask.body.as_deref().unwrap_or_default(), ports::closed());
+    let body = with_issuer(node, body);
     let sent = request.body(body.replace(r#""127.0.0.1:1""#, &format!(r#""{closed}""#))).send(node);
     let response = sent.unwrap_or_else(|error| panic!("{} {}: {error:?}", ask.method, ask.target));
     Answer { status: response.status, headers: response.headers, body: response.body }
@@ -143,7 +161,8 @@ fn node_with_keys(home: &TempDir) -> Cluster {
     let made = make.args(["secret", "new-key"]).arg(&keys).output().expect("quorate runs");
     assert!(made.status.success());
     let keys = keys.to_string_lossy().into_owned();
-    let env = vec![("QUORATE_SECRET_KEYS".to_owned(), keys)];
+    let allowed = ("QUORATE_HTTP_ALLOW".to_owned(), "127.0.0.1/32".to_owned());
+    let env = vec![("QUORATE_SECRET_KEYS".to_owned(), keys), allowed];
     let cluster = Cluster::start(1, &Options { env, ..Options::with_short_lease() });
     // The golden file shows the first entry of the log, which must be this registration.
     let has_worker = || cluster.view(0).filter(|view| view["workers_live"] == 1);

@@ -2,12 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_test_support::issuer::Issuer;
 use quorate_test_support::skip::skipped;
 use quorate_test_support::user::{Server, User, until};
 use serde_json::json;
 
 use crate::harness::{Node, await_uploads, minio};
-use crate::issuer::Issuer;
 
 #[test]
 fn bucket_takes_a_web_identity_token_that_tasks_cannot_read() {

@@ -5,7 +5,6 @@
 
 mod harness;
 mod identity;
-mod issuer;
 mod listings;
 mod outages;
 mod patterns;

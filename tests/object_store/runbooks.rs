@@ -49,11 +49,11 @@ impl Host {
             chown(host.path(file), Some(0), Some(SERVICE)).unwrap();
             fs::set_permissions(host.path(file), fs::Permissions::from_mode(0o440)).unwrap();
         }
-        let [data, cluster, secret, s3] =
+        let [folder, cluster, secret, s3] =
             ["data", "cluster.key", "secret.keys", "s3.keys"].map(|name| host.text(name));
         let (address, endpoint) = (host.node.address, &minio.endpoint);
         let config = format!(
-            "data = '{data}'\nlisten = '{address}'\ntokens = false\nworker = false\n\
+            "data = '{folder}'\nlisten = '{address}'\ntokens = false\nworker = false\n\
              cluster_key = '{cluster}'\nsecret_keys = '{secret}'\nhttp_allow = ['127.0.0.1/32']\n\
              object_store = 's3://lake/prod'\nobject_store_endpoint = '{endpoint}'\n\
              object_store_credentials = '{s3}'\nbackup_every = '1s'\n"

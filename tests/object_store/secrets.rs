@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate_test_support::database::Postgres;
+use quorate_test_support::issuer::Issuer;
 use quorate_test_support::minio::files_under;
 use quorate_test_support::site::{Site, ok};
 use quorate_test_support::skip::{missing, skipped};
@@ -12,7 +13,6 @@ use quorate_test_support::vault::Vault;
 use serde_json::{Value, json};
 
 use crate::harness::{Node, eventually};
-use crate::issuer::Issuer;
 
 fn vault() -> Option<Vault> {
     Vault::start().or_else(|| missing("Vault (see .ci/install)"))

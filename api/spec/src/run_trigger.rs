@@ -71,7 +71,7 @@ fn start_run(
         let spec = found.definition().ok_or("the trigger no longer exists")?;
         let (_, about) = event_for((&found.definition.namespace, spec), &ended);
         let since = dates.continued_since(&found.workflow, at)?;
-        (about, at, since.unwrap_or(ended.run.data_since()))
+        (about, at, since.unwrap_or_else(|| ended.run.data_since()))
     };
     if !found.accepts(&about).map_err(|error| error.to_string())? {
         return Ok(None);

@@ -327,8 +327,33 @@ fn lines(alert: &Value, mark: &str) -> String {
 fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
     let Notification { kind, at, about, .. } = notice;
     let mut fields = Map::new();
+    let mut path = add_subject(about, &mut fields);
     let mut set = |name: &str, value: Value| fields.insert(name.to_owned(), value);
-    let mut path = match about {
+    if let Some(facts) = notice.facts.as_deref() {
+        set("logical_time", json!(Time(facts.logical_time)));
+        if let Some(FailedTask { run, task, error }) = &facts.cause {
+            // Not `task`, which is a label and so identifies the problem in Alertmanager.
+            set("failed_task", json!(task));
+            set("error", json!(error.to_string()));
+            path = format!("runs/{run}/tasks/{task}");
+        }
+    }
+    set("event", json!(kind.text()));
+    set("at", json!(Time(*at)));
+    set("severity", json!(severity(*kind).text()));
+    set("url", json!(format!("{console}/{}", encode_path(&path))));
+    set("group", json!(group(notice, cluster)));
+    if let Some(code) = ReasonView::of(&notice.reason()) {
+        set("reason_code", json!(code));
+    }
+    set("text", json!(text(notice)));
+    Value::Object(fields)
+}
+
+/// Adds the fields that identify a subject. Returns the path of its page in the console.
+fn add_subject(about: &Subject, fields: &mut Map<String, Value>) -> String {
+    let mut set = |name: &str, value: Value| fields.insert(name.to_owned(), value);
+    match about {
         Subject::Run { workflow, run, task } => {
             set("workflow", json!(workflow));
             set("run", json!(run));
@@ -383,26 +408,7 @@ fn alert(notice: &Notification, cluster: &str, console: &str) -> Value {
             set("condition", json!(condition.to_string()));
             "cluster".to_owned()
         }
-    };
-    if let Some(facts) = notice.facts.as_deref() {
-        set("logical_time", json!(Time(facts.logical_time)));
-        if let Some(FailedTask { run, task, error }) = &facts.cause {
-            // Not `task`, which is a label and so identifies the problem in Alertmanager.
-            set("failed_task", json!(task));
-            set("error", json!(error.to_string()));
-            path = format!("runs/{run}/tasks/{task}");
-        }
     }
-    set("event", json!(kind.text()));
-    set("at", json!(Time(*at)));
-    set("severity", json!(severity(*kind).text()));
-    set("url", json!(format!("{console}/{}", encode_path(&path))));
-    set("group", json!(group(notice, cluster)));
-    if let Some(code) = ReasonView::of(&notice.reason()) {
-        set("reason_code", json!(code));
-    }
-    set("text", json!(text(notice)));
-    Value::Object(fields)
 }
 
 /// Describes an alert. Free text comes last, because a text that is too long loses its end.

@@ -61,8 +61,9 @@ impl Scheduled<'_> {
 
     pub(crate) fn within(&self, range: TimeRange) -> Result<Vec<BackfillTime>, ApiError> {
         if !self.is_shared() {
-            return self
-                .framed(range.instants(self.ticks)?.into_iter().map(|time| time.at).collect());
+            return self.framed(
+                &range.instants(self.ticks)?.into_iter().map(|time| time.at).collect::<Vec<_>>(),
+            );
         }
         let (own, limit) = ((&self.found.id.name, self.is_alone), BACKFILL_TIMES_MAX + 1);
         let times = self.dates.shared_times(self.of(), own, range.half_open(), limit);
@@ -72,7 +73,7 @@ impl Scheduled<'_> {
 
     /// Gives sorted times their intervals. Without shared intervals, consecutive times have those of
     /// the newest schedule, so that a backfill can give the past other dates.
-    fn framed(&self, times: Vec<UnixMs>) -> Result<Vec<BackfillTime>, ApiError> {
+    fn framed(&self, times: &[UnixMs]) -> Result<Vec<BackfillTime>, ApiError> {
         let time = |&at: &UnixMs| {
             let own = past(self.ticks, at);
             if !self.is_shared() && times.binary_search(&own.since).is_ok() {
@@ -151,7 +152,7 @@ impl Request<'_> {
             (Some(failed), _) => failed,
             (None, Some(every)) => range()?.every(every, &zone)?,
             (None, None) if body.instants.is_empty() => own.within(range()?)?,
-            (None, None) => own.framed(parse_times(
+            (None, None) => own.framed(&parse_times(
                 ("instants", &body.instants),
                 &zone,
                 self.horizon(),

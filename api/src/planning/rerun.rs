@@ -69,12 +69,7 @@ pub(crate) fn checked_rerun(
         outdated.check_once_only(&start, &wider, earlier)?;
         start.head_start = wider.head_start;
     }
-    start.marked.0 = app.with_state(|state| {
-        let triggers = || state.triggers_on(&earlier.run.workflow);
-        let id = |at: u32| earlier.definition.tasks.get(at as usize).map(|task| &task.id);
-        let is_followed = |at: &u32| triggers().any(|(_, spec)| spec.task.as_ref() == id(*at));
-        marks.keys().copied().filter(is_followed).collect()
-    });
+    start.marked.0 = followed(app, earlier, marks.keys().copied());
     start.head_start.ended.retain(|it| it.journal.is_none() || keeps_results || !is_other);
     warnings.extend(repeats.list(app, &start)?);
     if scope == RerunScope::Failed {
@@ -99,11 +94,8 @@ pub(crate) fn checked_rerun(
     {
         let old = original.run.version;
         let message = format!("this rerun uses version {old}, but version {newer} is the latest");
-        warnings.push(warning(
-            Warning::NewerVersion,
-            message,
-            "to use it, retry with --version latest".to_owned(),
-        ));
+        let help = "to use it, retry with --version latest".to_owned();
+        warnings.push(warning(Warning::NewerVersion, message, help));
     }
     warnings.extend(repeated_lost_task(earlier, &start));
     warnings.extend(calls::without_caller(app, original)?);
@@ -111,6 +103,20 @@ pub(crate) fn checked_rerun(
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
     plan::claim_date(&mut start, &earlier.definition, app.backend.cluster_version());
     Ok((start, warnings))
+}
+
+/// Returns those of the marked tasks that a trigger follows.
+fn followed(
+    app: &AppState,
+    earlier: &ArchivedRun,
+    marked: impl Iterator<Item = u32>,
+) -> Vec<u32> {
+    app.with_state(|state| {
+        let triggers = || state.triggers_on(&earlier.run.workflow);
+        let id = |at: u32| earlier.definition.tasks.get(at as usize).map(|task| &task.id);
+        let is_followed = |at: &u32| triggers().any(|(_, spec)| spec.task.as_ref() == id(*at));
+        marked.filter(is_followed).collect()
+    })
 }
 
 /// Adds to `overrides` the values that the run's trigger has passed since, and warns about each.

@@ -53,8 +53,10 @@ where
     Ok((part(first)?, part(second)?, part(third)?, part(fourth)?))
 }
 
+type Five<A, B, C, D, E> = ((A, B, C, D), E);
+
 /// Like [`read_four`], with a fifth type.
-pub(crate) fn read_five<A, B, C, D, E>(body: &[u8]) -> Result<((A, B, C, D), E), ApiError>
+pub(crate) fn read_five<A, B, C, D, E>(body: &[u8]) -> Result<Five<A, B, C, D, E>, ApiError>
 where
     A: DeserializeOwned,
     B: DeserializeOwned,

@@ -109,7 +109,7 @@ impl Agenda {
         }
         let after = self.swept.0.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let next = self.entries.range::<Name, _>((after, Bound::Unbounded)).next();
-        let name = next.or(self.entries.first_key_value())?.0.clone();
+        let name = next.or_else(|| self.entries.first_key_value())?.0.clone();
         self.swept = (Some(name.clone()), now.after(SWEEP_REST));
         self.recheck(&name);
         Some(name)

@@ -254,6 +254,19 @@ fn enter_project(project: &Project, workspace: &Workspace, env: &mut super::env:
     directory
 }
 
+/// Sets the variables by which a task talks to its agent. Returns whether it has a journal.
+fn put_variables(
+    env: &mut super::env::Env,
+    built_in: Option<BuiltIn>,
+    project: &Project,
+    workspace: &Workspace,
+) -> Result<bool, Refusal> {
+    env.put_own(built_in.and_then(BuiltIn::variable).into_iter().collect())?;
+    env.put_own(exit::variables(project))?;
+    env.put_own(project.has_journal.then(|| journal::variable(workspace)).into_iter().collect())?;
+    Ok(*project.has_journal)
+}
+
 fn prepare_with(
     start: StartTask,
     staged: Option<WorkspaceGuard>,
@@ -294,10 +307,7 @@ fn prepare_with(
         env.put_worker_proxies();
     }
     let built_in = BuiltIn::of(&kind, job.as_deref());
-    env.put_own(built_in.and_then(BuiltIn::variable).into_iter().collect())?;
-    env.put_own(exit::variables(&project))?;
-    let has_journal = *project.has_journal;
-    env.put_own(has_journal.then(|| journal::variable(workspace.get())).into_iter().collect())?;
+    let has_journal = put_variables(&mut env, built_in, &project, workspace.get())?;
     let has_secret = told.are_in_params() && invocation.inputs.is_none();
     pass_script(&mut invocation, has_secret, workspace.get(), &mut env)?;
     if let Some(preload) = preload {

@@ -6,7 +6,6 @@
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -23,8 +22,9 @@ use super::yarn::{Recorder, Submitted};
 /// The word after `quorate task`.
 pub(crate) const KIND: &str = "escort";
 
-/// How long to wait for output after the command has exited. A background process may hold a pipe.
-const DRAIN_MAX: Duration = Duration::from_millis(250);
+/// How long to copy output after the command has exited: as long as the keeper waits for its
+/// background processes.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// How much of a line is searched.
 const LINE_BYTES_MAX: usize = 4_096;
@@ -86,18 +86,23 @@ async fn escort(duties: Escort, argv: &[String]) -> Result<ExitStatus, Failure> 
     if duties.tracks_yarn {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
     }
-    let recorder = Arc::new(Recorder::new());
+    let recorder = Recorder::new();
     let mut child = command
         .spawn()
         .map_err(|error| Failure::permanent(format!("cannot run {program}: {error}")))?;
     let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
         return child.wait().await.map_err(failed);
     };
-    let (exited, has_exited) = tokio::sync::watch::channel(false);
-    let waiting = child.wait().inspect(|_| _ = exited.send_replace(true));
-    let out = copy(out, tokio::io::stdout(), &recorder, has_exited.clone());
-    let (status, (), ()) =
-        tokio::join!(waiting, out, copy(err, tokio::io::stderr(), &recorder, has_exited));
+    let (out, err) =
+        (copy(out, tokio::io::stdout(), &recorder), copy(err, tokio::io::stderr(), &recorder));
+    let mut copying = std::pin::pin!(futures_util::future::join(out, err));
+    let status = tokio::select! {
+        _ = &mut copying => child.wait().await,
+        status = child.wait() => {
+            drop(tokio::time::timeout(DRAIN_MAX, copying).await);
+            status
+        }
+    };
     let status = status.map_err(failed)?;
     let is_stopped = stop.recv().now_or_never().is_some();
     recorder.conclude(status, is_stopped, cache.as_deref()).await;
@@ -109,22 +114,9 @@ async fn copy(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     recorder: &Recorder,
-    mut has_exited: tokio::sync::watch::Receiver<bool>,
 ) {
-    let (mut buffer, mut line, mut idle) = (vec![0; 64 * 1024], Vec::new(), DRAIN_MAX);
-    loop {
-        let is_draining = *has_exited.borrow();
-        let begun = tokio::time::Instant::now();
-        let read = tokio::select! {
-            biased;
-            read = from.read(&mut buffer) => read.unwrap_or(0),
-            _ = has_exited.changed(), if !is_draining => continue,
-            () = tokio::time::sleep(idle), if is_draining => 0,
-        };
-        if is_draining {
-            // Each read counts, so that a process that never stops writing cannot hold the task.
-            idle = idle.saturating_sub(begun.elapsed().max(Duration::from_millis(1)));
-        }
+    let (mut buffer, mut line) = (vec![0; 64 * 1024], Vec::new());
+    while let Ok(read @ 1..) = from.read(&mut buffer).await {
         for piece in buffer[..read].split_inclusive(|byte| *byte == b'\n') {
             line.extend(piece.iter().take(LINE_BYTES_MAX - line.len()));
             if piece.ends_with(b"\n") {
@@ -133,8 +125,6 @@ async fn copy(
         }
         // The log may be gone with its agent, and the task must go on.
         drop(to.write_all(&buffer[..read]).await.and(to.flush().await));
-        if read == 0 || idle.is_zero() {
-            return recorder.read(&line);
-        }
     }
+    recorder.read(&line);
 }

@@ -120,7 +120,7 @@ fn script(table: &str) -> String {
         "",
         "set mapreduce.job.name=sales#daily;\n",
         "-- it's a note; no more\n",
-        "set hivevar:day=03;\n",
+        "set hivevar:day=03;\nset hivevar:all=/in/*;\n",
     ];
     let values = [r"'a#b'", r"'it\'s'", r#""x:y""#, r"'a--b'", r"'a\\b'", "'${hivevar:day}'"];
     let cases = before.iter().cycle().zip(values).enumerate();

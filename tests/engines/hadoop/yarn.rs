@@ -65,6 +65,15 @@ fn failure_kills_only_own_applications_and_success_kills_none() {
 }
 
 #[test]
+fn item_of_a_loop_kills_an_application_that_a_slow_filter_reports() {
+    let rig = start();
+    let _worker = rig.worker("w", &[], &[]);
+    let run = submit(&rig, "for_each: [a]", "exec > >(sleep 1; cat) 2>&1; submit; exit 1");
+    await_end(&rig, &run, "failed");
+    assert_eq!(ledger(&rig), "submit 1, kill 1");
+}
+
+#[test]
 fn cancel_ends_only_when_yarn_confirms() {
     let rig = start();
     let _worker = rig.worker("w", &[], &[]);

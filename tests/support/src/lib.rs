@@ -15,6 +15,7 @@ pub mod database;
 pub mod docker;
 pub mod environment;
 pub mod http;
+pub mod issuer;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 pub mod log;

@@ -26,6 +26,8 @@ const DAEMONS: [&str; 10] = [
 const HOMES: [&str; 7] =
     ["$HOME", "${HOME}", "/home/", "/root/", "expanduser(", "Path.home(", "user.home"];
 
+const HADOOP_SETUPS: [&str; 5] =
+    ["HADOOP_HOME=", "HADOOP_CONF_DIR=", "YARN_CONF_DIR=", "HADOOP_USER_NAME=", "hadoop/bin"];
 const KERBEROS: [&str; 5] = ["keytab", "kinit", "kerberos", "--principal", "krb5"];
 
 /// The upper-case variables that bash or the worker sets, besides those that start with `BASH`.
@@ -135,6 +137,12 @@ impl Context<'_, '_> {
         if self.uses_kerberos() {
             let reason = "it uses Kerberos, so each worker needs the keytab and krb5.conf";
             if body.launch.is_some() { self.note(reason) } else { self.changed(reason) }
+        }
+        let script = self
+            .task_text()
+            .replace(&without_comments(&self.environment_scripts().unwrap_or_default()), "");
+        if body.launch.is_some() && HADOOP_SETUPS.iter().any(|mark| script.contains(mark)) {
+            self.changed("it sets up Hadoop itself; repeat that in YARN_SETUP, so that its applications can be killed");
         }
         if body.launch.is_some() {
             self.report_script(body);

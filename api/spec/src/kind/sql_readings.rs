@@ -6,6 +6,7 @@
 
 use serde_json::{Value as Json, json};
 
+use super::sql_token::mask_commands;
 use super::statement::{Dialect, Reading, ScanError, Scanner, Statement};
 
 /// SQL as written in a workflow.
@@ -42,6 +43,7 @@ impl Readings {
             Source::List(items) => items.iter().any(|text| text.contains(char)),
         };
         let (has_backslash, has_choice) = (has('\\'), has('?') && has('#'));
+        let has_commands = matches!(source, Source::Script(text) if mask_commands(text) != text);
         let mut dialects = setting.dialect.map_or_else(
             || {
                 vec![
@@ -69,6 +71,7 @@ impl Readings {
             // A JDBC dialect counts only for SQL that needs it, so that other SQL stays split.
             let is_needed = |reading: &Reading| {
                 reading.has_batch && !reading.is_foreign
+                    || dialect.profile().has_commands && has_commands
                     || readings.is_empty()
                         && dialect.profile().has_escapes
                         && (has_backslash || has_choice)
@@ -153,6 +156,20 @@ mod tests {
         for text in ["# was: select 1; delete from a", "/*!40014 a */; b", "/* /* */ a; */ b"] {
             assert_eq!(key(text, None).as_deref(), Ok("query"), "{text}");
             assert_eq!(key(text, Some(Dialect::MySql)).as_deref(), Ok("statements"), "{text}");
+        }
+    }
+
+    #[test]
+    fn commands_of_hive_swallow_no_statement() {
+        for text in [
+            "set a=today's load;\nb;\nset a=today's check;",
+            "set a=/in/*;\nb;\n-- old\ndfs -rm /2026*/old /x/*;",
+            "set a='x;y' /* c */;\nb;\nc",
+        ] {
+            let read = Scanner { dialect: Dialect::Hive, bound: &[] }.script(text).unwrap();
+            assert_eq!(read.statements.len(), 3, "{text}");
+            let stored = Readings::of(Source::Script(text), Setting { dialect: None, bound: &[] });
+            assert_eq!(stored.unwrap().count(), 3, "{text}");
         }
     }
 

@@ -147,6 +147,8 @@ pub(super) fn tokenize(text: &str, dialect: Dialect) -> Result<Vec<Token<'_>>, S
 
 /// Replaces valid SQL that the tokenizer would misread. Every token keeps its position.
 fn mask(text: &str, dialect: Dialect) -> String {
+    let commands = dialect.profile().has_commands.then(|| mask_commands(text));
+    let text = commands.as_deref().unwrap_or(text);
     let (mut masked, mut previous) = (String::with_capacity(text.len() + 1), ' ');
     let mut may_start_statement = true;
     for (at, char) in text.char_indices() {
@@ -162,6 +164,35 @@ fn mask(text: &str, dialect: Dialect) -> String {
     }
     // MySQL reads `--` as a comment at the end of the text too.
     masked.push('\n');
+    masked
+}
+
+/// Hides the globs and lone quotes in the lines that are a command of Hive, which takes them as text.
+pub(super) fn mask_commands(text: &str) -> String {
+    const COMMANDS: [&str; 3] = ["set", "dfs", "add"];
+    let (mut masked, mut is_at_start) = (String::with_capacity(text.len()), true);
+    for line in text.split_inclusive('\n') {
+        let (code, verb) = (line.trim(), line.split_whitespace().next().unwrap_or_default());
+        let is_command = is_at_start && COMMANDS.iter().any(|it| verb.eq_ignore_ascii_case(it));
+        if let Some((command, rest)) =
+            line.split_once(';').filter(|_| is_command && code.ends_with(';'))
+        {
+            // A comment follows a space, and a glob does not.
+            let mut command =
+                command.replace(" /*", " \0\0").replace("/*", "/z").replace(" \0\0", " /*");
+            for quote in
+                ['\'', '"', '`'].into_iter().filter(|it| line.matches(*it).count() % 2 == 1)
+            {
+                command = command.replace(quote, "z");
+            }
+            masked.extend([&command, ";", rest]);
+        } else {
+            masked.push_str(line);
+        }
+        if !code.is_empty() && !code.starts_with("--") {
+            is_at_start = code.ends_with(';');
+        }
+    }
     masked
 }
 

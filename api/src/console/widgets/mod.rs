@@ -248,7 +248,7 @@ pub(crate) fn logical_date(run: &RunView, now: &Clock) -> Markup {
 /// Renders the start of a run's data interval, like its logical date.
 pub(crate) fn data_since(run: &RunView, now: &Clock) -> Option<Markup> {
     let at = run.data_since?;
-    let wall = now.for_dates(run.timezone.as_deref()).wall(&at).to_string();
+    let wall = now.for_dates(run.timezone.as_deref()).wall(&at);
     Some(Markup(format!("<time datetime=\"{at}\">{wall}</time>")))
 }
 

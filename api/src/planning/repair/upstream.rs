@@ -100,7 +100,7 @@ impl Upstream<'_> {
                 return Ok(Release::Filtered);
             }
             let holder = cell.and_then(|cell| cell.run);
-            let newest = holder.or(last.and_then(Date::newest).map(|record| record.run));
+            let newest = holder.or_else(|| last.and_then(Date::newest).map(|record| record.run));
             if newest.is_none() {
                 blocker = Some(link.upstream.clone());
             }

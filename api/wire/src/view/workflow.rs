@@ -192,35 +192,12 @@ impl WorkflowView {
     ) -> Self {
         // Destructure every field, because a field missing from the view is also missing from
         // diffs.
+        #[rustfmt::skip]
         let Definition {
-            description,
-            labels,
-            params,
-            vars,
-            environment,
-            env,
-            timezone,
-            timeout,
-            deadline,
-            on_failure,
-            concurrency,
-            priority,
-            schedules,
-            alerts,
-            triggers,
-            tasks,
-            outputs,
-            source,
-            bundle,
-            retention,
-            keeps_types,
-            result_from,
-            decides_early,
-            origin,
-            folder,
-            namespace: _,
-            conventions: _,
-            fresh_within,
+            description, labels, params, vars, environment, env, timezone, timeout, deadline,
+            on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
+            source, bundle, retention, keeps_types, result_from, decides_early, origin, folder,
+            namespace: _, conventions: _, fresh_within,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =

@@ -16,6 +16,7 @@ use crate::types::task::{ManualAction, TaskStatus};
 impl Command {
     /// Summarizes the command for the audit trail. Returns `None` for internal commands.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "one line for each command")]
     pub fn audit_action(&self, state: &State) -> Option<AuditAction> {
         // Stored text: part of format 1, do not reword.
         let run = |verb, id: &RunId| {

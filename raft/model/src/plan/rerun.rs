@@ -429,7 +429,7 @@ pub(super) fn resumable(earlier: &ArchivedRun, at: u32) -> Option<ReusedTask> {
     let spec = earlier.definition.tasks.get(at as usize);
     spec.filter(|spec| journal.is_some() || spec.can_reuse_results())?;
     let child = task.children.last().map(|child| child.run);
-    let child = child.or(journal.is_some().then_some(earlier.id));
+    let child = child.or_else(|| journal.is_some().then_some(earlier.id));
     let run = child.or_else(|| task.origin.map(|origin| origin.run))?;
     let origin = Some(Origin { run, started_at: None, exit_code: None });
     let received = Since(Received::of_all(task.all_received()));

@@ -90,7 +90,7 @@ pub enum NamespaceError {
         "secret {secret} reads {path} in Vault, but namespace {0} may read {1}; a cluster admin \
          sets that with `quorate namespace set {0} --vault-path PATH`",
         secret.namespace_str(),
-        allowed.as_ref().map_or("nothing there".to_owned(), |path| format!("only below {path}"))
+        allowed.as_ref().map_or_else(|| "nothing there".to_owned(), |path| format!("only below {path}"))
     )]
     OutsideVaultPath {
         /// The stored name of the secret.

@@ -155,9 +155,14 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
     }
     let failure =
         Failure::new(Exit::Error, format!("{unhealthy} of {} nodes are unhealthy", found.len()));
+    Err(failure.hint(advice(&found, voters)).into())
+}
+
+/// Returns the next step for a cluster with unhealthy nodes.
+fn advice(found: &[Health], voters: usize) -> &'static str {
     let is_wrong = |node: &Health| has_wrong_clock(node.clock_offset_ms);
     let is_right = |node: &&Health| node.voter && node.clock_offset_ms.is_some() && !is_wrong(node);
-    let hint = if found.iter().any(|node| node.has("rollback")) {
+    if found.iter().any(|node| node.has("rollback")) {
         "no task starts; put the latest data back, or stop the servers and run `quorate recover \
          --force-new-cluster --paused` on one"
     } else if found.iter().any(|node| node.has("disk_stalled")) {
@@ -176,8 +181,7 @@ pub(crate) async fn health(global: &Global, args: &HealthArgs) -> anyhow::Result
         "correct the file on each of these nodes; a node reads it again without a restart"
     } else {
         "run `quorate help operations` to see how to replace a lost node"
-    };
-    Err(failure.hint(hint).into())
+    }
 }
 
 fn has_wrong_clock(offset_ms: Option<i64>) -> bool {

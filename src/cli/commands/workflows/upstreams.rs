@@ -72,7 +72,7 @@ impl Known<'_> {
         for _ in 0..CHAIN_MAX {
             self.fetch(&name).await?;
             let Some(definition) = self.get(&name) else { break };
-            zone = zone.or((!definition.takes_zone()).then(|| definition.timezone.clone()));
+            zone = zone.or_else(|| (!definition.takes_zone()).then(|| definition.timezone.clone()));
             if !definition.schedules.is_empty() {
                 return Ok(Some((zone.flatten(), name)));
             }

@@ -33,6 +33,9 @@ pub struct Frame {
     pub timezone: Option<String>,
 }
 
+/// The bounds of a period, and the zone in which they were found.
+type Period = (Range<UnixMs>, Option<String>);
+
 impl Dates<'_> {
     /// Returns the interval and the zone for a run of `definition`. Two schedules may have the same
     /// time and different intervals, so `schedule` can name one.
@@ -101,7 +104,7 @@ impl Dates<'_> {
         (name, definition): (&Name, &Definition),
         window: &str,
         at: UnixMs,
-    ) -> Result<Option<(Range<UnixMs>, Option<String>)>, String> {
+    ) -> Result<Option<Period>, String> {
         let in_zone = |zone: Option<String>| {
             Some((window_ranges(window, at, at, zone.as_deref()).pop()?, zone))
         };
@@ -167,7 +170,8 @@ impl Dates<'_> {
             None
         };
         let (passed, zone) = upstream.map(|it| (it.since, it.timezone)).unzip();
-        let timezone = recorded.or(zone.filter(|_| definition.takes_zone())).unwrap_or_else(usual);
+        let timezone =
+            recorded.or_else(|| zone.filter(|_| definition.takes_zone())).unwrap_or_else(usual);
         Ok(Frame { since: since.or(passed).unwrap_or(at), timezone })
     }
 
@@ -178,7 +182,9 @@ impl Dates<'_> {
         chosen: Option<&ScheduleDefinition>,
     ) -> Result<Option<UnixMs>, String> {
         let all = &definition.schedules;
-        let Some(first) = chosen.or(all.first()) else { return self.continued_since(name, at) };
+        let Some(first) = chosen.or_else(|| all.first()) else {
+            return self.continued_since(name, at);
+        };
         let calendars = self.read(|state| state.calendars_for(&definition.namespace, all));
         let wanted = |it: &&ScheduleDefinition| {
             chosen.is_none_or(|chosen| it.name == chosen.name || it.shares_with(chosen))
@@ -199,7 +205,7 @@ impl Dates<'_> {
         let listed = listed.filter(|time| chosen.is_none_or(|it| it.name == time.schedule));
         // A time of a newer version would overlap the dates that the past has had.
         let is_free = || lane.is_none_or(|lane| sequence.previous(lane, at).is_none());
-        Ok(listed.map(|time| time.since).or(by_file.filter(|_| is_free())))
+        Ok(listed.map(|time| time.since).or_else(|| by_file.filter(|_| is_free())))
     }
 
     /// Returns what the first trigger that knows the date would give it. `zone` is the date's own.

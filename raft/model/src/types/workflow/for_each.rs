@@ -83,6 +83,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
         conduct: Since(Conduct {
             refuses_preemption: task.conduct.refuses_preemption,
             has_new_params: task.conduct.has_new_params,
+            tracks_yarn: task.conduct.tracks_yarn,
             ..Conduct::default()
         }),
         ..TaskDefinition::new(task.id.clone(), action)

@@ -15,7 +15,11 @@ pub(super) fn overdue(state: &State, args: &mut Args<'_>) -> Outcome<RecordOverd
         source: workflow.clone(),
         cause: Reason::text("no run".to_owned()),
     });
-    Ok(RecordOverdue { workflow, as_of: take(args, "as_of")?.unwrap_or(state.applied()), overdue })
+    Ok(RecordOverdue {
+        workflow,
+        as_of: take(args, "as_of")?.unwrap_or_else(|| state.applied()),
+        overdue,
+    })
 }
 
 /// `condition NODE [DETAIL]`, for the node's certificate.

@@ -1,19 +1,19 @@
 //! An OpenID Connect issuer, like that of a CI service or of Kubernetes.
 
+use crate::site::Site;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_test_support::site::Site;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
-pub(crate) struct Issuer {
-    pub(crate) url: String,
+pub struct Issuer {
+    pub url: String,
     key: EcdsaKeyPair,
 }
 
 impl Issuer {
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(&ES256, &random).unwrap();
         let key = EcdsaKeyPair::from_pkcs8(&ES256, document.as_ref(), &random).unwrap();
@@ -35,7 +35,7 @@ impl Issuer {
     }
 
     /// Signs a token that is valid for ten minutes, unless `claims` says otherwise.
-    pub(crate) fn token(&self, claims: &Value) -> String {
+    pub fn token(&self, claims: &Value) -> String {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
         let mut all = json!({"iss": self.url, "sub": "job", "iat": now - 5, "exp": now + 600});
         all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
