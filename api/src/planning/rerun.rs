@@ -106,11 +106,7 @@ pub(crate) fn checked_rerun(
 }
 
 /// Returns those of the marked tasks that a trigger follows.
-fn followed(
-    app: &AppState,
-    earlier: &ArchivedRun,
-    marked: impl Iterator<Item = u32>,
-) -> Vec<u32> {
+fn followed(app: &AppState, earlier: &ArchivedRun, marked: impl Iterator<Item = u32>) -> Vec<u32> {
     app.with_state(|state| {
         let triggers = || state.triggers_on(&earlier.run.workflow);
         let id = |at: u32| earlier.definition.tasks.get(at as usize).map(|task| &task.id);
