@@ -55,7 +55,10 @@ fn expiring_certificate_is_in_health_and_metrics_and_alerts_once() {
 
     issue(1);
     until("the alert arrives", || (!events(&hook).is_empty()).then_some(()));
-    run(&user, "cluster health").exits(0).prints("warning").prints("HTTPS certificate expires at");
+    run(&user, "cluster health")
+        .exits(0)
+        .prints("warning")
+        .prints("certificate or its chain expires at");
     run(&user, "api /metrics")
         .prints("quorate_conditions{kind=\"certificate\",level=\"warning\"} 1");
     drop(server);

@@ -224,6 +224,10 @@ fn spark_works_through_the_hive_driver() {
         "list": [1, 2], "long": "12345678901234567890.5", "f": 0.1,
     });
     assert_eq!(tasks.outputs(&json!({"query": query, "params": params})), expected);
+    let query = "set job=a#b;\nselect to_date(timestamp '2026-03-01 20:00:00Z') day";
+    for (zone, day) in [("Asia/Shanghai", "2026-03-02"), ("America/Lima", "2026-03-01")] {
+        assert_eq!(tasks.outputs(&json!({"query": query, "timezone": zone}))["day"], day);
+    }
     let typo = tasks.run(&json!({"query": "selct 1"})).exits(1).prints_stderr("error code: 42601");
     assert!(typo.err.lines().last().unwrap().contains("PARSE_SYNTAX_ERROR"), "{}", typo.err);
     assert_rollback_is_not_promised(&tasks);

@@ -24,6 +24,8 @@ pub(super) struct Lister {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Page {
+    /// Some services leave it out on the last page.
+    #[serde(default)]
     is_truncated: bool,
     next_continuation_token: Option<String>,
     encoding_type: Option<String>,
@@ -133,9 +135,13 @@ impl Listing {
         let signer = AwsAuthorizer::new(&keys, "s3", &endpoint.region);
         signer.try_authorize(&mut request, None).map_err(explain)?;
         let body = Box::pin(transport.send(request)).await?.into_body();
-        let mut page: Page = quick_xml::de::from_reader(&body[..]).map_err(|_| {
+        // Every field is optional, so any other document would be an empty list.
+        let is_listing = String::from_utf8_lossy(&body).contains("<ListBucketResult");
+        let page = quick_xml::de::from_reader(&body[..]).ok().filter(|_| is_listing);
+        let mut page: Page = page.ok_or_else(|| {
             Failure::permanent(format!("{transport:?} sent no S3 listing; check the endpoint"))
         })?;
+        page.is_truncated |= page.next_continuation_token.as_ref().is_some_and(|it| !it.is_empty());
         if page.encoding_type.as_deref() == Some("url") {
             let folders = page.common_prefixes.iter_mut().map(|folder| &mut folder.prefix);
             for key in page.contents.iter_mut().map(|object| &mut object.key).chain(folders) {

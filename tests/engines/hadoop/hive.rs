@@ -35,6 +35,10 @@ fn site<'k>(settings: impl IntoIterator<Item = (&'k str, &'k str)>) -> String {
 
 impl Hive {
     fn start() -> Option<Self> {
+        Self::with_proxy(PROXY)
+    }
+
+    fn with_proxy(proxy: &str) -> Option<Self> {
         let (jars, java) = (tools().join("hive/pyspark/jars"), tools().join("java-8/bin"));
         if !jars.exists() {
             return missing("Hive (see .ci/install full)");
@@ -66,7 +70,7 @@ impl Hive {
             site([("hadoop.security.authentication", "kerberos")]),
         )
         .unwrap();
-        fs::write(folder.join("LlapProxy.java"), PROXY).unwrap();
+        fs::write(folder.join("LlapProxy.java"), proxy).unwrap();
         let mut javac = Command::new(java.join("javac"));
         Running::of(
             javac.args(["-d", ".", "LlapProxy.java"]).current_dir(&folder).stdin(Stdio::null()),
@@ -196,4 +200,18 @@ fn cancel_and_a_killed_worker_leave_no_rows() {
     // This insert ends after the others would have.
     await_end(rig, &begin(), "succeeded");
     assert_eq!(hive.rows("slow").len(), 1);
+}
+
+/// Hive then answers with the state of a lost connection, and a negative number.
+#[test]
+#[ignore = "long"]
+fn crash_of_a_job_is_a_failure_that_is_retried() {
+    let Some(hive) = Hive::with_proxy("class Other {}") else { return skipped() };
+    let rig = &hive.rig;
+    let _worker = rig.worker("w", &[], &[]);
+    await_end(rig, &hive.sql("create table t (n int)"), "succeeded");
+    let insert = "sql: {connection: dw, query: insert into table t select 5}";
+    let run = hive.submit(&format!("retry: {{limit: 1, delay: 1s}}, {insert}"));
+    assert_contains(&await_end(rig, &run, "failed"), "return code -101");
+    assert_eq!(rig.task(&run, "job")["attempts"][1]["state"], "failed");
 }
