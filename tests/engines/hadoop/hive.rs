@@ -152,8 +152,8 @@ fn scripts_leave_the_rows_of_beeline_and_failures_say_why() {
     let copy = "copy: {from: {connection: dw, query: select * from ours}, to: {csv: rows.csv}}";
     assert_contains(&await_end(rig, &hive.submit(copy), "succeeded"), "6 rows");
     let sensor = |limit: &str| {
-        let check = "sql: {connection: dw, query: select count(*) from ours}";
-        hive.submit(&format!("wait: {{{check}, poll: 1s, timeout: 5s, poll_timeout: {limit}}}"))
+        let check = "sql: {connection: dw, query: select 1 from ours}";
+        hive.submit(&format!("wait: {{{check}, poll: 1s, timeout: 2s, poll_timeout: {limit}}}"))
     };
     await_end(rig, &sensor("2m"), "succeeded");
     let hurried = sensor("1s");

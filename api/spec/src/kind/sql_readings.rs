@@ -167,7 +167,9 @@ mod tests {
             "set a='x;y' /* c */;\nb;\nc",
         ] {
             let read = Scanner { dialect: Dialect::Hive, bound: &[] }.script(text).unwrap();
-            assert_eq!(read.statements.len(), 3, "{text}");
+            let pieces: Vec<_> = read.statements.into_iter().map(|it| it.pieces).collect();
+            let again = Scanner { dialect: Dialect::Hive, bound: &[] }.stored(&pieces).unwrap();
+            assert_eq!(again.len(), 3, "{text}");
             let stored = Readings::of(Source::Script(text), Setting { dialect: None, bound: &[] });
             assert_eq!(stored.unwrap().count(), 3, "{text}");
         }

@@ -174,9 +174,10 @@ pub(super) fn mask_commands(text: &str) -> String {
     for line in text.split_inclusive('\n') {
         let (code, verb) = (line.trim(), line.split_whitespace().next().unwrap_or_default());
         let is_command = is_at_start && COMMANDS.iter().any(|it| verb.eq_ignore_ascii_case(it));
-        if let Some((command, rest)) =
-            line.split_once(';').filter(|_| is_command && code.ends_with(';'))
-        {
+        // A stored statement has lost its semicolon.
+        let is_last = text[masked.len() + line.len()..].trim_start().is_empty();
+        if is_command && (code.ends_with(';') || is_last) {
+            let (command, rest) = line.split_at(line.find(';').unwrap_or(line.len()));
             // A comment follows a space, and a glob does not.
             let mut command =
                 command.replace(" /*", " \0\0").replace("/*", "/z").replace(" \0\0", " /*");
@@ -185,7 +186,7 @@ pub(super) fn mask_commands(text: &str) -> String {
             {
                 command = command.replace(quote, "z");
             }
-            masked.extend([&command, ";", rest]);
+            masked.extend([&command, rest]);
         } else {
             masked.push_str(line);
         }

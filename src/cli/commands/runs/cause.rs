@@ -13,8 +13,15 @@ const LOOKUPS_MAX: usize = 20;
 const ITEM_CHARS_MAX: usize = 60;
 
 /// Adds the innermost error to the note of each task whose child run failed. A note stays as it is
-/// if the caller may not read that run.
+/// if the caller may not read that run. A sensor's note also gets the reason why its poll was stopped.
 pub(super) async fn add_to_notes(client: &Client, tasks: &mut [TaskView]) {
+    for task in tasks.iter_mut() {
+        let last =
+            task.attempts.last().filter(|it| it.state == quorate_wire::view::AttemptState::Stopped);
+        if let Some((note, error)) = task.note.as_mut().zip(last.and_then(|it| it.error.as_ref())) {
+            *note = format!("{note}: {error}");
+        }
+    }
     let failed = tasks.iter_mut().filter(|task| task.state.is_failure() && !task.runs.is_empty());
     for task in failed.take(LOOKUPS_MAX) {
         let Some(child) = task.runs.last() else { continue };
