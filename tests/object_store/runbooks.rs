@@ -75,7 +75,7 @@ impl Host {
         self.node.run(words)
     }
 
-    /// Starts a command line as the service's user, and waits for a text in its output.
+    /// Starts a command line as the service's user, and waits for a string in its output.
     fn serve(&self, line: &str, log: &str, awaited: &str) -> Running {
         let file = fs::File::create(self.path(log)).unwrap();
         let mut command = self.node.user.program(self.path("quorate"));

@@ -26,7 +26,7 @@ fn value_of(node: &Node, secret: &str) -> String {
     fs::read_to_string(file).unwrap()
 }
 
-/// Returns the files below a folder that contain a text.
+/// Returns the files below a folder that contain a string.
 fn files_with(folder: &Path, text: &str) -> Vec<String> {
     let has_text = |file: &String| {
         let bytes = fs::read(folder.join(file)).unwrap_or_default();

@@ -63,7 +63,7 @@ pub struct Project {
     pub escort: Since<5, Escort>,
 }
 
-/// What a task needs done for as long as it runs.
+/// The services that a task needs while it runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Escort {
     /// Whether to record the YARN applications that the task submits.

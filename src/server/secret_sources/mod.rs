@@ -45,13 +45,13 @@ const FIELDS_SHOWN: usize = 10;
 /// The values at one place, by field. A file has one field, with an empty name.
 type Fields = BTreeMap<String, Secret>;
 
-/// What one read returns. The fields of a path in Vault are read together, so that a user and a
+/// The unit of one read. The fields of a path in Vault are read together, so that a user and a
 /// password belong to the same version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     File(Namespace, SourcePath),
     Vault(SourcePath),
-    /// Has no fields. Reading it checks this node's access to the store.
+    /// A health check of this node's access to the store. It returns no fields.
     Entrance(Store),
 }
 

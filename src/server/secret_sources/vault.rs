@@ -169,7 +169,7 @@ impl Vault {
     }
 
     /// Sends a GET request, and signs in again if Vault no longer knows the token. A credential
-    /// that Vault rejects is no fault of any task, so it counts as an outage.
+    /// that Vault rejects counts as an outage, because no task has caused it.
     async fn get(&self, path: &str) -> Result<Response, Failure> {
         let mut rejected = None;
         for _ in 0..2 {
@@ -250,7 +250,7 @@ impl Vault {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Reads the credential anew, because an agent or Kubernetes replaces it.
+    /// Reads the credential again, because an agent or Kubernetes replaces it.
     async fn credential(&self) -> Result<Secret, Failure> {
         let path = self.login.file().to_owned();
         let read = tokio::task::spawn_blocking(move || file::read_value(&path)).await;

@@ -65,7 +65,7 @@ pub(super) fn variable(workspace: &Workspace) -> (String, String) {
 }
 
 /// Counts a flow that was killed from outside as interrupted, so that its journal decides what
-/// follows. A flow that must not go on ends in the same way.
+/// follows. A flow that must not continue ends in the same way.
 pub(super) fn interpret(termination: &mut Termination) {
     if let Termination::Exited(Exit { cause: cause @ Cause::Itself, status, usage, .. }) =
         termination
@@ -175,7 +175,7 @@ impl Relay {
         }
     }
 
-    /// Returns whether the flow may go on, and the calls that it has asked for.
+    /// Returns whether the flow may continue, and the calls that it has requested.
     async fn commit(&self, Batch { mut changes, read_from, .. }: Batch) -> (bool, Vec<Call>) {
         let ask = |changes| {
             self.leader.journal(RecordCalls { dispatch: self.dispatch, changes }, read_from)

@@ -123,7 +123,7 @@ async fn copy(
                 recorder.read(&std::mem::take(&mut line));
             }
         }
-        // The log may be gone with its agent, and the task must go on.
+        // A write fails if the agent has exited, which must not stop the task.
         drop(to.write_all(&buffer[..read]).await.and(to.flush().await));
     }
     recorder.read(&line);

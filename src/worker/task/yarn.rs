@@ -17,8 +17,9 @@ use super::child::{log_line, workspace};
 use super::permit::{self, ANSWER_FILE, Answer, Ending, REQUEST_FILE, Request};
 use super::ticket::CACHE_VARIABLE;
 
-/// What the clients log before the id: Hadoop's own after the submission, Spark, Flink, and Hive on MapReduce. Hive on
-/// Tez is left out, because its application is a session that other queries share.
+/// The text before the id in the logs of Hadoop, Spark, Flink, and Hive on MapReduce. Only Hadoop's
+/// line proves that YARN has accepted the application. Hive on Tez is left out, because its
+/// application is a session that other queries share.
 const SUBMISSIONS: [&str; 4] = [
     "Submitted application application_",
     "Submitting application application_",
@@ -84,7 +85,9 @@ impl Submitted {
                 // With ACLs, the time is 0 for a user who may not view the application.
                 let start: u64 = start.and_then(|text| text.trim().parse().ok()).unwrap_or(0);
                 if start < self.since {
-                    say(&format!("by YARN's clock, {id} began before this script, so it goes on"));
+                    say(&format!(
+                        "not killing {id}: by YARN's clock, it started before this script"
+                    ));
                     others.insert(id.to_owned());
                 } else {
                     say(&format!("killing {id}"));

@@ -96,7 +96,7 @@ pub struct Task {
     /// The calls of a flow.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub journal: Since<5, Option<Box<Journal>>>,
-    /// What the task waits for, while the leader keeps it out of the queue.
+    /// The reason for which the leader keeps the task out of the queue.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub deferral: Since<5, Option<Box<str>>>,
 }

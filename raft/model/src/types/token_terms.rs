@@ -17,7 +17,7 @@ pub(crate) const SIGN_INS_MAX: usize = 1_000;
 pub struct TokenTerms {
     /// Whether the token reads only `/metrics`.
     pub is_metrics_only: bool,
-    /// Set if nobody holds the token, and CI jobs sign in as it.
+    /// Set for a token without a value, which CI jobs use by exchanging an ID token.
     pub trust: Option<Trust>,
 }
 

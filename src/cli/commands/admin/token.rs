@@ -137,7 +137,7 @@ pub(crate) async fn token(global: &Global, verb: TokenVerb) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
-/// The usual hint is for people.
+/// Drops the hint to run `quorate login`, which does not help a CI job.
 fn without_login_hint(error: quorate_client::Error) -> anyhow::Error {
     if error.code() == Some(Code::Unauthorized.text()) {
         return Failure::new(Exit::Denied, error.to_string()).into();
