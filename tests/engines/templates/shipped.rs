@@ -225,3 +225,15 @@ until [ -e "$STATE" ]; do sleep 0.1; done; sleep 1"#;
     let ran = tools.run(task).exits(3).prints("the Flink job failed");
     assert!(!ran.out.contains("Killed"), "{}", ran.out);
 }
+
+#[test]
+fn flink_program_does_not_succeed_if_the_cluster_has_lost_its_job() {
+    let tools = Tools::new();
+    let curl = r#"for url; do :; done
+case $url in */overview) printf '{}\n200' ;; *) printf 'NotFoundException %s\n404' "$url" ;; esac"#;
+    tools.add("curl", curl);
+    tools.add("flink", r"printf 'Job has been submitted with JobID %032d\n' 7");
+    let with = "with: {url: 'http://flink.example:81', jar: a.jar}";
+    let task = format!(" [{{id: a, uses: flink, on_lost: fail, {with}}}]");
+    tools.run(&task).exits(3).prints("no longer knows job");
+}

@@ -151,7 +151,10 @@ impl Attached {
             }
             let failure = match answer.word.as_str() {
                 "succeeded" => None,
-                "gone" if must_stop || is_expected => None,
+                // A take-over also knows the jobs that finished long ago.
+                "gone" if must_stop || is_expected && matches!(self.client, Client::Elsewhere) => {
+                    None
+                }
                 "cancelled"
                     if must_stop || is_expected && !matches!(self.client, Client::Elsewhere) =>
                 {
@@ -183,15 +186,12 @@ impl Attached {
         Ok(())
     }
 
-    /// The end of a task whose client has no result.
-    async fn lost(&self) -> End {
-        if !self.may_have_effect {
-            return End::Lost("the client was lost".to_owned());
+    /// Ends the task as lost. It must not run again by itself if that could repeat a job.
+    async fn lost(&self, reason: &str) -> End {
+        if self.may_have_effect {
+            let doubt = Doubt { reason: reason.to_owned(), may_repeat: false };
+            self.hooks.context.commit(JobChange::InDoubt(doubt)).await;
         }
-        let reason = "its jobs are over, but the client was lost, so the rest of the program \
-                      may not have run";
-        let doubt = Doubt { reason: reason.to_owned(), may_repeat: false };
-        self.hooks.context.commit(JobChange::InDoubt(doubt)).await;
         End::Lost(reason.to_owned())
     }
 }
@@ -251,8 +251,11 @@ impl Job for Attached {
         };
         self.await_jobs(own.as_ref().is_some_and(|end| *end != End::Exited(0))).await?;
         Ok(match self.failure.take().or(own) {
+            Some(End::Lost(reason)) => self.lost(&reason).await,
             Some(end) => end,
-            None => self.lost().await,
+            None => {
+                self.lost("the client was lost, so the rest of the program may not have run").await
+            }
         })
     }
 
