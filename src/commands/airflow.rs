@@ -21,7 +21,7 @@ pub(crate) enum AirflowVerb {
     Run(Box<RunArgs>),
     /// Store the DAGs of a folder as workflows; new schedules start paused
     Apply(Box<apply::ApplyArgs>),
-    /// Store the variables, connections and pools from Airflow's export files
+    /// Copy Airflow's variables, connections, pools and recent runs
     Import(Box<settings::ImportArgs>),
 }
 

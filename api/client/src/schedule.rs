@@ -89,6 +89,20 @@ impl Client {
         self.view(request.json(&Empty {})).await
     }
 
+    /// Gives a paused schedule on assets the events that another scheduler had pending.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn import_asset_events(
+        &self,
+        id: &ScheduleId,
+        body: &quorate_wire::request::ImportAssetEventsRequest,
+    ) -> Result<ScheduleAccepted, Error> {
+        let request = Request::write(Method::PUT, format!("{}/asset-events", path(id)));
+        self.view(request.json(body)).await
+    }
+
     /// Resumes a schedule, and runs every time of its pause after the last imported result.
     ///
     /// # Errors

@@ -6,6 +6,7 @@
 
 mod api;
 mod call;
+mod center;
 mod codes;
 mod dinky;
 mod failure;
@@ -57,6 +58,6 @@ async fn serve(
         return failure::Failure::internal(why).into_response();
     }
     // A change may take several requests, which must finish even if the client disconnects.
-    let answer = tokio::spawn(routes::answer(node, options, path, request)).await;
+    let answer = tokio::spawn(routes::answer(node, (options, version()), path, request)).await;
     answer.unwrap_or_else(|error| failure::Failure::internal(error).into_response())
 }

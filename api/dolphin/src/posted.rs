@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::call::Call;
 use crate::failure::{Result, Status};
 use crate::project::Project;
-use crate::workflow::{OUTLINE, text};
+use crate::workflow::{OUTLINE, Workflow, items, text};
 
 const EXECUTION: [&str; 4] = ["PARALLEL", "SERIAL_WAIT", "SERIAL_DISCARD", "SERIAL_PRIORITY"];
 
@@ -61,6 +61,35 @@ pub(crate) fn export(
     }))
 }
 
+/// Whether the request returns the outline of a workflow as it was read, apart from its description.
+pub(crate) fn is_own_outline(call: &Call, of: &Workflow) -> Result<bool> {
+    if of.posted.is_some() {
+        return Ok(false);
+    }
+    let own = of.export(call);
+    let is_same = |name: &str, own: &Value, keys: &[&str]| {
+        let fields = |one: &Value| {
+            let mut one = one.clone();
+            one.get_mut("taskParams").into_iter().for_each(unpack);
+            keys.iter().map(|key| text(&one[key])).collect::<Vec<_>>()
+        };
+        let given: Vec<Value> = call.json(name, "a list of objects")?.unwrap_or_default();
+        let all = |list: &[Value]| list.iter().map(fields).collect::<BTreeSet<_>>();
+        Result::Ok(all(&given) == all(items(own)))
+    };
+    let definition = &own["processDefinition"];
+    let is_kept = |name: &str| call.text(name).is_none_or(|it| it == text(&definition[name]));
+    let task_keys = ["code", "name", "taskType", "taskParams", "flag", "failRetryTimes"];
+    Ok(["name", "timeout", "executionType"].into_iter().all(is_kept)
+        && is_same("taskDefinitionJson", &own["taskDefinitionList"], &task_keys)?
+        && is_same(
+            "taskRelationJson",
+            &own["processTaskRelationList"],
+            &["preTaskCode", "postTaskCode"],
+        )?
+        && is_same("globalParams", &definition["globalParamList"], &["prop", "value"])?)
+}
+
 pub(crate) fn code_of(task: &Value) -> Option<u64> {
     text(&task["code"]).parse().ok().filter(|&code| code > 0)
 }
@@ -74,7 +103,7 @@ pub(crate) fn task(call: &Call, name: &str, mut task: Map<String, Value>) -> Res
     unpack(params);
     if params.get(OUTLINE).is_some() {
         return Err(
-            call.invalid(name, "has only the outline of a task; send its real `taskParams`")
+            call.invalid(name, "has only the outline of a task; to change this workflow, send the real `taskParams` of every task")
         );
     }
     // Some clients have one type for the parameters of scripts and of statements.

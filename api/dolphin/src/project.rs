@@ -10,8 +10,8 @@ use quorate_wire::view::{NamespaceView, WorkflowSummary};
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::codes;
 use crate::failure::{Result, Status};
+use crate::{center, codes};
 
 /// Follows the project's name in the description of a namespace that cannot have that name.
 pub(crate) const NAME_END: &str = " | ";
@@ -74,7 +74,7 @@ impl Project {
         let project = |view: &NamespaceView| {
             Self::new(view, workflows.remove(&view.name).unwrap_or_default())
         };
-        Ok(namespaces.iter().map(project).collect())
+        Ok(namespaces.iter().filter(|it| !center::is_center(&it.name)).map(project).collect())
     }
 
     /// Finds the project of the request's path.

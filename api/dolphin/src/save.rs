@@ -6,12 +6,13 @@ use axum::http::Method;
 use quorate_import::File;
 use quorate_import::live::{self, Converted, Posted, Stored};
 use quorate_import::report::{Need, NeedKind};
-use quorate_model::{BundleId, Name};
+use quorate_model::{BundleId, Feature, Name};
 use quorate_wire::bundle;
 use quorate_wire::encoding::percent_encode;
 use serde_json::{Value, json};
 
 use crate::call::Call;
+use crate::center::Center;
 use crate::failure::{Failure, Result, Status};
 use crate::family::{Family, referenced};
 use crate::project::{Project, only_workflow};
@@ -36,7 +37,7 @@ pub(crate) async fn export(
         None => free_name(project, &text(&definition["name"]), code)?,
     };
     let family = &Family::read(call, project, earlier, (code, &export)).await?;
-    let mut change = Change { call, project, family, pending: None };
+    let mut change = Change { call, project, family, pending: None, center: None };
     let own = change.convert((code, &name), earlier, export).await?;
     change.pending = Some((code, &name, &own.export));
     let mut below = change.affected(family.descendants(code)).await?;
@@ -66,6 +67,22 @@ pub(crate) async fn export(
     Ok(findings)
 }
 
+/// Converts a stored definition with the resources that a request is about to store.
+pub(crate) async fn convert_again(
+    call: &Call,
+    project: &Project,
+    workflow: &Workflow,
+    center: &Center,
+) -> Result<Converted> {
+    let (code, name, export) = (workflow.listed.code, &workflow.view.name, workflow.export(call));
+    let family = &Family::read(call, project, Some(workflow), (code, &export)).await?;
+    let change = Change { call, project, family, pending: None, center: Some(center) };
+    change.convert((code, name), Some(workflow), export).await.map_err(|mut failure| {
+        failure.message = format!("{name} would change too: {}", failure.message);
+        failure
+    })
+}
+
 /// Lists the parameters and outputs of a workflow file.
 fn interface(file: &str) -> BTreeSet<(&'static str, String)> {
     let names = |key: &'static str| {
@@ -82,6 +99,8 @@ struct Change<'a> {
     family: &'a Family,
     /// The code, the name and the export of the posted workflow, once it is converted.
     pending: Option<(u64, &'a Name, &'a Value)>,
+    /// The resources, if the request changes them.
+    center: Option<&'a Center>,
 }
 
 impl<'a> Change<'a> {
@@ -100,6 +119,14 @@ impl<'a> Change<'a> {
         posted.project_params = project_params(call, project, earlier).await?;
         // Old versions and their runs keep their own passwords.
         posted.secret_tag = format!("{code}_{:X}", codes::random());
+        let stored = match self.center {
+            Some(_) => Center::default(),
+            None => Center::read_for(call, &posted.export).await?,
+        };
+        let center = self.center.unwrap_or(&stored);
+        posted.resources = center.files_of(call, &posted.export).await?;
+        posted.may_lack_resources = self.center.is_some();
+        posted.lacks_outage_catch_up = !call.version.has(Feature::OutageCatchUp);
         let mut converted = convert(posted).await?;
         dinky::restore(&mut converted.export, dinky_tasks);
         if converted.secrets.len() > PASSWORDS_MAX {
@@ -130,7 +157,7 @@ impl<'a> Change<'a> {
 
     /// Reads the workflows that an export calls or waits for, and its relatives.
     async fn others(&self, export: &Value, own: u64) -> Result<Vec<Stored>> {
-        let &Self { call, project, family, pending } = self;
+        let &Self { call, project, family, pending, .. } = self;
         let mut wanted = BTreeSet::from_iter(family.descendants(own));
         wanted.retain(|&code| project.workflow(code).is_ok());
         wanted.extend(family.ancestors(own));
@@ -169,14 +196,14 @@ fn stored(call: &Call, other: &Workflow, can_change: bool) -> Stored {
     stored
 }
 
-async fn store(
+pub(crate) async fn store(
     call: &Call,
     project: &Project,
     name: &Name,
     earlier: Option<&Workflow>,
     converted: &Converted,
 ) -> Result<()> {
-    let bundle = upload(call, project, &converted.files).await?;
+    let bundle = upload(call, &project.selector(), &converted.files).await?;
     let file = source::with_posted(&converted.file, &converted.export);
     let store = async {
         for (secret, value) in &converted.secrets {
@@ -288,9 +315,10 @@ async fn check_needs(call: &Call, project: &Project, needs: &[Need]) -> Result<(
     Ok(())
 }
 
-async fn upload(
+/// Uploads files as a bundle of the namespace that `selector` names.
+pub(crate) async fn upload(
     call: &Call,
-    project: &Project,
+    selector: &str,
     files: &BTreeMap<String, File>,
 ) -> Result<Option<BundleId>> {
     if files.is_empty() {
@@ -303,7 +331,7 @@ async fn upload(
             .map_err(Failure::internal)?;
     }
     let (summary, archive) = writer.finish().map_err(Failure::internal)?;
-    let uri = format!("/v1/bundles/{}?{}", summary.id, project.selector());
+    let uri = format!("/v1/bundles/{}?{selector}", summary.id);
     call.api
         .send(Method::PUT, &uri, &[("content-type", bundle::MEDIA_TYPE)], archive.into())
         .await?;

@@ -1,13 +1,13 @@
 //! Validates the converted workflows, and puts their files and their report together.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 
 use quorate_spec::project::{self, FileKind, MISSING_BUNDLE, PROJECT_FILE, ProjectFiles};
-use quorate_spec::{Diagnostic, Severity};
+use quorate_spec::{Diagnostic, Severity, Warning};
 
 use crate::names;
-use crate::output::{Draft, File, Output};
+use crate::output::{Draft, File, Notes, Output};
 use crate::report::{Entry, Finding, Level, Need, NeedKind, Problem, Report, Status};
 use crate::settings::full_name;
 use crate::yaml::{Map, Yaml};
@@ -68,10 +68,17 @@ impl Project {
     }
 
     fn add_workflow(&mut self, draft: Draft, needs: &mut Needs) {
-        let Draft { source, original, name, folder, namespace, document, files, mut notes } = draft;
+        let Draft { source, original, name, folder, namespace, mut document, files, mut notes } =
+            draft;
         let within = |path: &str| within(&folder, path);
-        let text = document.to_document();
-        let mut faults = validate(&document, &text, &files).err().unwrap_or_default();
+        let mut text = document.to_document();
+        let (warnings, mut faults) = match validate(&document, &text, &files) {
+            Ok(warnings) => (warnings, Vec::new()),
+            Err(faults) => (Vec::new(), faults),
+        };
+        if accept(&mut document, warnings, &mut notes) {
+            text = document.to_document();
+        }
         for (path, file) in files {
             if is_reserved(&path) {
                 faults.push(format!(
@@ -150,6 +157,21 @@ impl Project {
     }
 }
 
+/// Moves the warnings about a converted definition to the report, because the importer wrote that
+/// text to keep the original's meaning. Returns whether there were any.
+fn accept(document: &mut Map, mut warnings: Vec<Diagnostic>, notes: &mut Notes) -> bool {
+    warnings.retain(|it| it.name.is_some_and(|name| name != Warning::OlderEdition));
+    let names: BTreeSet<_> = warnings.iter().filter_map(|it| Some(it.name?.name())).collect();
+    if names.is_empty() || document.get("origin").is_none() {
+        return false;
+    }
+    for found in warnings {
+        notes.note(None, format!("accepted in `accept_warnings`: {}", found.message));
+    }
+    document.set("accept_warnings", Vec::from_iter(names));
+    true
+}
+
 fn within(folder: &str, path: &str) -> String {
     if folder.is_empty() { path.to_owned() } else { format!("{folder}/{path}") }
 }
@@ -179,10 +201,14 @@ impl ProjectFiles for Shipped<'_> {
     }
 }
 
-/// Checks a workflow as `quorate validate` will, with the files that it ships.
-fn validate(document: &Map, text: &str, files: &BTreeMap<String, File>) -> Result<(), Vec<String>> {
+/// Checks a workflow as `quorate validate` will, with the files that it ships. Returns its warnings.
+fn validate(
+    document: &Map,
+    text: &str,
+    files: &BTreeMap<String, File>,
+) -> Result<Vec<Diagnostic>, Vec<String>> {
     let compiled = project::compile(text, None, Some((MISSING_BUNDLE, &Shipped(files))));
-    compiled.map_err(|found| errors(&found))?;
+    let warnings = compiled.map_err(|found| errors(&found))?.warnings;
     let exists = |pattern: &str| {
         let folder = format!("{pattern}/");
         let next = files.range(folder.clone()..).next();
@@ -199,7 +225,7 @@ fn validate(document: &Map, text: &str, files: &BTreeMap<String, File>) -> Resul
         (!exists(pattern.trim_end_matches('/'))).then(|| format!("the file {pattern} is missing"))
     });
     let missing: Vec<String> = missing.collect();
-    if missing.is_empty() { Ok(()) } else { Err(missing) }
+    if missing.is_empty() { Ok(warnings) } else { Err(missing) }
 }
 
 fn errors(found: &[Diagnostic]) -> Vec<String> {

@@ -19,7 +19,9 @@ pub struct File {
 }
 
 impl File {
-    pub(crate) fn new(bytes: impl Into<Vec<u8>>) -> Self {
+    #[must_use]
+    #[doc(hidden)]
+    pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self { bytes: bytes.into(), is_executable: false }
     }
 

@@ -2,26 +2,38 @@
 
 use quorate_model::Name;
 use quorate_model::format::Since;
-use quorate_model::plan::PREVIOUS;
+use quorate_model::plan::{PREVIOUS, PREVIOUS_RUN};
 use quorate_model::workflow::{
     Definition, Dependency, ExpectedResult, Node, OnWaitTimeout, Term, Wait,
 };
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::document::Place;
+use crate::document::{Place, Value};
 use crate::section::{Fields, Reader};
 use crate::task::Draft;
 use crate::wait::TIMEOUT_DEFAULT;
 use crate::warning::Warning;
 
-/// Returns the position of the `depends_on_past: true` that applies to these fields, if any.
+/// A `depends_on_past` that is not false.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Past {
+    place: Place,
+    is_last_run: bool,
+}
+
+/// Returns the `depends_on_past` that applies to these fields, if any.
 pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
-    default: Option<Place>,
-) -> Option<Place> {
+    default: Option<Past>,
+) -> Option<Past> {
     let place = match fields.get("depends_on_past") {
-        Some(item) => reader.flag(item).then_some(item.node.place),
+        Some(item) => {
+            let is_last_run =
+                matches!(&item.node.value, Value::Scalar(it) if it.text == "last_run");
+            (is_last_run || reader.flag(item))
+                .then_some(Past { place: item.node.place, is_last_run })
+        }
         None => default,
     };
     if !fields.has("wait") {
@@ -44,19 +56,22 @@ pub(crate) fn resolve(
 ) {
     let has_dates = !definition.schedules.is_empty()
         || definition.triggers.iter().any(|trigger| !trigger.source.upstreams().is_empty());
-    if let Some(place) = drafts.iter().find_map(|draft| draft.past).filter(|_| !has_dates) {
+    if let Some(Past { place, .. }) =
+        drafts.iter().find_map(|draft| draft.past).filter(|_| !has_dates)
+    {
         let message = "`depends_on_past` has no effect on a run without a data interval";
         let help = "add a `schedule`, unless another workflow or a backfill starts this one";
         let found = Diagnostic::remark(Warning::PastWithoutSchedule, message).with_help(help);
         reader.report.add(found.at(place.span, ""));
     }
-    for (_, task) in drafts.iter().zip(&mut definition.tasks).filter(|(one, _)| one.past.is_some())
-    {
+    for (draft, task) in drafts.iter().zip(&mut definition.tasks) {
+        let Some(Past { is_last_run, .. }) = draft.past else { continue };
+        task.conduct.0.awaits_last_run = is_last_run;
         let previous = Dependency {
             workflow: workflow.clone(),
             task: Some(task.id.clone()),
             wanted: ExpectedResult::Succeeded,
-            window: PREVIOUS.to_owned(),
+            window: if is_last_run { PREVIOUS_RUN } else { PREVIOUS }.to_owned(),
             every_time: Since(true),
             decided_by: Since::default(),
         };

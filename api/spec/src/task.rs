@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::branch::{self, Targets};
 use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
-use crate::kind::{KINDS, Kind, copy, http_timing, sql_options};
+use crate::kind::{KINDS, Kind, copy, expectation, http_timing, sql_options};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
@@ -47,12 +47,13 @@ static WITH_RESPONSE: LazyLock<String> = LazyLock::new(|| {
 pub(crate) struct Defaults {
     /// `None` if unset. The rule then depends on the task's conditions.
     pub(crate) trigger_rule: Option<TriggerRule>,
-    /// The position of `depends_on_past: true`.
-    pub(crate) past: Option<Place>,
+    /// `depends_on_past`, unless it is false.
+    pub(crate) past: Option<past::Past>,
     pub(crate) retry: Retry,
     pub(crate) on_lost: OnLost,
     /// `None` if unset. The edition then decides.
     pub(crate) preemptible: Option<bool>,
+    pub(crate) omits_previews: bool,
     pub(crate) on_master_loss: OnMasterLoss,
     pub(crate) disconnect_grace: Option<DurationMs>,
     pub(crate) timeout: Option<DurationMs>,
@@ -84,8 +85,8 @@ pub(crate) struct Draft<'n> {
     /// Whether `handles_failure` makes the task the handler of all its `needs`.
     pub(crate) handles_all: bool,
     pub(crate) rules: TaskRules<Need<'n>>,
-    /// The position of the `depends_on_past: true` that applies to the task.
-    pub(crate) past: Option<Place>,
+    /// The `depends_on_past` that applies to the task.
+    pub(crate) past: Option<past::Past>,
 }
 
 /// One entry of a task's `needs`.
@@ -140,6 +141,7 @@ pub(crate) fn read<'n>(
             .and_then(|item| nested::for_each(reader, item, index, &mut rules)),
         env: variable::env(reader, &fields, Role::Env(index)),
         links: Since(crate::links::read(reader, &fields).into()),
+        outlets: Since(crate::assets::outlets(reader, &fields)),
         ..task
     };
     if let (Some(item), Action::Switch(_)) = (fields.get("for_each"), &task.action) {
@@ -220,6 +222,8 @@ pub(crate) fn body<'n>(
         task = sensor::as_sensor(task, wait::poll_timeout(reader, fields));
     }
     task.conduct.0.has_new_params |= task.conduct.tracks_yarn || uses::has_client(&task.action);
+    task.conduct.0.has_new_params |= expectation::is_wide(&task.action) || copy::is_upsert(&task.action);
+    uses::email::send_once(fields, &mut task);
     (task, targets)
 }
 
@@ -283,6 +287,7 @@ fn worker_settings<'n>(
         refuses_preemption: task.poll.is_none()
             && conventions::refuses_preemption(reader, fields, defaults),
         has_journal: fields.get("journal").is_some_and(|item| reader.flag(item)),
+        omits_previews: fields.get("previews").map_or(defaults.omits_previews, |it| !reader.flag(it)),
         tracks_yarn: fields.get("yarn").is_some_and(|item| reader.flag(item)),
         has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
         ..Conduct::default()

@@ -49,6 +49,11 @@ pub(crate) static TASK: Schema = Schema {
         /// Workflows that the task's own code waits for or starts. The dependency map, staleness and
         /// repairs follow them, but they delay and start nothing.
         "links": {"type": "array", "maxItems": 100, "items": {"$ref": "#/$defs/link"}},
+        /// Assets that each success of the task updates. A schedule with `assets` starts runs for them.
+        "outlets": {
+            "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}, "maxItems": 1000}],
+            "examples": [["orders"]],
+        },
         /// Condition for running the task; if it is false, the task is skipped. With `failure()` or
         /// `always()` the task also runs after a failure, and the run still fails. A condition that
         /// reads `tasks.ID.state` handles the failure of that task.
@@ -57,7 +62,10 @@ pub(crate) static TASK: Schema = Schema {
             "examples": ["params.region == \"eu\"", "failure()"],
         },
         /// Start only after this task has succeeded on the last earlier date that did not skip it.
-        "depends_on_past" [Single, Defaults]: {"type": "boolean", "default": false},
+        /// `last_run` passes over the dates that have no run.
+        "depends_on_past" [Single, Defaults]: {
+            "anyOf": [{"type": "boolean"}, {"enum": ["last_run"]}], "default": false,
+        },
         /// Do not run the task, and treat it as succeeded.
         "disabled": {"type": "boolean", "default": false},
         /// Upstream tasks whose artifacts are copied into the working directory before the script
@@ -272,6 +280,8 @@ pub(crate) static TASK: Schema = Schema {
         "max_active" [Work]: {"type": "integer", "minimum": 1, "maximum": 1000000},
         /// How long the task may wait for a worker before it fails. Unlimited by default.
         "dispatch_timeout" [Hook, Single, Defaults, Work]: {"$ref": "#/$defs/timeout"},
+        /// Whether the task's page shows the start of its data frames, query result and artifacts.
+        "previews" [Hook, Single, Defaults, Work]: {"type": "boolean", "default": true},
         /// Files and folders in the task's working directory to keep with the run. Patterns
         /// support `*`, `?`, `**`, `[0-9]` and `{a,b}`.
         "artifacts" [Hook, Single, Work, Optional]: {

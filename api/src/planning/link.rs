@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate_model::plan::{PREVIOUS, window_ranges};
+use quorate_model::plan::{is_previous, window_ranges};
 use quorate_model::workflow::{Definition, EventSource, ExpectedResult, Relation};
 use quorate_model::{Name, UnixMs};
 
@@ -103,7 +103,7 @@ impl Link {
 
     /// Whether the window can depend on the zone.
     pub(crate) fn has_zone(&self) -> bool {
-        !["same", PREVIOUS].contains(&self.window.as_str())
+        self.window != "same" && !is_previous(&self.window)
     }
 
     pub(crate) fn with_zone(&self, zone: String) -> Self {

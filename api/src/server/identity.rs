@@ -77,6 +77,8 @@ macro_rules! plain_command {
             | Command::EndLease(_)
             | Command::FailTask(_)
             | Command::FireTrigger(_)
+            | Command::ConsumeAssets(_)
+            | Command::ImportAssets(_)
             | Command::ForgetWorker(_)
             | Command::JudgeClock(_)
             | Command::MintNodeId(_)

@@ -56,6 +56,7 @@ macro_rules! internal_command {
             | Command::NoteTokenUse(_)
             | Command::BeginWait(_)
             | Command::FireTrigger(_)
+            | Command::ConsumeAssets(_)
             | Command::RefuseEvent(_)
             | Command::ReturnWorker(_)
             | Command::EndDeed(_)
@@ -90,6 +91,7 @@ impl Target {
             Command::DeleteRun(delete) => workflow(&delete.workflow),
             Command::PauseSchedule(pause) => workflow(&pause.schedule.workflow),
             Command::ResumeSchedule(resume) => workflow(&resume.schedule.workflow),
+            Command::ImportAssets(import) => workflow(&import.schedule.workflow),
             Command::StartBackfill(start) => workflow(&start.first.schedule.workflow),
             Command::CancelRun(cancel) => Self::Run(cancel.run),
             Command::PauseRun(pause) => Self::Run(pause.run),

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use axum::Json as Body;
 use axum::http::StatusCode;
 use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::format::Since;
 use quorate_model::workflow::Definition;
-use quorate_model::{Command, Name, Origin, Reply, ReusedTask, RunId, TaskEnd, Trigger, plan};
+use quorate_model::{
+    Command, Json, Name, Origin, Reply, ReusedTask, RunId, TaskEnd, Trigger, plan,
+};
 use quorate_wire::error::Code;
 use quorate_wire::request::ImportDateRequest;
 use quorate_wire::time::now;
@@ -15,11 +18,14 @@ use uuid::Uuid;
 
 use crate::planning::issue::refused;
 use crate::planning::params;
-use crate::resource::{date, workflow};
+use crate::resource::{date, run, workflow};
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
+
+/// The largest record of a run. A finished run is read as a whole.
+const RECORD_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) async fn post(Path(workflow): Path<Name>, write: WriteRequest) -> ApiResult {
     let body: ImportDateRequest = write.read()?;
@@ -43,6 +49,10 @@ async fn plan_run(
     if at > now() {
         return Err(invalid("logical_time", format!("{time} is in the future; check the zone")));
     }
+    let record = body.record.as_ref().map(Json::new);
+    if record.as_ref().is_some_and(|it| it.as_str().len() > RECORD_BYTES_MAX) {
+        return Err(invalid("record", format!("the limit is {RECORD_BYTES_MAX} bytes")));
+    }
     let workflow = name.clone();
     let spec = Arc::clone(&definition);
     let (known, frame) = date::read(app, move |dates| {
@@ -64,13 +74,17 @@ async fn plan_run(
         since: frame.since,
         schedule: spec.map(|spec| spec.name.clone()),
         succeeded: body.succeeded,
+        record: Since(record),
     };
     start.head_start.ended = tasks(&body, &definition, start.run)?;
     start.labels.clone_from(&definition.labels);
+    start.labels.extend(body.labels);
+    run::check_labels(&start.labels)?;
     start.note.reason = format!("imported result {}", body.note).trim_end().to_owned();
     // A rerun takes its parameters from this run.
     let params = spec.and_then(|spec| spec.params.value().as_object().cloned());
-    params::with_params(app, start, &definition, &params.unwrap_or_default()).map_err(refused)
+    let params = params.into_iter().flatten().chain(body.params).collect();
+    params::with_params(app, start, &definition, &params).map_err(refused)
 }
 
 fn tasks(
@@ -81,10 +95,16 @@ fn tasks(
     if let Some(id) = body.succeeded_tasks.intersection(&body.failed_tasks).next() {
         return Err(invalid("failed_tasks", format!("task {id} is also listed as succeeded")));
     }
+    let is_listed =
+        |id: &&Name| body.succeeded_tasks.contains(*id) || body.failed_tasks.contains(*id);
+    if let Some(id) = body.skipped_tasks.iter().find(is_listed) {
+        return Err(invalid("skipped_tasks", format!("task {id} is also in another list")));
+    }
     let (mut tasks, origin) = (Vec::new(), Some(Origin { run, started_at: None, exit_code: None }));
     for (field, ids, end) in [
         ("succeeded_tasks", &body.succeeded_tasks, TaskEnd::Succeeded),
         ("failed_tasks", &body.failed_tasks, TaskEnd::Failed),
+        ("skipped_tasks", &body.skipped_tasks, TaskEnd::Skipped),
     ] {
         for id in ids {
             let task = params::position(definition, field, id.as_str())?;

@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_model::workflow::{Action, Definition, Relation, Wait};
-use quorate_model::{Name, Run, RunId, RunSelection, State, WorkflowUse};
+use quorate_model::{AssetCondition, Name, Run, RunId, RunSelection, State, WorkflowUse};
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
@@ -108,8 +108,20 @@ impl<'a> Reached<'a> {
 impl<'a> Adjacency<'a> {
     fn of(stored: &'a BTreeMap<Name, Stored>) -> Self {
         let mut all: BTreeMap<&Name, Vec<Dependency<'_>>> = BTreeMap::new();
+        let mut producers: BTreeMap<_, BTreeSet<&Name>> = BTreeMap::new();
         for (name, found) in stored {
-            for (relation, target) in targets(&found.definition) {
+            for asset in found.definition.tasks.iter().flat_map(|task| task.outlets.iter()) {
+                producers.entry((name.namespace_str(), asset.as_str())).or_default().insert(name);
+            }
+        }
+        for (name, found) in stored {
+            let mut targets = targets(&found.definition);
+            let conditions = found.definition.schedules.iter().flat_map(|it| it.assets.iter());
+            for asset in conditions.flat_map(AssetCondition::assets) {
+                let of = producers.get(&(name.namespace_str(), asset)).into_iter().flatten();
+                targets.extend(of.map(|&producer| (WorkflowUse::TriggeredBy, producer)));
+            }
+            for (relation, target) in targets {
                 all.entry(name).or_default().push((name, relation, target));
                 if target != name {
                     all.entry(target).or_default().push((name, relation, target));

@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use quorate_expression::Zone;
+use quorate_model::AssetEvent;
+use quorate_model::command::ImportAssets;
 use quorate_model::command::{PauseSchedule, ResumeSchedule};
 use quorate_model::plan::DueSchedule;
 use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{Command, LogIndex, Name, Next, Pause, ScheduleId, State, Tick, UnixMs};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
+use quorate_wire::request::ImportAssetEventsRequest;
 use quorate_wire::request::{Attribution, ResumeScheduleRequest};
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{
@@ -341,6 +344,18 @@ pub(super) async fn resume(Path(schedule): Path<ScheduleId>, write: WriteRequest
         Command::ResumeSchedule(ResumeSchedule { schedule, catch_up, from: from_time })
     })
     .await
+}
+
+pub(super) async fn import_events(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
+    let body: ImportAssetEventsRequest = write.read()?;
+    let events = body.events.into_iter().map(|it| AssetEvent {
+        asset: it.asset,
+        at: it.time.0,
+        source: None,
+        extra: it.extra.as_ref().map(quorate_model::Json::new),
+    });
+    let events = events.collect();
+    change(&write, &id, |schedule| Command::ImportAssets(ImportAssets { schedule, events })).await
 }
 
 /// Reads the time from which a schedule resumes.

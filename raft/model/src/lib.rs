@@ -76,6 +76,10 @@ pub use types::alert_outbox::{
     AlertOutbox, CHANNELS_MAX, Channel, DeliveryError, DroppedMessages, NOTIFICATIONS_MAX,
     NotificationBatch, OPEN_PROBLEMS_MAX, Problem,
 };
+pub use types::asset::{
+    ASSET_BYTES_MAX, ASSET_EVENTS, ASSET_EVENTS_BYTES_MAX, ASSETS_MAX, AssetCondition, AssetEvent,
+    AssetQueue, AssetSource, AssetTerm,
+};
 pub use types::audit::{Actor, AuditAction, AuditRecord};
 pub use types::backfill::{
     BACKFILL_TIMES_MAX, BACKFILLS_MAX, Backfill, BackfillRuns, BackfillStatus, BackfillTime,

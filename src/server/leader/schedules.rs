@@ -8,8 +8,8 @@ use quorate_api::spec;
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::ResolvedParams;
 use quorate_model::plan::{
-    Budget, Dates, DueBackfill, DueSchedule, Fire, Step, Variables, due_backfills, due_schedules,
-    due_triggers, repair_steps, steps, turns,
+    Budget, Dates, DueAssets, DueBackfill, DueSchedule, Fire, Step, Variables, due_assets,
+    due_backfills, due_schedules, due_triggers, repair_steps, steps, turns,
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Json, Name, Request, RunId, SettingKind, Settings, UnixMs};
@@ -46,14 +46,18 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
             let (schedules, backfills) = (due_schedules(state, now), due_backfills(state));
             (schedules, backfills, due_triggers(state), vars, state.next_schedule())
         });
-        let has_work = !(schedules.is_empty() && backfills.is_empty() && due.is_empty());
+        let mut assets = node.with_state(due_assets);
+        let has_work =
+            !(schedules.is_empty() && backfills.is_empty() && due.is_empty() && assets.is_empty());
         let room = if has_work { node.with_state(|state| caps.room(state)) } else { u64::MAX };
         let refusal = (room == 0).then(|| caps.run_refusal());
         if refusal.is_some() {
             backfills.clear();
             due.clear();
+            assets.clear();
         }
-        let is_idle = schedules.is_empty() && backfills.is_empty() && due.is_empty();
+        let is_idle =
+            schedules.is_empty() && backfills.is_empty() && due.is_empty() && assets.is_empty();
         let planner = node.clone();
         let plan = move || {
             schedules.retain_mut(|due| !due.is_paced() || skip_backfilled(&planner, due, now));
@@ -73,6 +77,7 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
                 crate::safeguard::refuse_unsafe(&planner, fired)
             };
             commands.extend(due.map_while(|due| history.decide(|| fire(due))));
+            commands.extend(assets.iter().map(|due| consume(due, &vars)));
             commands.extend(steps(&backfills, &|step| complete(&step.into(), &vars)));
             let repairs = history.decide(|| advance_repairs(&planner, &backfills, &vars));
             commands.extend(repairs.unwrap_or_default());
@@ -114,6 +119,17 @@ fn skip_backfilled(node: &Node, due: &mut DueSchedule, now: UnixMs) -> bool {
 fn follow_change(node: &Node, due: &mut DueSchedule) -> bool {
     let source = NodeDates(node);
     matches!(node.history().decide(|| due.follow_change(&Dates::new(&source))), Some(Ok(())))
+}
+
+fn consume(due: &DueAssets, vars: &Settings) -> Command {
+    let (workflow, definition) = (&due.id.workflow, &*due.definition);
+    let (run, trigger) = (RunId(uuid::Uuid::now_v7()), "event");
+    Command::ConsumeAssets(due.command(run, |given, at| {
+        complete(
+            &Start { workflow, definition, given, vars: None, run, trigger, at, since: at },
+            vars,
+        )
+    }))
 }
 
 fn advance_repairs(node: &Node, due: &[DueBackfill], vars: &Settings) -> Vec<Command> {

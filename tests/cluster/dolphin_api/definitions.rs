@@ -247,7 +247,11 @@ fn imported_workflow_answers_to_its_old_codes_and_takes_a_new_schedule_and_defin
     assert_eq!([&stored["releaseState"], &stored["failureStrategy"]], ["OFFLINE", "END"]);
 
     api.release(&code, "OFFLINE");
-    api.refuses("PUT", "process-definition/22", &read_form(&api, &code), 10001, "outline");
+    let form =
+        with(read_form(&api, &code), &json!({"releaseState": "OFFLINE", "description": "kept"}));
+    assert_eq!(api.ok("PUT", "process-definition/22", &form)["description"], "kept");
+    let changed = with(form, &json!({"globalParams": [param("day", "1")]}));
+    api.refuses("PUT", "process-definition/22", &changed, 10001, "outline");
     api.ok("PUT", "process-definition/22", &chain("old daily", &[ledger.write("new")]));
     api.release(&code, "ONLINE");
     // Scheduled times pass while the schedule is offline.

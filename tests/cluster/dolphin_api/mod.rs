@@ -4,6 +4,7 @@ mod access;
 mod callers;
 mod definitions;
 mod dsctl;
+mod resources;
 mod runs;
 mod starts;
 

@@ -28,6 +28,7 @@
 //!   `NAME~all_of_yesterday` requires every scheduled time in the window.
 //! - `poll=1000/3000`: polls every second for up to three seconds. `/skip` may follow.
 //! - `keep`: the task has artifacts. `take=a,b`: its inputs. `glob=` and `to=` apply to the last.
+//! - `outlets=a,b`: the assets that the task updates.
 //! - `workdir=`, and `pip=` for a requirements file.
 //!
 //! `wide=300/10` is a workflow of 300 tasks, each of which needs the ten before it.
@@ -63,6 +64,7 @@ pub fn workflow(line: &str) -> Result<Definition, String> {
                 ("early", _) => definition.decides_early.0 = true,
                 ("run_active", limit) => per_run = limit.parse().ok(),
                 ("active", limit) => task.active_limits.0.per_task = limit.parse().ok(),
+                ("outlets", names) => task.outlets.0 = names.split(',').map(Into::into).collect(),
                 ("skips", ids) => {
                     task.rules.0.get_or_insert_default().may_skip = positions(line, ids)?
                 }

@@ -1,7 +1,7 @@
 //! A one-line notation for schedules.
 
 use quorate_model::workflow::{CatchUp, Pacing, ScheduleDefinition, Timing};
-use quorate_model::{DurationMs, Json, MAIN, UnixMs};
+use quorate_model::{AssetCondition, AssetTerm, DurationMs, Json, MAIN, UnixMs};
 use serde_json::json;
 
 use super::notation::name;
@@ -13,6 +13,7 @@ use super::notation::name;
 /// `every=`, or `at=` with comma-separated times. The options are
 /// `zone= start= end= jitter= calendar= paused= give=NAME/VALUE catchup=none|last|all/WINDOW/LIMIT`.
 /// After `catchup=`, `paced=now` or `paced=from_start` paces it, with `/FIRST_WINDOW` if needed.
+/// `skip_paused=true` may follow it too. `assets=a&b|c` adds assets; `&` binds tighter.
 pub fn schedules(line: &str) -> Result<Vec<ScheduleDefinition>, String> {
     line.split(';').map(schedule).collect()
 }
@@ -46,6 +47,8 @@ fn schedule(text: &str) -> Result<ScheduleDefinition, String> {
                     (value.starts_with("from_start"), window.map(DurationMs));
                 definition.catch_up.pacing.0 = Some(Pacing { from_start, first_window });
             }
+            "assets" => definition.assets.0 = Some(assets(value)),
+            "skip_paused" => definition.catch_up.skips_paused.0 = value == "true",
             "calendar" => definition.calendar = Some(name(value)),
             "jitter" => definition.jitter = DurationMs(number(value)?),
             "paused" => definition.paused.0 = value == "true",
@@ -57,6 +60,17 @@ fn schedule(text: &str) -> Result<ScheduleDefinition, String> {
         }
     }
     Ok(definition)
+}
+
+fn assets(text: &str) -> AssetCondition {
+    let (mut terms, mut groups) = (Vec::new(), 0);
+    for group in text.split('|') {
+        terms.extend(group.split('&').map(|name| AssetTerm::Asset(name.to_owned())));
+        terms.push(AssetTerm::All(group.split('&').map(|_| 1).sum()));
+        groups += 1;
+    }
+    terms.push(AssetTerm::Any(groups));
+    AssetCondition(terms)
 }
 
 /// Parses `last`, `all/WINDOW` or `all/WINDOW/LIMIT`. A window of 0 means no window.

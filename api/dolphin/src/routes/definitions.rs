@@ -92,6 +92,17 @@ pub(super) async fn update(call: &Call) -> Answer {
     let (listed, state) = (project.workflow(code)?, call.choice("releaseState", &STATES)?);
     let earlier = Workflow::latest(call, listed).await?;
     let refuse = |why| Status::NotEditable.because(format!("the workflow {} {why}", listed.name));
+    if !listed.is_online() && posted::is_own_outline(call, &earlier)? {
+        let (view, description) = (&earlier.view, call.text("description").unwrap_or_default());
+        if description.trim() != view.description.trim() {
+            let file = source::set(&view.source, "description", &description.into());
+            save::put(call, &view.name, Some(&earlier), file, view.bundle).await?;
+        }
+        if state == "ONLINE" {
+            set_online(call, Project::of(call).await?.workflow(code)?).await?;
+        }
+        return Ok(success(read_back(call, code).await?));
+    }
     let origin = earlier.view.origin.as_ref();
     let origin = origin.ok_or_else(|| refuse("was written for Quorate; edit its file"))?;
     if listed.is_online() {

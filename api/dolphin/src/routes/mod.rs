@@ -9,6 +9,8 @@ mod lists;
 mod login;
 mod logs;
 mod projects;
+mod resource_changes;
+mod resources;
 mod schedules;
 mod start;
 mod start_params;
@@ -23,12 +25,16 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::future::BoxFuture;
+use quorate_model::FormatVersion;
+use tokio::sync::Mutex;
 
 use crate::api::Api;
 use crate::call::{Answer, Call};
 use crate::failure::Failure;
 use crate::options::{Options, ROOT};
 use crate::params::{self, Params};
+
+static RESOURCE_CHANGES: Mutex<()> = Mutex::const_new(());
 
 struct Route {
     method: &'static str,
@@ -112,6 +118,27 @@ routes! {
     GET "log/download-log" => logs::download;
     GET "log/:projectCode/detail" => logs::detail;
     GET "log/:projectCode/download-log" => logs::download;
+    GET "resources" => resources::page;
+    POST "resources" => resource_changes::upload;
+    PUT "resources" => resource_changes::update;
+    DELETE "resources" => resource_changes::delete;
+    GET "resources/list" => resources::tree;
+    GET "resources/query-by-type" => resources::programs;
+    GET "resources/base-dir" => resources::base;
+    GET "resources/verify-name" => resources::verify_name;
+    GET "resources/query-file-name" => resources::get;
+    GET "resources/view" => resources::view;
+    GET "resources/download" => resources::download;
+    POST "resources/directory" => resource_changes::create_folder;
+    POST "resources/online-create" => resource_changes::create_text;
+    PUT "resources/update-content" => resource_changes::update_content;
+    GET "resources/:id" => resources::get;
+    PUT "resources/:id" => resource_changes::update;
+    DELETE "resources/:id" => resource_changes::delete;
+    GET "resources/:id/query" => resources::get;
+    GET "resources/:id/view" => resources::view;
+    GET "resources/:id/download" => resources::download;
+    PUT "resources/:id/update-content" => resource_changes::update_content;
     GET "datasources" => lists::data_source_page;
     GET "datasources/list" => lists::data_sources;
     GET "tenants" => lists::tenant_page;
@@ -148,7 +175,7 @@ impl Route {
 
 pub(crate) async fn answer(
     node: Router,
-    options: Arc<Options>,
+    options: (Arc<Options>, FormatVersion),
     path: String,
     request: Request,
 ) -> Response {
@@ -166,7 +193,12 @@ pub(crate) async fn answer(
     response
 }
 
-async fn dispatch(node: Router, options: Arc<Options>, path: &str, request: Request) -> Answer {
+async fn dispatch(
+    node: Router,
+    (options, version): (Arc<Options>, FormatVersion),
+    path: &str,
+    request: Request,
+) -> Answer {
     let (request, body) = request.into_parts();
     let method = request.method.as_str();
     let routes = || ROUTES.iter().filter(|route| route.method == method);
@@ -187,6 +219,10 @@ async fn dispatch(node: Router, options: Arc<Options>, path: &str, request: Requ
         let status = if is_misspelled { StatusCode::NOT_FOUND } else { StatusCode::OK };
         return Ok((status, failure).into_response());
     };
-    let params = params::read(params, &request, body).await?;
-    (route.handler)(&Call { api, options, params }).await
+    let is_upload = method != "GET" && ["resources", "resources/:id"].contains(&route.path);
+    // Uploads are held in memory, and they take turns so that none undoes the work of another.
+    let is_change = method != "GET" && route.path.starts_with("resources");
+    let _turn = if is_change { Some(RESOURCE_CHANGES.lock().await) } else { None };
+    let (params, file) = params::read(params, (&request, is_upload), body).await?;
+    (route.handler)(&Call { api, options, version, params, file }).await
 }

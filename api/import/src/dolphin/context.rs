@@ -43,6 +43,8 @@ pub(super) struct Shared<'a> {
     pub(super) channel_names: Unique,
     /// The channel of each alert instance, by id.
     pub(super) channels: BTreeMap<String, String>,
+    /// The connection of each email instance that a query uses, by id.
+    pub(super) mail_servers: BTreeMap<String, String>,
     /// The variables, connections and channels.
     pub(super) settings: Settings,
     /// The names of settings, by kind and id.
@@ -184,6 +186,13 @@ impl<'a> Context<'_, 'a> {
         let (path, content) = found.ok_or("a resource has no usable name")?;
         self.scope.resources.insert(path.clone());
         let Some(content) = content else {
+            let installation = self.catalog.installation;
+            if installation.has_deleted_resources {
+                return Ok(path);
+            } else if installation.is_live {
+                self.needs_work(format!("the resource {path} does not exist; upload it first"));
+                return Ok(path);
+            }
             self.notes.need(NeedKind::File, &path, "from the resource center");
             self.needs_work(format!(
                 "the input lacks the resource {path}; copy it next to the workflow file and add \
@@ -257,7 +266,7 @@ impl<'a> Context<'_, 'a> {
 
 /// The path at which a task finds a resource. From 3.2, a name starts with the storage location,
 /// as in `file:/dolphinscheduler/TENANT/resources/`.
-fn resource_path(name: &str) -> Option<String> {
+pub(super) fn resource_path(name: &str) -> Option<String> {
     let is_full = name.contains(':') || name.contains("dolphinscheduler/");
     let path = name.split_once("/resources/").filter(|_| is_full).map_or(name, |(_, path)| path);
     names::relative_path(path.rsplit_once(':').map_or(path, |(_, path)| path))

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::catalog::{Catalog, Entry};
 use super::context::Shared;
 use super::environment::{IN_TASK, OF_RUN, OF_TASK};
-use super::model::{Installation, Workflow};
+use super::model::{Installation, Resource, Workflow};
 use super::read::{read, read_params};
 use super::vault::{MARKER, Vault};
 use super::{DolphinVersion, workflow};
@@ -31,6 +31,12 @@ pub struct Posted {
     pub project_params: Value,
     /// A part of the names of new secrets: the workflow's code, `_`, and a unique word.
     pub secret_tag: String,
+    /// The files of the resource center that it uses: each with its id, path and content.
+    pub resources: Vec<(u64, String, Vec<u8>)>,
+    /// Whether a task may use a resource that does not exist, as after its deletion.
+    pub may_lack_resources: bool,
+    /// Whether the cluster is too old to catch up only outages.
+    pub lacks_outage_catch_up: bool,
     name: Name,
     version: DolphinVersion,
     timezone: String,
@@ -118,7 +124,20 @@ impl Posted {
     pub fn new(export: Value, name: Name, version: DolphinVersion, timezone: &str) -> Self {
         let (others, ids, project_params, secret_tag) = Default::default();
         let timezone = timezone.to_owned();
-        Self { export, others, ids, project_params, secret_tag, name, version, timezone }
+        let (resources, may_lack_resources, lacks_outage_catch_up) = Default::default();
+        Self {
+            export,
+            others,
+            ids,
+            project_params,
+            secret_tag,
+            resources,
+            may_lack_resources,
+            lacks_outage_catch_up,
+            name,
+            version,
+            timezone,
+        }
     }
 
     fn read(&self, export: &Value) -> Result<Workflow, String> {
@@ -134,6 +153,11 @@ impl Posted {
     /// The posted workflow comes first.
     fn installation(&self) -> Result<Installation, String> {
         let own = self.read(&self.export)?;
+        let resource = |(id, name, content): &(u64, String, Vec<u8>)| Resource {
+            id: id.to_string(),
+            name: name.clone(),
+            content: Some(content.clone()),
+        };
         let mut installation = Installation {
             project_params: [(own.project_code.clone(), read_params(&self.project_params))].into(),
             workflows: vec![own],
@@ -141,6 +165,9 @@ impl Posted {
             stored_ids: self.ids.clone(),
             timezone: Some(self.timezone.clone()),
             is_live: true,
+            resources: self.resources.iter().map(resource).collect(),
+            has_deleted_resources: self.may_lack_resources,
+            lacks_outage_catch_up: self.lacks_outage_catch_up,
             ..Installation::default()
         };
         for Stored { name, export, .. } in &self.others {
@@ -204,6 +231,12 @@ fn show(Finding { task, reason, .. }: &Finding) -> String {
 #[must_use]
 pub fn workflow_name(original: &str) -> String {
     names::workflow(original)
+}
+
+/// Returns the path at which a task finds the resource with this full name.
+#[must_use]
+pub fn resource_path(full_name: &str) -> Option<String> {
+    super::context::resource_path(full_name)
 }
 
 /// Returns the name that an import gives to a parameter.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use quorate_model::workflow::validate::CATCH_UP_MAX;
 use quorate_spec::{Diagnostic, Severity};
 
 use super::catalog::{Catalog, Entry};
@@ -100,7 +101,10 @@ impl Context<'_, '_> {
         let offline = workflow.offline.then(|| Map::new().with("dolphinscheduler", "offline"));
         document.set_nonempty("labels", offline);
         let timezone = self.timezone(schedule);
-        document.set_nonempty("schedule", self.schedule(schedule, timezone));
+        let times = self.schedule(schedule, timezone);
+        let catch_up = self.catch_up().filter(|_| !times.is_empty());
+        document.set_nonempty("schedule", times);
+        document.set_nonempty("catchup", catch_up);
         document.set_nonempty("timezone", timezone);
         self.run_settings(schedule, &mut document);
         self.shadowed().iter().for_each(|name| document.comment(&shadow_comment(name)));
@@ -262,6 +266,21 @@ impl Context<'_, '_> {
             ));
         }
         map
+    }
+
+    /// Quartz's rule for the times of an outage, which differs by release. A schedule that goes
+    /// online never runs the times of its pause.
+    fn catch_up(&self) -> Option<Map> {
+        let since = |minor, patch| self.workflow.since(3, minor, patch);
+        let is_before_3_1 = !since(1, 0);
+        let policy = if since(1, 5) || is_before_3_1 && since(0, 5) {
+            Map::new().with("mode", "all").with("limit", CATCH_UP_MAX)
+        } else if is_before_3_1 && since(0, 2) {
+            Map::new().with("mode", "last")
+        } else {
+            return None;
+        };
+        (!self.catalog.installation.lacks_outage_catch_up).then(|| policy.with("skip_paused", true))
     }
 
     fn run_settings(&mut self, schedule: &Schedule, document: &mut Map) {

@@ -110,6 +110,9 @@ class Cluster:
     def workflow(self, name: str) -> Json | None:
         return self._get(route("workflows", name), "no-such-workflow")
 
+    def workflows(self) -> Iterator[Json]:
+        return self._items(route("workflows"), {})
+
     def runs(self, workflow: str, **filters: object) -> Iterator[Json]:
         return self._items(route("runs"), {"workflow": workflow, "limit": 100, **filters})
 

@@ -23,8 +23,8 @@ SECONDS_MAX = 900
 SERVICES = (["api-server"], ["scheduler", "--skip-serve-logs"], ["dag-processor"])
 
 
-def eventually(what: str, check: Callable[[], object]) -> None:
-    deadline = time.monotonic() + SECONDS_MAX
+def eventually(what: str, check: Callable[[], object], seconds: int = SECONDS_MAX) -> None:
+    deadline = time.monotonic() + seconds
     while not check():
         assert time.monotonic() < deadline, f"timed out: {what}"
         time.sleep(1)

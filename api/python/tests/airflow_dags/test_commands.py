@@ -45,7 +45,7 @@ BROKEN = {
     "twin_b": (ONE_TASK.format("'twin'"), 2, "dags/twin_a.py defines the same id", "rename"),
     "ignored": ("import private\n" + ONE_TASK.format("'i'"), None, "private.py", ".quorateignore"),
     "asset": (
-        "from airflow.sdk import Asset\n@dag(schedule=[Asset('x')])\ndef fed(): task(note)()\nfed()",
+        "from airflow.sdk import AssetAlias as A\n@dag(schedule=[A('x')])\ndef fed(): task(note)()\nfed()",
         3,
         "sset",
         "",

@@ -11,7 +11,6 @@ from cluster import until
 from .harness import Airflow, Quorate, write_files
 
 REFUSED = {
-    "asset": "assets",
     "custom": "custom timetable Own",
     "continuous": "ContinuousTimetable",
     "months": "not a fixed number",

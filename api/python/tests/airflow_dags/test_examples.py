@@ -40,13 +40,8 @@ FAILING = {
     "example_task_state_store_async": "calls a method that its version of Airflow lacks",
 }
 
-# DAGs that read the events or the state of an asset. Their tasks must fail.
-READ_ASSETS = (
-    "asset2_producer",
-    "example_asset_state_store_producer",
-    "read_asset_event",
-    "read_asset_event_from_classic",
-)
+# DAGs that read the state of an asset. Their tasks must fail.
+READ_ASSETS = ("example_asset_state_store_consumer", "example_asset_state_store_producer")
 
 # This DAG branches on the hour of the clock.
 BY_THE_HOUR = "example_branch_datetime_operator_2"
@@ -54,24 +49,18 @@ BY_THE_HOUR = "example_branch_datetime_operator_2"
 # For each version, words of a refusal, and the DAGs or files that get it.
 REFUSED = {
     "both": {
-        "a schedule on assets": """
+        "`AssetAlias`": """
             asset_alias_example_alias_consumer asset_alias_example_alias_consumer_with_no_taskflow
-            asset_consumes_1 asset_consumes_1_and_2 asset_consumes_1_never_scheduled
-            asset_consumes_unknown_never_scheduled asset_s3_bucket_consumer
-            asset_s3_bucket_consumer_with_no_taskflow conditional_asset_and_time_based_timetable
-            consume_1_and_2_with_asset_expressions consume_1_or_2_with_asset_expressions
-            consume_1_or_both_2_and_3_with_asset_expressions consumes_asset_decorator
-            example_asset_with_watchers
         """,
+        "has a watcher": "example_asset_with_watchers",
         "needs Airflow 3.": "dags/example_asset_sensor.py",
-        "depends_on_past": "example_branch_dop_operator_v3",
         "custom `weight_rule`": "example_custom_weight",
         "custom timetable": "example_workday_timetable",
     },
     "3.3.2": {
-        "a schedule on assets": """
+        "the timetable PartitionedAssetTimetable": """
             aggregate_regional_sales clean_and_combine_player_stats compute_player_odds
-            daily_inference daily_team_a_rollup example_asset_state_store_consumer
+            daily_inference daily_team_a_rollup
             monthly_team_a_rollup player_odds_quality_check_wont_ever_to_trigger
             regional_stats_breakdown scatter_live_region_to_segments
             segment_region_stats_early_rollup segment_region_stats_rollup

@@ -152,7 +152,7 @@ def test_task_cannot_continue_after_a_request_without_an_answer(project: Project
             def unknown():
                 from airflow.sdk.execution_time import comms, task_runner
                 try:
-                    task_runner.SUPERVISOR_COMMS.send(comms.GetAssetByName(name="a"))
+                    task_runner.SUPERVISOR_COMMS.send(comms.GetAssetEventByAssetAlias(alias_name="a"))
                 except BaseException:
                     pass
                 record("unknown")
@@ -174,7 +174,7 @@ def test_task_cannot_continue_after_a_request_without_an_answer(project: Project
     project.finish(run, "failed")
     assert project.ledger() == {}
     assert "no server answered" in project.cause(run, "offline")
-    assert "GET /assets/by-name" in project.cause(run, "unknown")
+    assert "GET /asset-events/by-asset-alias" in project.cause(run, "unknown")
 
 
 @pytest.mark.long

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pendulum
-from airflow.sdk import DAG, Asset, BaseOperator
+from airflow.sdk import DAG, BaseOperator
 from airflow.timetables.base import TimeRestriction
 from airflow.timetables.events import EventsTimetable
 from airflow.timetables.interval import CronDataIntervalTimetable, DeltaDataIntervalTimetable
@@ -120,7 +120,6 @@ def without_catchup() -> Cases:
 
 def unsupported() -> Cases:
     paris = START.in_timezone("Europe/Paris")
-    yield "asset", dag([Asset("orders")])
     yield "custom", dag(type("Own", (CronTriggerTimetable,), {})("@daily", timezone="UTC"))
     yield "continuous", DAG("dates", schedule="@continuous", max_active_runs=1)
     yield "months", dag(relativedelta(months=1))

@@ -36,6 +36,7 @@ pub(crate) static SCHEDULE: Schema = Schema {
         "oneOf": [
             {"required": ["cron"]}, {"required": ["every"], "properties": {"dialect": false}},
             {"required": ["at"], "properties": {"dialect": false}},
+            {"required": ["assets"], "properties": {"cron": false, "every": false, "at": false}},
         ],
         "$defs": {
             "cron": {
@@ -62,6 +63,9 @@ pub(crate) static SCHEDULE: Schema = Schema {
             ],
             "examples": ["2026-12-24T18:00"],
         },
+        /// Assets whose updates start runs, alone or besides the scheduled times. A list needs an
+        /// update of each.
+        "assets": {"$ref": "#/$defs/assets", "examples": [["orders", "rates"]]},
         /// Time zone of the schedule. Defaults to the workflow's time zone.
         "timezone" | "time_zone" | "tz": {"type": "string", "examples": ["Europe/Paris"]},
         /// The tool that `cron` was written for. With `posix`, a day fires if the day field or the
@@ -108,6 +112,8 @@ pub(crate) static CATCH_UP: Schema = Schema {
         "window": {"$ref": "#/$defs/duration"},
         /// Maximum number of missed times to run. The most recent ones are kept.
         "limit" | "max": {"type": "integer", "minimum": 0, "maximum": 1000, "default": 100},
+        /// Catch up only outages, and skip the times of a pause.
+        "skip_paused": {"type": "boolean", "default": false},
         /// Start a scheduled run only when the concurrency limit has room for it.
         "paced": {"type": "boolean", "default": false},
         /// Also catch up the times from before the workflow was stored.
@@ -118,6 +124,9 @@ pub(crate) static CATCH_UP: Schema = Schema {
     later: &[],
     hints: &[],
 };
+
+/// The keys of a schedule that have no effect on the events of assets.
+const TIME_KEYS: [&str; 6] = ["start", "end", "dialect", "dst", "jitter", "calendar"];
 
 const MODES: [(&str, CatchUpMode); 3] =
     [("none", CatchUpMode::None), ("last", CatchUpMode::Last), ("all", CatchUpMode::All)];
@@ -155,6 +164,7 @@ pub(crate) fn catch_up<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Catch
     if let Some(limit) = fields.get("limit").and_then(|item| reader.whole(item, CATCH_UP_MAX)) {
         catch_up.limit = limit;
     }
+    catch_up.skips_paused = Since(fields.get("skip_paused").is_some_and(|item| reader.flag(item)));
     catch_up.pacing = Since(pacing::read(reader, &fields, catch_up.mode));
     catch_up
 }
@@ -209,6 +219,7 @@ fn one<'n>(
         calendar: None,
         paused: Since(false),
         shares_intervals: Since(false),
+        assets: Since(None),
     };
     if let Value::Scalar(_) = item.node.value {
         declared.timezone = zone_prefix(reader, item, None).or(declared.timezone);
@@ -233,7 +244,17 @@ fn one<'n>(
         fields.get("start").and_then(|item| instant(reader, item, &zone, Zone::unix_ms));
     declared.end =
         fields.get("end").and_then(|item| instant(reader, item, &zone, Zone::end_unix_ms));
-    declared.timing = timing(reader, item, &fields, &zone, around)?;
+    if let Some(item) = fields.get("assets") {
+        declared.assets = Since(Some(crate::assets::condition(reader, item)?));
+    }
+    let has_times =
+        declared.assets.is_none() || ["cron", "every", "at"].iter().any(|it| fields.has(it));
+    if has_times {
+        declared.timing = timing(reader, item, &fields, &zone, around)?;
+    } else if let Some((key, item)) = TIME_KEYS.iter().find_map(|it| Some((it, fields.get(it)?))) {
+        let message = format!("`{key}` only applies to the times of `cron`, `every` or `at`");
+        reader.bad_value(item, Code::Conflict, message);
+    }
     declared.clock_change = clock_change(&declared.timing);
     if let Some(item) = fields.get("dst") {
         reader.one_or_more(item, "a policy or a list of policies", |reader, item| {
@@ -252,7 +273,7 @@ fn one<'n>(
         declared.params = params(reader, item, around)?;
     }
     check_params(reader, item.node, &item.path, &declared, around);
-    check_fires(reader, item, declared, around)
+    if has_times { check_fires(reader, item, declared, around) } else { Some(declared) }
 }
 
 /// Reads whichever of `cron`, `every` and `at` is set.

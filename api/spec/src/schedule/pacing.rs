@@ -19,6 +19,7 @@ pub(super) fn read<'n>(
         ("paced", is_paced && mode == CatchUpMode::None, "requires `mode: last` or `mode: all`"),
         ("from_start", from_start && !is_paced, "requires `paced: true`"),
         ("first_window", !takes_last, "requires `mode: last` and `paced: true`"),
+        ("skip_paused", is_paced, "cannot be used with `paced`; remove one of them"),
         ("limit", is_paced, "cannot be used with `paced`; remove one of them"),
         ("window", is_paced, "cannot be used with `paced`; remove one of them"),
     ] {

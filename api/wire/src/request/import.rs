@@ -1,9 +1,10 @@
 //! The request bodies that move a workflow from another scheduler.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::Name;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::time::Time;
 
@@ -25,6 +26,41 @@ pub struct ImportDateRequest {
     /// Note on the run, such as its ID in the other scheduler.
     #[serde(default)]
     pub note: String,
+    /// Tasks that were skipped.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub skipped_tasks: BTreeSet<Name>,
+    /// Labels of the run, besides those of its workflow.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<Name, String>,
+    /// Parameters of the run, besides those of its schedule.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub params: Map<String, Value>,
+    /// The other scheduler's own record of the run, up to 1 MiB. The run returns it unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<Value>,
+}
+
+/// The updates of assets for which another scheduler has not started a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ImportAssetEventsRequest {
+    /// The events, oldest first.
+    pub events: Vec<ImportedAssetEvent>,
+}
+
+/// One update of an asset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ImportedAssetEvent {
+    /// Name of the asset.
+    pub asset: String,
+    /// Time of the update.
+    pub time: Time,
+    /// Data about the update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extra: Option<Value>,
 }
 
 impl ImportDateRequest {
@@ -32,7 +68,18 @@ impl ImportDateRequest {
     #[must_use]
     pub fn new(logical_time: Time, succeeded: bool) -> Self {
         let (succeeded_tasks, failed_tasks, note) = Default::default();
-        Self { logical_time, succeeded, succeeded_tasks, failed_tasks, note }
+        let (skipped_tasks, labels, params, record) = Default::default();
+        Self {
+            logical_time,
+            succeeded,
+            succeeded_tasks,
+            failed_tasks,
+            note,
+            skipped_tasks,
+            labels,
+            params,
+            record,
+        }
     }
 }
 

@@ -39,7 +39,9 @@ pub use deploy::{
     BULK_WORKFLOWS_MAX, BundlePatch, GetWorkflowsRequest, NextVersion, PatchFile,
     PutWorkflowsRequest,
 };
-pub use import::{ImportDateRequest, ResumeScheduleRequest};
+pub use import::{
+    ImportAssetEventsRequest, ImportDateRequest, ImportedAssetEvent, ResumeScheduleRequest,
+};
 pub use namespace::{
     CreateNamespaceRequest, DefaultAccess, ExchangeTokenRequest, GcRequest, GrantRequest,
     MemberRole, ScheduleSwitch, ShareRequest, TokenNamespaces, TokenReach, TokenUse,

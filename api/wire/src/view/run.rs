@@ -325,6 +325,12 @@ pub struct RunView {
     /// `api_access` records them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub explicit_defaults: Vec<Name>,
+    /// Whether the run is the result of another scheduler.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imported: bool,
+    /// That scheduler's own record of the run. Absent in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<Value>,
 }
 
 impl RunView {
@@ -386,6 +392,8 @@ impl RunView {
                 None
             },
             repair: *run.is_repair,
+            imported: run.is_imported(),
+            record: None,
             explicit_defaults: run.explicit_defaults.to_vec(),
         }
     }
@@ -408,6 +416,7 @@ impl RunView {
             vars: run.vars.iter().map(|(name, value)| (name.clone(), value.value())).collect(),
             outputs: run.has_ended().then(outputs),
             missing_outputs: run.has_ended().then(missing).unwrap_or_default(),
+            record: run.imported_record().map(|record| record.value()),
             ..Self::brief(found)
         }
     }

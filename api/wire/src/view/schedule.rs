@@ -71,6 +71,9 @@ pub struct ScheduleView {
     /// For a paused schedule, what resuming now would do with the scheduled times since the pause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog: Option<Backlog>,
+    /// The assets that were updated since their last run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_assets: Vec<String>,
 }
 
 /// A schedule as defined in the workflow file.
@@ -130,6 +133,12 @@ pub struct ScheduleDefinitionView {
     /// Whether the file has `paused: true`. The schedule may have been resumed since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starts_paused: bool,
+    /// Whether the catch-up skips the times of a pause.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub catchup_skip_paused: bool,
+    /// The assets whose updates start runs: a name, or an object with a list under `all` or `any`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assets: Option<Value>,
 }
 
 impl ScheduleDefinitionView {
@@ -144,7 +153,8 @@ impl ScheduleDefinitionView {
             end,
             jitter,
             params,
-            catch_up: CatchUp { mode, window, limit, pacing },
+            catch_up: CatchUp { mode, window, limit, pacing, skips_paused },
+            assets,
             calendar,
             paused,
         } = spec.clone();
@@ -178,6 +188,11 @@ impl ScheduleDefinitionView {
             catchup_first_window: pacing.0.and_then(|it| Some(Span(it.first_window?).to_string())),
             calendar,
             starts_paused: *paused,
+            catchup_skip_paused: *skips_paused,
+            assets: assets.0.and_then(|condition| {
+                let join = |needs_all, parts| serde_json::json!({if needs_all { "all" } else { "any" }: parts});
+                condition.fold(|name| name.into(), join)
+            }),
         }
     }
 }
@@ -340,8 +355,8 @@ impl ScheduleView {
         let TickCounts { fired, skipped, missed } = schedule.counts;
         let state = match schedule.next {
             _ if pause.is_some() => "paused",
-            Next::Never => "over",
-            Next::Unknown | Next::At(_) => "active",
+            Next::Never if spec.assets.is_none() => "over",
+            Next::Never | Next::Unknown | Next::At(_) => "active",
         };
         let next = if pause.is_none() { next_of(found) } else { None };
         Some(Self {
@@ -349,8 +364,13 @@ impl ScheduleView {
             workflow: id.workflow.clone(),
             version: *version,
             state: state.to_owned(),
-            when: when(&spec.timing),
-            description: describe(&spec.timing),
+            when: match (when(&spec.timing), &*spec.assets) {
+                (times, None) => times,
+                (times, Some(assets)) if times.is_empty() => format!("assets {assets}"),
+                (times, Some(assets)) => format!("{times}, or assets {assets}"),
+            },
+            description: describe(&spec.timing).filter(|_| spec.assets.is_none()),
+            pending_assets: found.pending_assets.clone(),
             timezone: spec.timezone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned(),
             calendar: spec.calendar.clone(),
             catchup: spec.catch_up.mode,

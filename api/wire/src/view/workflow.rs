@@ -355,6 +355,9 @@ pub struct TaskDefinitionView {
     /// Whether the task waits for its own success on the previous scheduled time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_past: bool,
+    /// The assets that each success of the task updates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outlets: Vec<String>,
     /// Whether a failure of the task counts as a success.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continue_on_failure: bool,
@@ -440,7 +443,7 @@ impl TaskDefinitionView {
             on_master_loss, timeout, deadline, demand: Requirements { labels, resources, pool,
             job: _ }, priority, dispatch_timeout, artifacts, poll, workspace, wait_deadline,
             exit_codes, disconnect_grace, past, has_strict_script: _, has_new_action: _,
-            api_access: _, connections, links: _, conduct: _,
+            api_access: _, connections, links: _, conduct: _, outlets,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
@@ -453,6 +456,7 @@ impl TaskDefinitionView {
             when: when.clone(),
             disabled: *disabled,
             depends_on_past: past.is_some(),
+            outlets: outlets.to_vec(),
             continue_on_failure: *continue_on_failure,
             hook: *hook,
             needs: task.direct_needs().filter_map(name).collect(),

@@ -1,6 +1,6 @@
 //! Wire types for the workflow list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::workflow::{Definition, Workflow, WorkflowOrigin};
 use quorate_model::{Name, Run, RunId};
@@ -46,6 +46,9 @@ pub struct WorkflowSummary {
     /// Names and codes in the scheduler that the workflow was imported from, without its tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<WorkflowOrigin>,
+    /// The assets that its tasks update.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub outlets: BTreeSet<String>,
 }
 
 /// The state and duration of one of a workflow's newest runs.
@@ -87,6 +90,7 @@ impl WorkflowSummary {
             index: version.created_index.0,
             recent_runs: Vec::new(),
             overdue: None,
+            outlets: spec.tasks.iter().flat_map(|it| it.outlets.iter().cloned()).collect(),
             origin: spec.origin.as_deref().map(|origin| WorkflowOrigin {
                 project: origin.project.clone(),
                 name: origin.name.clone(),

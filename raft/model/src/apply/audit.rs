@@ -43,6 +43,7 @@ impl Command {
             Self::AbandonJob(abandon) => on_task(state, abandon.task, "abandon"),
             Self::PauseSchedule(pause) => schedule("pause", &pause.schedule),
             Self::ResumeSchedule(resume) => schedule("resume", &resume.schedule),
+            Self::ImportAssets(import) => schedule("import-events", &import.schedule),
             Self::StartBackfill(start) => schedule("backfill", &start.first.schedule),
             Self::SteerBackfill(steer) => backfill_action(state, steer.backfill, steer.to),
             Self::SetEligibility(set) if set.is_eligible => {
@@ -107,6 +108,7 @@ impl Command {
             | Self::NoteTokenUse(_)
             | Self::BeginWait(_)
             | Self::FireTrigger(_)
+            | Self::ConsumeAssets(_)
             | Self::RefuseEvent(_)
             | Self::ReturnWorker(_)
             | Self::EndDeed(_)

@@ -319,6 +319,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     }
     if end == TaskEnd::Succeeded {
         state.queue_task_triggers(task);
+        state.send_asset_events(output, task);
     }
     if end == TaskEnd::TimedOut {
         alert::task_timed_out(state, task);

@@ -77,6 +77,7 @@ pub(super) fn add_version(
     state.sync_schedules(name);
     state.register_triggers(name);
     state.sync_freshness(name);
+    state.sync_asset_queues(name);
     concurrency::raise_limits(state, output, name);
     output.events.push(Event::Workflows);
     VersionTag::new(number, stamp.index)

@@ -125,7 +125,10 @@ features! {
         SecretSources: "Secrets that have a source",
         Conditions: "The `condition` event",
         Escorts: "`yarn` on a script, Kerberos in a connection, and the hook `client`",
+        RowCounts: "The history of a task's row count",
         PollLimit: "A poll that has timed out names `poll_timeout`",
         TokenTerms: "Tokens for CI jobs, and tokens that read only metrics",
+        Assets: "Schedules on assets, and the records of imported runs",
+        OutageCatchUp: "`skip_paused`, with which DolphinScheduler's API catches up an outage",
     }
 }

@@ -4,6 +4,7 @@
 mod active_room;
 mod additions;
 mod all_of;
+mod asset;
 mod backfill;
 mod bundle;
 mod candidate;
@@ -18,6 +19,8 @@ mod declared_types;
 mod demand;
 mod draft;
 mod event_params;
+#[doc(hidden)]
+pub mod expectation;
 mod expression;
 mod forecast;
 mod free_capacity;
@@ -46,6 +49,7 @@ mod wait;
 
 pub use additions::INHERITED_VARIABLES;
 pub use all_of::CompletedDate;
+pub use asset::{DueAssets, due_assets};
 pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps};
 pub use bundle::unused_bundles;
 pub use carry_over::carry_over;
@@ -55,11 +59,13 @@ pub use connection::{
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
 pub use dates::{
-    DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PlannedDates,
-    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, window_ranges,
+    DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PREVIOUS_RUN,
+    PlannedDates, Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, is_previous, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
+#[doc(hidden)]
+pub use dates::Baselines;
 pub use decision::{DECISIONS_MAX, decisions};
 #[doc(hidden)]
 pub use declarations::Declarations;

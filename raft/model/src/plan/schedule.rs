@@ -44,6 +44,8 @@ pub struct DueSchedule {
     pub room: usize,
     /// The effect of changed schedules on the next interval.
     pub change: ScheduleChange,
+    /// The assets that have an event which counts.
+    pub pending_assets: Vec<String>,
 }
 
 /// A run that a scheduled time will start, before its parameters are resolved.
@@ -117,6 +119,12 @@ impl DueSchedule {
             before,
             interval_end,
             change: ScheduleChange::since(state, id, interval_end),
+            pending_assets: state
+                .asset_queue(id)
+                .iter()
+                .flat_map(|it| it.pending_assets())
+                .map(str::to_owned)
+                .collect(),
             room: state.paced_room(id).unwrap_or(usize::MAX),
         })
     }
@@ -472,6 +480,9 @@ impl Policy {
         // A delay caused by jitter does not make a time late.
         let is_on_time = due >= self.on_time_from && !was_paused;
         match self.catch_up.mode {
+            _ if was_paused && *self.catch_up.skips_paused && at > self.owed_until => {
+                Some(SkipReason::Paused)
+            }
             _ if is_on_time || at >= self.caught_up_from || at <= self.owed_until => None,
             CatchUpMode::None if was_paused => Some(SkipReason::Paused),
             CatchUpMode::None => Some(SkipReason::Missed),

@@ -10,6 +10,7 @@
 
 pub(crate) mod account;
 pub(crate) mod active_limit;
+mod asset;
 pub(crate) mod blocker;
 pub(crate) mod concurrency;
 pub(crate) mod contest;
@@ -205,6 +206,8 @@ pub struct State {
     pub(crate) watchlist: Since<5, Watchlist>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) conditions: Since<5, BTreeSet<crate::types::condition::Condition>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) asset_queues: Since<5, BTreeMap<ScheduleId, Arc<crate::types::asset::AssetQueue>>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -32,8 +32,14 @@ impl State {
     pub(crate) fn paced_room(&self, id: &ScheduleId) -> Option<usize> {
         let latest = self.definition(self.workflows.get(&id.workflow)?.latest().1.definition);
         latest.schedules.iter().find(|it| it.name == id.name && it.catch_up.pacing.is_some())?;
-        let limit = latest.concurrency.as_ref()?.limit as usize;
-        let runs = self.groups.of(&id.workflow).flat_map(|(_, group)| group.all());
+        self.room_under_limit(&id.workflow)
+    }
+
+    /// Returns how many more runs a concurrency limit without a key admits.
+    pub(crate) fn room_under_limit(&self, workflow: &Name) -> Option<usize> {
+        let spec = self.latest_definition(workflow)?.concurrency.as_ref();
+        let limit = spec.filter(|it| it.key.is_none())?.limit as usize;
+        let runs = self.groups.of(workflow).flat_map(|(_, group)| group.all());
         Some(limit - runs.filter(|(place, _)| !place.gives_way).take(limit).count())
     }
 

@@ -14,6 +14,7 @@ pub(crate) mod account;
 pub(crate) mod alert;
 pub(crate) mod alert_key;
 pub(crate) mod alert_outbox;
+pub(crate) mod asset;
 pub(crate) mod audit;
 pub(crate) mod backfill;
 pub(crate) mod bundle;

@@ -241,6 +241,9 @@ pub enum Trigger {
         schedule: Option<Name>,
         /// Whether the run succeeded.
         succeeded: bool,
+        /// The other scheduler's own record of the run, which Quorate does not read.
+        #[serde(default, skip_serializing_if = "Since::is_omitted")]
+        record: Since<5, Option<Json>>,
     },
 }
 
@@ -359,6 +362,13 @@ impl Run {
     #[must_use]
     pub fn is_imported(&self) -> bool {
         matches!(self.trigger, Trigger::Import { .. })
+    }
+
+    /// Returns the other scheduler's own record of an imported run.
+    #[must_use]
+    pub fn imported_record(&self) -> Option<&Json> {
+        let Trigger::Import { record, .. } = &self.trigger else { return None };
+        record.as_ref()
     }
 
     /// Returns the schedule, for a scheduled or backfill run.

@@ -70,6 +70,9 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     if declared.has("pool", &DEFAULT_POOL.parse()?) {
         stored["pools"][DEFAULT_POOL] = serde_json::Value::Null;
     }
+    let (known, version) =
+        (stored["workflows"].clone(), client.upgrade_status().await?.cluster_version);
+    let lacks = |feature: Feature| version < feature.format().0.into();
     let mut folder = args.folder.parse(&Request {
         command: "apply",
         env: environment(Some(&client), &args.workers, &declared).await?,
@@ -77,17 +80,18 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         settings: vec![stored],
         declared: declared.variables(),
         exports: Some(args.exports.read(&args.folder.python())?.snapshot()),
-        omits_links: client.upgrade_status().await?.cluster_version
-            < Feature::AirflowLinks.format().0.into(),
+        omits_links: lacks(Feature::AirflowLinks),
+        omits_outlets: lacks(Feature::Assets),
     })?;
     folder.choose(&args.dags, dir)?;
     folder.report(dir);
     check_refusals(&folder, args.skip_refused)?;
+    warn_of_left_out(&folder, |id| known.get(id).is_some());
     let (documents, mut workflows): (Vec<_>, Vec<_>) =
         folder.dags.into_iter().filter_map(|dag| dag.accepted).unzip();
     workflows.iter_mut().for_each(|it| destination::place(&mut it.parsed, &to.namespace));
     check_pools(&client, &workflows, &declared).await?;
-    let selector = vec![(LABEL.0.parse::<Name>()?, LABEL.1.to_owned())];
+    let selector = selector()?;
     let replaced = namesakes(&client, &workflows, &selector).await?.join(", ");
     if !replaced.is_empty() {
         eprint_warning(
@@ -111,6 +115,28 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     let options =
         Options { prune: args.prune, selector, dry_run: args.dry_run, output: args.output };
     Box::pin(deploy_all(global, &options, all, &Found::default())).await
+}
+
+/// Returns the label that selects the DAGs among the workflows.
+pub(super) fn selector() -> anyhow::Result<Vec<(Name, String)>> {
+    Ok(vec![(LABEL.0.parse()?, LABEL.1.to_owned())])
+}
+
+/// Names the DAGs that need one which is left out, unless an earlier version of that one is stored.
+fn warn_of_left_out(folder: &Folder, is_stored: impl Fn(&str) -> bool) {
+    let refused = folder.refused();
+    for dag in folder.dags.iter().filter(|it| it.accepted.is_some()) {
+        for other in dag.uses.iter().filter(|it| refused.contains(*it) && !is_stored(it)) {
+            eprint_warning(
+                Warning::AirflowLeftOutUpstream,
+                format_args!(
+                    "{} waits for {other} or starts it, but {other} is left out; keep both in \
+                     Airflow until it is accepted",
+                    dag.id
+                ),
+            );
+        }
+    }
 }
 
 /// Fails if a DAG is refused, unless the user asked for the others.

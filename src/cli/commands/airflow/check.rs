@@ -75,6 +75,7 @@ pub async fn check(global: &Global, args: CheckArgs) -> anyhow::Result<Exit> {
         exports: Some(exports.snapshot()),
         declared: exports.over(declared.variables()),
         omits_links: false,
+        omits_outlets: false,
     })?;
     folder.choose(&args.dags, dir)?;
     let mut out = stdout();

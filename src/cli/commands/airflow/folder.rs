@@ -41,7 +41,7 @@ airflow.cfg
 
 const RUNTIME: Runtime = Runtime {
     with: &["_airflow/", "client/"],
-    without: &["_airflow/__main__.py", "_airflow/parse/", "_airflow/translate/"],
+    without: &["_airflow/__main__.py", "_airflow/parse/", "_airflow/past/", "_airflow/translate/"],
     ignored: NOT_SHIPPED,
 };
 
@@ -60,6 +60,10 @@ pub struct FolderArgs {
     /// File with Airflow's defaults for DAGs [default: airflow.cfg in DIR or in the Airflow home]
     #[arg(long, value_name = "FILE")]
     airflow_config: Option<PathBuf>,
+    /// Show tasks a part of DIR at an absolute path, as in dbt:/usr/app/dbt, or `none` (repeatable)
+    /// [default: the paths of Airflow's home that the code names]
+    #[arg(long = "mount", value_name = "FOLDER:PATH")]
+    mounts: Vec<String>,
 }
 
 /// The options that say where tasks find Airflow on a cluster.
@@ -95,6 +99,8 @@ pub(super) struct Request {
     pub(super) exports: Option<Value>,
     /// Whether the cluster is too old for the task key `links`.
     pub(super) omits_links: bool,
+    /// Whether it is too old for assets.
+    pub(super) omits_outlets: bool,
 }
 
 /// A failure that concerns no single file.
@@ -125,6 +131,8 @@ pub(super) struct Dag {
     lines: Vec<u32>,
     /// The files of the folder that were read to build the DAG.
     reads: Vec<String>,
+    /// The DAGs that it waits for or starts, and those that update its assets.
+    pub(super) uses: Vec<String>,
     /// `None` if the DAG is refused.
     #[serde(skip)]
     pub(super) accepted: Option<(Document, LocalWorkflow)>,
@@ -159,6 +167,7 @@ impl FolderArgs {
     pub(super) fn parse(&self, request: &Request) -> anyhow::Result<Folder> {
         let mut request = serde_json::to_value(request)?;
         request["config"] = json!(self.airflow_config.as_ref().map(|it| it.to_string_lossy()));
+        request["mounts"] = json!(self.mounts);
         // The request may hold passwords, so its file has no name.
         let mut input = tempfile::tempfile()?;
         input.write_all(request.to_string().as_bytes())?;

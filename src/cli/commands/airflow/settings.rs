@@ -16,6 +16,7 @@ use quorate_wire::view::{Connection, ConnectionView, Content, Secret, Variable};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::past::{self, PastArgs};
 use crate::commands::workflows::settings::Declarations;
 use crate::render::stdio::{eprint_line, eprint_warning, stdout};
 use crate::session::exit::{Exit, Failure};
@@ -59,6 +60,8 @@ impl SecretArgs {
 pub struct ImportArgs {
     #[command(flatten)]
     files: ExportArgs,
+    #[command(flatten)]
+    past: PastArgs,
     /// Replace the settings that exist already [default: keep them]
     #[arg(long)]
     overwrite: bool,
@@ -233,9 +236,9 @@ async fn names<T: Content>(client: &Client) -> anyhow::Result<BTreeSet<String>> 
 ///
 /// Fails before any change if a file is invalid, and later if the cluster rejects a setting.
 pub async fn import(global: &Global, args: ImportArgs) -> anyhow::Result<Exit> {
-    if args.files.files().next().is_none() {
+    if args.files.files().next().is_none() && !args.past.results {
         let failure = Failure::new(Exit::Usage, "no file to import");
-        return Err(failure.hint("pass --variables, --connections or --pools").into());
+        return Err(failure.hint("pass --variables, --connections, --pools or --results").into());
     }
     let interpreter = args.python.clone().unwrap_or_else(|| python::interpreter(Path::new(".")));
     let mut exports = args.files.read(&interpreter)?;
@@ -274,6 +277,10 @@ pub async fn import(global: &Global, args: ImportArgs) -> anyhow::Result<Exit> {
     let mut out = stdout();
     out.write_all(report.concat().as_bytes())?;
     out.flush()?;
+    drop(out);
+    if args.past.results {
+        return Box::pin(past::copy(&client, &args.past, &interpreter, args.dry_run)).await;
+    }
     Ok(Exit::Done)
 }
 
@@ -314,6 +321,7 @@ pub(super) async fn snapshot(client: &Client) -> anyhow::Result<Value> {
         let page = client.workflows(token.as_deref(), PAGE_LIMIT_MAX).await?;
         for workflow in page.items.iter().filter(|it| it.name.is_in(client.namespace())) {
             all["workflows"][workflow.name.local_str()] = json!(workflow.labels);
+            all["outlets"][workflow.name.local_str()] = json!(workflow.outlets);
         }
         token = page.next_page_token;
         if token.is_none() {

@@ -178,7 +178,10 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
         let days = message.calendar.as_ref().map(|days| format!(", calendar {days}"));
         let zone =
             if message.at.is_empty() { format!(" in {}", message.timezone) } else { String::new() };
-        field("Schedule", format!("{}: {when}{zone}{}", message.name, days.unwrap_or_default()))?;
+        let times = Some(format!("{when}{zone}{}", days.unwrap_or_default()));
+        let assets = message.assets.as_ref().map(|assets| format!("assets {}", plain(assets)));
+        let parts: Vec<_> = times.filter(|_| !when.is_empty()).into_iter().chain(assets).collect();
+        field("Schedule", format!("{}: {}", message.name, parts.join(", or ")))?;
     }
     if let Some(within) = &view.fresh_within {
         field("Fresh within", within.clone())?;

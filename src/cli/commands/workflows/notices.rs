@@ -143,6 +143,8 @@ fn print_next_times(
 ) {
     for upcoming in forecast(&parsed.definition, calendars, UnixMs(now_ms()), 1) {
         let id = ScheduleId { workflow: parsed.name.clone(), name: upcoming.schedule };
+        let mut specs = parsed.definition.schedules.iter();
+        let has_assets = specs.any(|it| it.name == id.name && it.assets.is_some());
         match (upcoming.but_for, upcoming.next.first()) {
             (Some(name), _) if shared.iter().any(|one| one.local() == name) => eprint_line(
                 format_args!("{id} uses shared calendar {name}; see `quorate schedule next {id}`"),
@@ -160,6 +162,10 @@ fn print_next_times(
                 let state =
                     if is_paused(&id) { "is paused; it would next run" } else { "next runs" };
                 eprint_line(format_args!("{id} {state} at {}", local_time::show(next.at)));
+            }
+            (None, None) if has_assets => {
+                let state = if is_paused(&id) { "is paused; it would run" } else { "runs" };
+                eprint_line(format_args!("{id} {state} when its assets are updated"));
             }
             (None, None) => warn_about(
                 &parsed.name,

@@ -18,8 +18,10 @@ RUN_ID_LABEL = "airflow-run-id"
 NO_DATE_LABEL = "airflow-no-date"
 # When a task triggered the run. Airflow derives the data interval from that, not from the date.
 TRIGGERED_LABEL = "airflow-triggered-at"
+# The run type and the four dates of a run that was imported from Airflow. `-` is a missing date.
+IMPORTED_LABEL = "airflow-imported"
 
-_RUN_TYPES = {"schedule": "scheduled", "backfill": "backfill"}
+_RUN_TYPES = {"schedule": "scheduled", "backfill": "backfill", "event": "asset_triggered"}
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,17 @@ class RunDates:
         return {key: it.isoformat() if isinstance(it, datetime) else it for key, it in fields}
 
 
+def imported_labels(dates: RunDates) -> dict[str, str]:
+    times = dates.run_after, dates.logical_date, dates.data_interval_start, dates.data_interval_end
+    words = [dates.run_type, *(it.isoformat() if it else "-" for it in times)]
+    return {RUN_ID_LABEL: dates.run_id, IMPORTED_LABEL: " ".join(words)}
+
+
+def _run_type(run: Run) -> str:
+    imported = run.get("labels", {}).get(IMPORTED_LABEL)
+    return str(imported.split()[0]) if imported else _RUN_TYPES.get(run["trigger"], "manual")
+
+
 def interval_labels(interval: Cron | timedelta) -> dict[str, str]:
     if isinstance(interval, Cron):
         return {INTERVAL_LABEL: f"{interval.zone} {interval.expression}"}
@@ -48,7 +61,7 @@ def interval_of(labels: Mapping[str, str]) -> Cron | timedelta:
     return timedelta(seconds=float(first)) if rest == "s" else Cron(rest, first)
 
 
-def _time(text: str) -> datetime:
+def parse_time(text: str) -> datetime:
     # Before Python 3.11, `fromisoformat` takes no `Z`, and only 3 or 6 decimals.
     text = re.sub(r"\.\d+", lambda found: found[0].ljust(7, "0")[:7], text)
     return datetime.fromisoformat(text.replace("Z", "+00:00")).astimezone(UTC)
@@ -66,7 +79,7 @@ def _original(run: Run, same_date: Callable[[], Iterable[Run]]) -> Run:
         elif run["trigger"] == "backfill":
             first = _original(other, lambda: older)
             # A manual run at the end of an interval has another logical date than the interval.
-            if first["trigger"] in _RUN_TYPES or not has_interval or run.get("repair"):
+            if _run_type(first) in ("scheduled", "backfill") or not has_interval or run.get("repair"):
                 return first
     return run
 
@@ -78,18 +91,24 @@ def of_run(run: Run, same_date: Callable[[], Iterable[Run]] = tuple) -> RunDates
     reruns and backfills.
     """
     run = _original(run, same_date)
-    labels, time = run.get("labels", {}), _time(run["logical_time"])
-    run_type = _RUN_TYPES.get(run["trigger"], "manual")
-    if run["trigger"] == "retry" and _time(run.get("data_since", run["logical_time"])) < time:
+    labels, time = run.get("labels", {}), parse_time(run["logical_time"])
+    run_type = _run_type(run)
+    if IMPORTED_LABEL in labels:
+        after, *rest = labels[IMPORTED_LABEL].split()[1:]
+        others = (None if it == "-" else parse_time(it) for it in rest)
+        return RunDates(labels[RUN_ID_LABEL], run_type, parse_time(after), *others)
+    if run_type == "asset_triggered":
+        return RunDates(f"{run_type}__{time.isoformat()}_{run['id'][-8:]}", run_type, time)
+    if run["trigger"] == "retry" and parse_time(run.get("data_since", run["logical_time"])) < time:
         # Retention has removed the original, but its date was a scheduled time.
         run_type = "scheduled"
-    run_after = _time(run["created_at"]) if run_type == "manual" else time
+    run_after = parse_time(run["created_at"]) if run_type == "manual" else time
     if run_type == "manual":
         # Runs can start in the same millisecond, and their ids must differ.
         run_after += INSTANT * (int(run["id"][-8:], 16) % 1000)
     basis = time
     if TRIGGERED_LABEL in labels:
-        basis = run_after = _time(labels[TRIGGERED_LABEL])
+        basis = run_after = parse_time(labels[TRIGGERED_LABEL])
     run_id = labels.get(RUN_ID_LABEL) or f"{run_type}__{run_after.isoformat()}"
     if NO_DATE_LABEL in labels:
         return RunDates(run_id, run_type, run_after)

@@ -43,21 +43,23 @@ class _Bounds:
 
 def plan(dag: Any, now: datetime | None = None) -> Plan:
     """Translate a DAG's timetable, or raise `Unsupported`. The keys do not depend on `now`."""
-    kind = type(dag.timetable)
-    name = kind.__name__
-    if not kind.__module__.startswith(("airflow.timetables.", "airflow.sdk.")):
-        raise Unsupported(f"the custom timetable {name} is not supported", _USE_CRON)
-    if "Asset" in name:
-        raise Unsupported(
-            "a schedule on assets is not supported",
-            "start this DAG from the producing DAG, with a TriggerDagRunOperator",
-        )
+    timetable = dag.timetable
+    if _name(timetable) == "AssetOrTimeSchedule":
+        timetable = timetable.timetable
+    name = _name(timetable)
     if name not in _KINDS:
         raise Unsupported(f"the timetable {name} is not supported", _USE_CRON)
     bounds = _bounds(dag, now or datetime.now(UTC))
-    found = _KINDS[name](scheduler_timetable(dag.timetable), bounds)
+    found = _KINDS[name](scheduler_timetable(timetable), bounds)
     found.keys.setdefault("timezone", _zone(dag.timezone) or "UTC")
     return found
+
+
+def _name(timetable: Any) -> str:
+    kind = type(timetable)
+    if not kind.__module__.startswith(("airflow.timetables.", "airflow.sdk.")):
+        raise Unsupported(f"the custom timetable {kind.__name__} is not supported", _USE_CRON)
+    return str(kind.__name__)
 
 
 def summary(dag: Any) -> str:
@@ -299,6 +301,7 @@ def _manual(_timetable: Any, _: _Bounds) -> Plan:
 
 _KINDS: dict[str, Callable[[Any, _Bounds], Plan]] = {
     "NullTimetable": _manual,
+    "AssetTriggeredTimetable": _manual,
     "OnceTimetable": _once,
     "EventsTimetable": _events,
     "DeltaTriggerTimetable": _delta_trigger,

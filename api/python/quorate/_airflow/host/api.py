@@ -14,14 +14,14 @@ from functools import cached_property
 from typing import Any
 from urllib.parse import parse_qs
 
-from . import sdk
+from . import assets, sdk
 from .contract import API_VERSIONS, Json, group_members, stored_id
 from .handover import Handover
 from .instance import NotYet, Refused, now, parse_time
 from .launch import Launcher
 from .map_length import map_length
 from .runs import DagRun, Runs, task_state, try_number
-from .xcoms import XComs
+from .xcoms import XComs, checked
 
 
 @dataclass
@@ -82,6 +82,8 @@ class Api:
         # The rendered templates that are not in the log yet, and the rendered map index.
         self.rendered: Json = {}
         self.label = ""
+        # Returns the assets that the running task has found in its DAG file.
+        self.known_assets: Callable[[], Json] = dict
         self._run_fields = run_fields
         self._map_length_max = map_length_max
 
@@ -173,6 +175,27 @@ class Api:
     def clear_state(self, _: Request) -> None:
         self.handover.store.clear()
 
+    # Assets
+
+    @_route("GET", "assets/by-(name|uri)")
+    def get_asset(self, request: Request, key: str) -> Json:
+        return assets.describe(self.runs, self.known_assets(), key, request.text(key))
+
+    @_route("GET", "asset-events/by-asset")
+    def asset_events(self, request: Request) -> Json:
+        uri, limit = request.text("uri") or None, request.number("limit")
+        name = request.text("name") or self.get_asset(request, "uri")["name"]
+        after, before = (request.text(it) and parse_time(request.text(it)) for it in ("after", "before"))
+        is_ascending = request.text("ascending").lower() != "false"
+        newest = None if is_ascending or before else limit
+        events = [
+            it
+            for it in assets.history(self.runs, name, uri, after or None, newest)
+            if (not after or parse_time(it["timestamp"]) >= after)
+            and (not before or parse_time(it["timestamp"]) <= before)
+        ]
+        return {"asset_events": events[:: 1 if is_ascending else -1][:limit]}
+
     # Variables and connections
 
     @_route("GET", "variables/{*}")
@@ -220,7 +243,7 @@ class Api:
         for run in self.xcoms.sources(dag, run_id, "include_prior_dates" in request.query):
             values = self.xcoms.values(run, task, request.map_index)
             if key in values:
-                return {"key": key, "value": values[key]}
+                return {"key": key, "value": checked(values, key)}
         return NOT_FOUND
 
     @_route("HEAD", "xcoms/{}/{}/{}/{*}")
@@ -371,14 +394,15 @@ class Api:
         return self.runs.select(request.text("dag_id"), request.all("run_ids"), days)
 
     def _describe(self, run: DagRun) -> Json:
+        times = self.runs.record(run) or run.view
         fields = {
             **run.dates,
             "dag_id": run.dag_id,
-            "start_date": run.view.get("started_at") or run.view["created_at"],
-            "end_date": now().isoformat() if run.view.get("ending") else run.view.get("ended_at"),
+            "start_date": times.get("started_at") or run.view["created_at"],
+            "end_date": now().isoformat() if times.get("ending") else times.get("ended_at"),
             "state": run.state,
             "conf": self.runs.conf(run),
-            "consumed_asset_events": [],
+            "consumed_asset_events": assets.consumed(self.runs) if run is self.runs.own else [],
             "partition_key": None,
         }
         if run.is_triggered:

@@ -18,7 +18,7 @@ from pathlib import Path
 from ..._runtime import patiently
 from .. import listeners
 from ..cluster import Cluster
-from . import contract, deferral, listened_run, sdk
+from . import assets, contract, deferral, listened_run, mounts, sdk
 from .api import Api
 from .contract import Json
 from .instance import Instance, Refused, now, parse_time
@@ -40,9 +40,10 @@ def main(task: str) -> None:
         instance = Instance.from_environment(task)
         limit = sdk.conf.getint("core", "max_map_length")
         runs = Runs(cluster, instance)
-        instance.keep_defaults(runs.own.view.get("explicit_defaults", []))
+        instance.read_conf(runs.own.view)
         attempt = Attempt(Api(runs, sdk.models.DagRun.model_fields, limit), log)
-        code = attempt.run_callbacks() if instance.callback else attempt.run_task()
+        with mounts.shown(Path.cwd(), log.write):
+            code = attempt.run_callbacks() if instance.callback else attempt.run_task()
     except Exception as error:  # noqa: BLE001
         code = _fail(explain(error, log), log)
     sys.stdout.flush()
@@ -211,8 +212,17 @@ class Attempt:
         outputs: Json = {"pushed": RETURN_VALUE in xcoms.own}
         if self.me.map_index < 0:
             outputs.update(length=xcoms.length, skip=sorted(map(contract.stored_id, skip)))
+        events = assets.sent(self.me.report, notes.get("assets", {}), self.api.runs.own.run_id)
+        if events:
+            outputs[contract.ASSET_EVENTS] = events
         # A later mapping has one item for each item that has outputs.
-        if self.me.map_index < 0 or outputs["pushed"]:
+        has_outputs = self.me.map_index < 0 or outputs["pushed"]
+        if not has_outputs and self.me.is_counted and assets.has_data(events):
+            raise Refused(
+                "this item describes an asset event, but returns nothing to the task that is "
+                "mapped over its result; return a value"
+            )
+        if has_outputs or (events and not self.me.is_counted):
             patiently(lambda: self.output.write_text(json.dumps(outputs)))
         return 0
 

@@ -22,6 +22,15 @@ RETRY_ON = [f"exit:{FAILED}", "signal"]
 
 ARTIFACTS = "_xcom"
 
+# The output that holds a task's asset events, and the parameter that holds those of a run.
+ASSET_EVENTS = "asset_events"
+# The key under which an event has Airflow's facts. Other data comes from a task that is no operator.
+ASSET_FACTS = "airflow"
+# Marks the outlet of a task that chooses its assets while it runs.
+ALIAS_PREFIX = "alias:"
+# Stands in a task's environment for parameters that are too long for it.
+IN_RUN = "in-run"
+
 SCHEMAS_BYTES_MAX = 8 * 1024
 
 # The versions of the Task Execution API that the stand-in implements. That of Airflow 3.0.0 is
@@ -55,8 +64,11 @@ def stored_id(task_id: str) -> str:
     return f"{start}-{hashlib.sha256(data).hexdigest()[:10]}-{end}"
 
 
-def workflow_env(dag: Any, file: str, schedule: str) -> dict[str, str]:
-    """Return the workflow's `env`. `file` is relative to the DAG folder."""
+def workflow_env(dag: Any, file: str, schedule: str, uris: Json | None) -> dict[str, str]:
+    """Return the workflow's `env`.
+
+    `file` is relative to the DAG folder. `uris` is None unless the DAG is scheduled on assets.
+    """
     spec: Json = {"id": dag.dag_id, "file": file, "structure": structure(dag), "schedule": schedule}
     for name, group in dag.task_group.get_task_group_dict().items():
         members = {task.task_id for task in group.iter_tasks()}
@@ -65,7 +77,13 @@ def workflow_env(dag: Any, file: str, schedule: str) -> dict[str, str]:
             spec.setdefault("groups", {})[name] = sorted(members)
     if schemas := _schemas(dag):
         spec["schemas"] = schemas
+    if uris is not None:
+        spec["assets"] = uris
     return {"DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
+
+
+def mounts_env(mounts: Json) -> dict[str, str]:
+    return {"DAG_MOUNTS": _PER_ATTEMPT + _literal(mounts)} if mounts else {}
 
 
 def _schemas(dag: Any) -> Json:
@@ -91,11 +109,16 @@ def group_members(workflow: Json, group: str) -> list[str]:
     return list(spec_of(workflow).get("groups", {}).get(group, prefixed))
 
 
-def task_keys(task: Any, length_of: Callable[[str], Formula]) -> Json:
-    """Return the keys that run an operator. A mapped one must also get `for_each`."""
+def task_keys(task: Any, length_of: Callable[[str], Formula], is_counted: bool) -> Json:
+    """Return the keys that run an operator. A mapped one must also get `for_each`.
+
+    `is_counted` says that the task has outlets, and that another is mapped over its result.
+    """
     spec: Json = {"task": task.task_id}
     if task.depends_on_past:
-        spec["past"] = True
+        spec["past"] = "scheduled" if task.dag.catchup else "any"
+    if is_counted:
+        spec["counted"] = True
     group = task.get_closest_mapped_task_group()
     for upstream in sorted(task.upstream_list, key=lambda one: one.task_id):
         other = upstream.get_closest_mapped_task_group()

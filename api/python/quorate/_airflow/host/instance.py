@@ -8,7 +8,7 @@ import uuid
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 
-from .contract import Formula, Json
+from .contract import ASSET_EVENTS, IN_RUN, Formula, Json
 
 
 class Refused(Exception):
@@ -36,7 +36,12 @@ class Instance:
     # Upstream tasks in this task's mapped group, and in other mapped groups.
     paired: list[str] = field(default_factory=list)
     gathered: dict[str, Formula] = field(default_factory=dict)
-    depends_on_past: bool = False
+    # The earlier runs that `depends_on_past` reads: `scheduled` or `any`.
+    depends_on_past: str | None = None
+    is_counted: bool = False
+    # The URIs of the assets on which the DAG is scheduled.
+    assets: Json | None = None
+    dropped_events: int = 0
     # The DAG's schedule and the defaults of its params when it was applied.
     schedule: str | None = None
     defaults: Json = field(default_factory=dict)
@@ -64,15 +69,25 @@ class Instance:
             callback=task.get("callback"),
             paired=task.get("paired", []),
             gathered=task.get("gathered", {}),
-            depends_on_past=task.get("past", False),
+            depends_on_past=task.get("past"),
+            is_counted=task.get("counted", False),
+            assets=dag.get("assets"),
             schedule=dag.get("schedule"),
             defaults=defaults,
-            conf=conf_of(_object("DAG_PARAMS"), defaults, _object("DAG_CONF")),
             saved={"started": now().isoformat(), **_object("QUORATE_STATE")},
         )
 
-    def keep_defaults(self, names: list[str]) -> None:
-        """Add the params that a user set to their stored default. The file's may have changed."""
+    def read_conf(self, run: Json) -> None:
+        """Take `dag_run.conf` from the environment, or from the run if it is too long for that."""
+        env, params = os.environ, dict(run.get("params") or {})
+        conf = params.pop("conf", {})
+        if self.assets is not None:
+            self.dropped_events = params.pop(ASSET_EVENTS, {}).get("dropped", 0)
+        params = params if env.get("DAG_PARAMS") == IN_RUN else _object("DAG_PARAMS")
+        conf = conf if env.get("DAG_CONF") == IN_RUN else _object("DAG_CONF")
+        self.conf = conf_of(params, self.defaults, conf)
+        # A user has set these to their stored default, and the file's may have changed.
+        names = run.get("explicit_defaults", [])
         self.conf |= {it: self.defaults[it] for it in names if it in self.defaults}
 
     @property

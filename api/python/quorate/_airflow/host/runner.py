@@ -4,6 +4,7 @@ The process runs one of these: the task, the trigger and the rest of a deferred 
 of a task whose process died, or the callbacks of the DAG. It writes notes for the supervisor:
 
 - `parsed` or `missing`: whether the DAG file has the task.
+- `assets`: the task's inlets and outlets.
 - `began`: when the operator started.
 - `cause` and `final`: why the task failed, and whether a retry is pointless.
 - `pause`: the seconds after which the trigger continues in a new attempt.
@@ -25,7 +26,7 @@ from typing import IO, Any
 from urllib.parse import quote
 
 from .. import listeners
-from . import contract, deferral, drift, logs, sdk
+from . import assets, contract, deferral, drift, logs, sdk
 from .contract import Json
 from .instance import Instance, now
 from .listened_run import ListenedRun
@@ -46,7 +47,7 @@ class Runner:
         sdk.task_runner.main()
 
     def _note(self, **notes: Any) -> None:
-        self._notes.write(json.dumps(notes) + "\n")
+        self._notes.write(json.dumps(notes, default=str) + "\n")
 
     def _parse(self, *args: Any) -> Any:
         try:
@@ -67,7 +68,9 @@ class Runner:
             ti.state = sdk.models.TaskInstanceState("failed" if is_final else "up_for_retry")
             ti.end_date = now()
             return ti.state, None, sdk.exception("AirflowException")(self._failure["cause"])
-        self._note(parsed=True)
+        self._note(parsed=True, assets=assets.declared(ti.task))
+        if me.dropped_events:
+            context["triggering_asset_events"] = assets.Incomplete(me.dropped_events)
         log.critical(logs.DETAILS, operator=ti.task.operator_name, owner=ti.task.owner)
         if contract.structure(ti.task.dag) != me.structure:
             cause = (

@@ -16,7 +16,7 @@ from typing import Any
 
 from .. import dates
 from ..cluster import Cluster
-from .contract import Json
+from .contract import ASSET_EVENTS, Json, spec_of, stored_id
 from .instance import Instance, Refused, conf_of, parse_time
 
 RUNS_SEARCHED_MAX = 10_000
@@ -53,6 +53,10 @@ class DagRun:
         return str(self.view["id"])
 
     @property
+    def time(self) -> datetime:
+        return self.logical_date or parse_time(self.view["logical_time"])
+
+    @property
     def is_triggered(self) -> bool:
         return dates.TRIGGERED_LABEL in self.view.get("labels", {})
 
@@ -75,6 +79,7 @@ class Runs:
     def __init__(self, cluster: Cluster, instance: Instance) -> None:
         self.cluster = cluster
         self.instance = instance
+        self._records: dict[str, Json] = {}
 
     @cached_property
     def own(self) -> DagRun:
@@ -125,8 +130,11 @@ class Runs:
             return list(filter(None, (self.find(dag_id, one) for one in set(run_ids))))
         return list(self._history(dag_id))
 
-    def before(self, dag_id: str, date: datetime | None) -> Iterator[DagRun]:
-        """Yield the runs with an earlier logical date, or all with a date, latest first."""
+    def before(self, dag_id: str, date: datetime | None, undated: bool = False) -> Iterator[DagRun]:
+        """Yield the runs with an earlier logical date, or all with a date, latest first.
+
+        With `undated`, a run without a logical date counts from the time at which it was due.
+        """
         filters = {}
         if date is not None:
             labels = (self.cluster.workflow(dag_id) or {}).get("labels", {})
@@ -137,8 +145,9 @@ class Runs:
         for run in self._history(dag_id, **filters):
             while pending and pending[-1][0] > parse_time(run.view["logical_time"]):
                 yield pending.pop()[2]
-            if run.logical_date is not None and (date is None or run.logical_date < date):
-                pending.append((run.logical_date, run.view["created_index"], run))
+            own = run.time if undated else run.logical_date
+            if own is not None and (date is None or own < date):
+                pending.append((own, run.view["created_index"], run))
                 pending.sort(key=lambda entry: entry[:2])
         yield from (entry[2] for entry in reversed(pending))
 
@@ -146,6 +155,8 @@ class Runs:
         """Return a task's instances by map index. Like Airflow, count an empty mapping as one."""
         if task is None or task.get("hook"):
             return []
+        if record := self.record(run):
+            return [(it["position"], it) for it in record["tasks"].get(stored_id(task["id"]), [])]
         may_have_items = task.get("runs") or task.get("done_by")
         items = self.cluster.items(run.id, task["id"]) if may_have_items else []
         return list(enumerate(items)) or [(-1, task)]
@@ -153,13 +164,31 @@ class Runs:
     def instances_of(self, run: DagRun, task_id: str) -> list[tuple[int, Json]]:
         return self.instances(run, self.cluster.task(run.id, task_id))
 
+    def record(self, run: DagRun) -> Json:
+        """Return Airflow's own record of a run that was imported, or nothing."""
+        if run.view.get("imported") and run.id not in self._records:
+            self._records[run.id] = (self.cluster.run(run.id) or {}).get("record") or {}
+        return self._records.get(run.id, {})
+
+    def executions(self, dag_id: str, after: datetime | None) -> Iterator[DagRun]:
+        """Yield the runs and reruns that were active after a time, latest date first."""
+        for view in _top(self.cluster.runs(dag_id, order_by="-logical_time")):
+            if not (after and view.get("ended_at") and parse_time(view["ended_at"]) < after):
+                yield self._convert(dag_id, view)
+
+    def executed_instances(self, run: DagRun, task_id: str) -> list[tuple[int, Json]]:
+        """Like `instances_of`, without the results that the run has reused."""
+        task = self.cluster.task(run.id, task_id)
+        found = self.instances(run, task) if task and not task.get("done_by") else []
+        return [(index, view) for index, view in found if not view.get("done_by")]
+
     def unfinished_past(self) -> DagRun | None:
-        """Return the scheduled run for which `depends_on_past` makes a manual run wait."""
+        """Return the run for which `depends_on_past` makes a manual run wait."""
         own = self.own
         if own.dates["run_type"] != "manual" or own.logical_date is None:
             return None
         for run in self.before(own.dag_id, own.logical_date):
-            if run.dates["run_type"] != "manual":
+            if run.dates["run_type"] != "manual" or self.instance.depends_on_past == "any":
                 states = {task_state(it) for _, it in self.instances_of(run, self.instance.task_id)}
                 return run if states - {"success", "skipped"} else None
         return None
@@ -170,8 +199,10 @@ class Runs:
     def conf(self, run: DagRun) -> Json:
         if run is self.own:
             return self.instance.conf
-        declared = (self.cluster.workflow(run.dag_id) or {}).get("params", {})
-        params = self.params(run)
+        workflow, params = self.cluster.workflow(run.dag_id) or {}, self.params(run)
+        declared = workflow.get("params", {})
+        if "assets" in spec_of(workflow):
+            params.pop(ASSET_EVENTS, None)
         conf = params.pop("conf", None) or {}
         unset = declared.keys() - run.view.get("explicit_defaults", [])
         return conf_of(params, {name: declared[name].get("default") for name in unset}, conf)

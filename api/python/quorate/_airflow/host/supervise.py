@@ -9,7 +9,7 @@ import signal
 import tempfile
 import traceback
 from contextlib import suppress
-from typing import Any
+from typing import IO, Any
 
 from ..cluster import ClientError
 from . import sdk
@@ -64,6 +64,12 @@ class _Process(sdk.supervisor.ActivitySubprocess):  # type: ignore[misc]
                 return
 
 
+def _notes(file: IO[str]) -> Json:
+    """Read the notes so far. The task's process shares the file's position."""
+    data = os.pread(file.fileno(), os.fstat(file.fileno()).st_size, 0)
+    return {key: it for line in data.splitlines() for key, it in json.loads(line).items()}
+
+
 class Supervisor:
     def __init__(self, api: Api, log: Log) -> None:
         self.api = api
@@ -99,6 +105,7 @@ class Supervisor:
             dag_version_id=me.structure * 2,
         )
         with tempfile.TemporaryFile("w+", buffering=1, dir=os.curdir) as file:
+            self.api.known_assets = lambda: dict(_notes(file).get("assets", {}))
             self._process = process = _Process.start(
                 what=what,
                 dag_rel_path=me.file,
@@ -108,9 +115,7 @@ class Supervisor:
                 target=Runner(me, file, failure).main,
             )
             notes = {"exit": int(process.wait()), "stopped": process.is_stopped}
-            file.seek(0)
-            for line in file:
-                notes.update(json.loads(line))
+            notes.update(_notes(file))
         return {**notes, **self._problem}
 
     def _answer(self, request: Any) -> Any:

@@ -7,13 +7,26 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .contract import ARTIFACTS, Json
+from .contract import ARTIFACTS, Json, stored_id
 from .instance import Refused
 from .runs import DagRun, Runs
 
 RETURN_VALUE = "return_value"
 VALUES = f"{ARTIFACTS}/values.json"
 BYTES_MAX = 60 * 2**20
+
+
+class _Omitted(str):
+    """Stands for an imported XCom that was not copied, and says why."""
+
+
+def checked(values: Json, key: str) -> Any:
+    if isinstance(values[key], _Omitted):
+        raise Refused(
+            f"the XCom {key!r} of an earlier run stayed in Airflow, because {values[key]}; run the "
+            "task for that date here, or keep the value in a variable"
+        )
+    return values[key]
 
 
 class XComs:
@@ -49,6 +62,11 @@ class XComs:
     def values(self, run: DagRun, task_id: str, index: int) -> Json:
         if self.is_own(run, task_id, index):
             return self.own
+        if record := self.runs.record(run):
+            views = record["tasks"].get(stored_id(task_id), [])
+            view: Json = next((it for it in views if it["position"] == index), {})
+            omitted = {key: _Omitted(why) for key, why in view.get("omitted", {}).items()}
+            return {**view.get("xcoms", {}), **omitted}
         place = (run.id, task_id, index)
         data = self._cache.get(place)
         if data is None:
@@ -82,7 +100,7 @@ class XComs:
         values = self.values(run, task_id, index)
         if key not in values:
             raise Refused(f"the XCom {key!r} of task {task_id} is gone; rerun that task")
-        return values[key]
+        return checked(values, key)
 
     def sources(self, dag_id: str, run_id: str, with_prior: bool) -> Iterator[DagRun]:
         run = self.runs.find(dag_id, run_id)
@@ -95,7 +113,7 @@ class XComs:
                 date = anchor.logical_date
                 if run is None and date is not None:
                     yield from filter(None, [self.runs.on_date(dag_id, date)])
-                yield from self.runs.before(dag_id, date)
+                yield from self.runs.before(dag_id, anchor.time, undated=True)
 
     def write(self, folder: Path) -> None:
         (folder / ARTIFACTS).mkdir(exist_ok=True)

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..._compiler import emit
 from .. import layout, listeners
-from ..translate import links, translate
+from ..translate import Translation, assets, translate
 from . import errors, installation, shell
 from .lookups import Lookups
 from .report import Dag, Draft, Problem, Report
@@ -22,6 +22,7 @@ from .watch import Watch, is_installed
 # `quorate airflow apply --prune` deletes only the workflows that have this label.
 LABEL = {"airflow": "dag"}
 
+PAST = re.compile(r"\b(?:prev_\w+_success|include_prior_dates|get_previous_\w+|inlet_events)\b")
 REST_API = re.compile(rb"\bairflow_client\b|/(?:api/v[12]/(?:dags|importErrors)|dagRuns)\b")
 
 
@@ -50,8 +51,8 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
         report.dags.append(entry)
         if not is_loaded:
             continue
-        entry.awaited_assets = sorted(links.awaited_assets(dag))
         result = translate(dag, str(path.relative_to(folder)), watch.line_of, awaited, pools)
+        entry.awaited_assets, entry.outlets = assets.awaited(dag), result.outlets
         report.problems += [
             Problem(watch.file, it.line, it.message, it.help, it.name, entry.id)
             for it in result.refusals + result.warnings
@@ -62,11 +63,14 @@ def parse(request: Request, path: Path, shared: dict[str, Any], secrets: Secrets
             comment = f"Generated from the Airflow DAG in {emit.scalar(watch.file)}. Do not edit."
             keys = complete(document, shared, dag, watch)
             entry.yaml, entry.lines = emit.write(comment, keys, entry.line)
-            entry.draft = Draft(comment, keys, result.links, links.updated_assets(dag))
+            entry.draft = Draft(comment, keys, result.links)
             targets = [[it.dag, *it.tasks] for it in result.links]
             entry.suspects = secrets.found_in({**document, "links": targets})
             if request.command == "check" and not request.keeps_dates and keys.get("schedule"):
                 watch.problems.append(dates_note(entry))
+            is_new = request.command == "apply" and dag.dag_id not in request.stored("workflows")
+            if is_new and reads_past(dag, result, request.root, reads):
+                watch.problems.append(past_note(entry))
     return report
 
 
@@ -81,7 +85,29 @@ def complete(document: dict[str, Any], shared: dict[str, Any], dag: Any, watch: 
     for task in tasks:
         keys["tasks"].append(emit.Keys(watch.line_of(dag.task_dict.get(task["id"], dag)), {}))
         keys["tasks"][-1].update(task)
+        if watch.request.omits_outlets:
+            keys["tasks"][-1].pop("outlets", None)
     return keys
+
+
+def reads_past(dag: Any, result: Translation, root: Path, files: list[str]) -> bool:
+    """Only advice depends on this, so a search for names is enough."""
+    sensors = (it for it in result.links if it.relation == "waits_for")
+    if any(it.delta is None or it.delta for it in sensors):
+        return True
+    texts = [(root / it).read_text(errors="replace") for it in files if it.endswith(".py")]
+    for task in dag.tasks:
+        texts += [str(vars(task).get(it)) for it in getattr(task, "template_fields", ())]
+    return any(it.depends_on_past for it in dag.tasks) or any(map(PAST.search, texts))
+
+
+def past_note(dag: Dag) -> Problem:
+    reason = "earlier runs, and Quorate has none yet"
+    advice = "if Airflow has them, copy them before you resume: `quorate airflow import --results`"
+    listed = (f"these new DAGs read {reason}", dag.id)
+    return Problem(
+        dag.file, dag.line, f"the DAG reads {reason}", advice, "airflow-missing-past", dag.id, listed
+    )
 
 
 def dates_note(dag: Dag) -> Problem:
@@ -114,7 +140,8 @@ def check_modules(watch: Watch, imported: set[str]) -> None:
     library = os.path.realpath(sysconfig.get_path("stdlib"))
     for path in sorted(filter(os.path.isfile, imported)):
         is_standard = os.path.realpath(path).startswith((library, str(watch.request.scratch)))
-        if not (is_standard or is_installed(path) or watch.is_own(path)):
+        is_mounted = path.startswith(tuple(f"{it}/" for it in watch.request.mounted))
+        if not (is_standard or is_mounted or is_installed(path) or watch.is_own(path)):
             message = f"the file imports {path}, which is outside the folder that workers get"
             watch.add(
                 "airflow-outside-import",

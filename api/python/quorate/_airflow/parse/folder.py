@@ -23,7 +23,8 @@ from typing import Any
 
 from ..._compiler.templates import escape
 from .. import layout
-from . import config, deployment, file, installation, links, lookups, shell
+from ..host import contract
+from . import config, deployment, file, installation, links, lookups, mounts, shell
 from .report import Dag, Fatal, Problem, Report
 from .request import Request
 from .secrets import DECOY, Secrets
@@ -38,6 +39,9 @@ AIRFLOW_IMPORT = re.compile(rb"^(?:from|import) (airflow\.[\w.]+)", re.MULTILINE
 
 
 def parse(request: Request) -> dict[str, Any]:
+    mounted, fixed_paths = mounts.find(request)
+    request.mounted = tuple(mounted)
+    mounts.show(request.root, mounted)
     version, shared = installation.version(), request.worker_keys()
     (options, others), problems = config.read(request), shell.check_settings(request)
     given = {name for name in os.environ if name.startswith("AIRFLOW_")}
@@ -47,14 +51,15 @@ def parse(request: Request) -> dict[str, Any]:
     problems += config.check_dropped(request, others, conf) + installation.check_policy()
     problems += config.check_bundles(request, others) + deployment.check(request, given)
     shared["env"] = {name: escape(text) for name, text in options.items()}
+    shared["env"] |= contract.mounts_env(mounted)
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
     found = import_module("airflow.utils.file").list_py_file_paths(str(folder))
-    paths = sorted(Path(path) for path in found if not is_installed(f"/{request.relative(path)}"))
-    if len(paths) > 1:
+    files = sorted(Path(path) for path in found if not is_installed(f"/{request.relative(path)}"))
+    if len(files) > 1:
         with warnings.catch_warnings(record=True):
-            preload(paths)
-    for path, report in zip(paths, parse_files(request, paths, shared)):
+            preload(files)
+    for path, report in zip(files, parse_files(request, files, shared)):
         refuse_stored_secrets(request, path, shared, report)
         whole.dags += report.dags
         whole.problems += report.problems
@@ -65,15 +70,16 @@ def parse(request: Request) -> dict[str, Any]:
     if not whole.dags and all(problem.name for problem in whole.problems):
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
-    whole.problems += links.check_assets(whole.dags) + links.check_sensors(whole.dags)
-    whole.problems += links.check_triggers(whole.dags)
+    links.note_uses(whole.dags)
+    whole.problems += links.check_sensors(whole.dags) + links.check_triggers(whole.dags)
     if not request.omits_links:
         links.connect(whole.dags, request.stored("workflows"))
     if request.command == "apply":
         whole.problems += links.check_unknown(whole.dags, request.stored("workflows"))
+        whole.problems += links.check_assets(whole.dags, request.stored("outlets"))
     for dag in whole.dags:
         dag.draft = None
-    whole.problems += problems + lookups.check_declared(request) + siblings(request)
+    whole.problems += problems + fixed_paths + lookups.check_declared(request) + siblings(request)
     if folder != request.root:
         whole.problems += strays(request.root, request.relative(folder))
     return {"airflow": version, **asdict(whole)}

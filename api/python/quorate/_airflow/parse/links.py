@@ -12,6 +12,7 @@ from typing import Any
 from ..._compiler import emit
 from ..dates.offsets import Offsets, of_sensor
 from ..dates.runs import interval_of
+from ..host.contract import ALIAS_PREFIX
 from ..translate.report import Link
 from .report import Dag, Draft, Problem
 
@@ -88,25 +89,32 @@ def check_sensors(dags: list[Dag]) -> list[Problem]:
     ]
 
 
-def check_assets(dags: list[Dag]) -> list[Problem]:
-    """Warn about a DAG whose assets another DAG's schedule needs."""
-    awaited = {name for dag in dags for name in dag.awaited_assets}
-    reason = "assets that a schedule waits for, but Quorate sends no asset events"
-    advice = "start the other DAG with a TriggerDagRunOperator"
+def note_uses(dags: list[Dag]) -> None:
+    producers = defaultdict(set)
+    for dag in dags:
+        for name in dag.outlets:
+            producers[name].add(dag.id)
+    for dag in dags:
+        linked = {it.dag for it in dag.draft.links if it.dag} if dag.draft else set()
+        dag.uses = sorted(linked.union(*(producers[it] for it in dag.awaited_assets)))
+
+
+def check_assets(dags: list[Dag], stored: dict[str, list[str]]) -> list[Problem]:
+    """Warn about an asset that a schedule needs, and that no task of the namespace updates."""
+    outlets = stored | {dag.id: dag.outlets for dag in dags}
+    updated = {name for names in outlets.values() for name in names}
+    if any(name.startswith(ALIAS_PREFIX) for name in updated):
+        return []
+    summary = "no task updates these assets, on which DAGs are scheduled"
+    advice = "apply the DAG that updates it; replace an event from outside with a run of such a DAG"
     return [
         Problem(
-            *(
-                dag.file,
-                dag.line,
-                f"the DAG updates {reason}",
-                advice,
-                "airflow-asset-event",
-                dag.id,
-            ),
-            listed=(f"these DAGs update {reason}", dag.id),
+            *(dag.file, dag.line, f"the DAG is scheduled on {name}, which no task updates"),
+            *(advice, "airflow-asset-event", dag.id, (summary, name)),
         )
         for dag in dags
-        if dag.yaml and dag.draft and dag.draft.updated_assets & awaited
+        for name in dag.awaited_assets
+        if dag.yaml and name not in updated
     ]
 
 

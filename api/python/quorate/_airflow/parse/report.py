@@ -35,7 +35,6 @@ class Draft:
     comment: str
     keys: Keys
     links: list[Link]
-    updated_assets: set[str]
 
 
 @dataclass
@@ -50,6 +49,8 @@ class Dag:
     # The secrets whose text is in the workflow, with their sources. Empty in the parser's output.
     suspects: dict[str, str] = field(default_factory=dict)
     awaited_assets: list[str] = field(default_factory=list)
+    outlets: list[str] = field(default_factory=list)
+    uses: list[str] = field(default_factory=list)
     # `None` in the parser's output.
     draft: Draft | None = None
 

@@ -23,8 +23,12 @@ class Request:
     declared: dict[str, Any]
     exports: dict[str, Any] | None
     omits_links: bool
+    omits_outlets: bool
+    mounts: list[str]
     # Whether the configuration says how DAGs get their dates. Set by the parser.
     keeps_dates: bool = False
+    # The absolute paths at which the folder's files are shown. Set by the parser.
+    mounted: tuple[str, ...] = ()
 
     def relative(self, path: str | Path) -> str:
         return os.path.relpath(path, self.root)
@@ -38,7 +42,7 @@ class Request:
         return [Snapshot(layer) for layer in layers]
 
     def stored(self, kind: str) -> dict[str, Any]:
-        """Return the `pools` or the labels of the `workflows` that the namespace will have."""
+        """Return the `pools`, or the labels or `outlets` of the `workflows`, of the namespace."""
         return {name: it for layer in self.settings for name, it in layer.get(kind, {}).items()}
 
     def literal_env(self) -> dict[str, str]:

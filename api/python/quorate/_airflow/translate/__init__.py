@@ -13,7 +13,7 @@ from typing import Any, Callable
 
 from .. import dates
 from ..host import contract
-from . import attributes, execution, links, mapping, text
+from . import assets, attributes, execution, links, mapping, text
 from .conditions import Conditions
 from .graph import Graph, is_empty
 from .params import translate_params
@@ -46,10 +46,12 @@ def translate(
     attributes.check_dag(dag, report)
     release = importlib.import_module("airflow").__version__
     graph = Graph(dag, tuple(int(it) for it in re.findall(r"\d+", release)[:3]))
-    document = _workflow(dag, awaited, report)
+    on_assets = assets.condition(dag, report)
+    document = _workflow(dag, awaited, bool(on_assets), report)
     document["result_from"] = list(map(contract.stored_id, graph.deciders()))
-    document["tasks"] = _tasks(graph, bool(dag.catchup and dag.schedule), pools, report)
+    document["tasks"] = _tasks(graph, execution.past_rule(dag), pools, report)
     result = report.finish()
+    result.outlets = sorted({it for task in document["tasks"] for it in task.get("outlets", ())})
     try:
         plan = dates.plan(dag)
     except dates.Unsupported as error:
@@ -61,21 +63,24 @@ def translate(
     ]
     if not result.refusals:
         document["labels"].update(plan.labels)
-        document["env"].update(contract.workflow_env(dag, file, dates.summary(dag)))
+        uris = assets.described(dag) if on_assets else None
+        document["env"].update(contract.workflow_env(dag, file, dates.summary(dag), uris))
+        if on_assets:
+            plan.keys.setdefault("schedule", [{}])[0]["assets"] = on_assets
         document.update(plan.keys, tasks=document.pop("tasks"))
         result.documents.append(document)
         result.links = links.find(graph, dag, plan)
     return result
 
 
-def _workflow(dag: Any, awaited: Collection[str], report: Report) -> Keys:
+def _workflow(dag: Any, awaited: Collection[str], has_assets: bool, report: Report) -> Keys:
     document: Keys = {"edition": 2, "name": dag.dag_id}
     title = dag.dag_display_name if dag.dag_display_name != dag.dag_id else None
     description = "\n\n".join(str(it).strip() for it in (title, dag.description, dag.doc_md) if it)
     if description:
         document["description"] = description.replace("\0", "")[:DESCRIPTION_CHARS_MAX]
     document["labels"] = _labels(dag, report)
-    document["params"], document["env"] = translate_params(dag, report)
+    document["params"], document["env"] = translate_params(dag, has_assets, report)
     document["concurrency"] = {"limit": execution.limit(dag, "max_active_runs", report)}
     document["max_active_tasks"] = execution.limit(dag, "max_active_tasks", report)
     document["decide_early"] = True
@@ -104,7 +109,7 @@ def _labels(dag: Any, report: Report) -> dict[str, str]:
     return labels
 
 
-def _tasks(graph: Graph, catches_up: bool, pools: Collection[str], report: Report) -> list[Keys]:
+def _tasks(graph: Graph, past: bool | str, pools: Collection[str], report: Report) -> list[Keys]:
     loops = mapping.find_loops(graph, report)
     conditions = Conditions(graph, loops, report)
     skips = Skips(graph, loops, report)
@@ -115,7 +120,11 @@ def _tasks(graph: Graph, catches_up: bool, pools: Collection[str], report: Repor
         keys: Keys = {"id": name}
         if task.task_display_name != name and text.is_label(task.task_display_name):
             keys["name"] = task.task_display_name
-        keys.update(conditions.keys(name), **execution.past_keys(task, catches_up, report))
+        keys.update(conditions.keys(name))
+        if task.depends_on_past and past:
+            keys["depends_on_past"] = past
+        if outlets := assets.outlets(task, report):
+            keys["outlets"] = outlets
         if name in loops:
             keys["for_each"] = mapping.for_each(task, loops[name], report)
             if paired := conditions.paired(name):
@@ -145,7 +154,8 @@ def _with_stored_ids(keys: Keys) -> Keys:
 
 def _invocation(task: Any, loops: mapping.Loops, skips: Skips) -> Keys:
     name = task.task_id
-    keys = contract.task_keys(task, lambda upstream: loops[upstream].formula)
+    is_counted = any(name in loop.sources for loop in loops.values()) if task.outlets else False
+    keys = contract.task_keys(task, lambda upstream: loops[upstream].formula, is_counted)
     if skips.targets[name]:
         keys["may_skip"] = skips.targets[name]
     lists = {"DAG_UNSKIPPABLE": skips.missed[name], "DAG_SKIPPED_BY": skips.item_choosers[name]}

@@ -20,7 +20,7 @@ _DAG_TRANSLATED = """dag_id description doc_md dag_display_name tags default_arg
     on_success_callback on_failure_callback"""
 _TASK_TRANSLATED = """task_id task_display_name task_group dag default_args trigger_rule retries
     retry_delay retry_exponential_backoff max_retry_delay start_date end_date depends_on_past
-    ignore_first_depends_on_past priority_weight weight_rule queue pool pool_slots executor
+    ignore_first_depends_on_past priority_weight weight_rule queue pool pool_slots executor executor_config outlets
     max_active_tis_per_dag max_active_tis_per_dagrun"""
 
 # Applied by Airflow's own task runner, inside the attempt.
@@ -34,7 +34,7 @@ _TASK_AT_RUN_TIME = """params execution_timeout pre_execute post_execute on_exec
 # These do not change the outcome of a run. Airflow 3 itself ignores SLAs and `resources`.
 _DAG_WITHOUT_EFFECT = """owner_links auto_register is_paused_upon_creation sla_miss_callback
     disable_bundle_versioning"""
-_TASK_WITHOUT_EFFECT = "owner sla resources doc doc_md doc_json doc_yaml doc_rst inlets outlets"
+_TASK_WITHOUT_EFFECT = "owner sla resources doc doc_md doc_json doc_yaml doc_rst inlets"
 
 _DAG_IGNORED = {
     "access_control": "apply the DAG to a namespace, and give roles in that namespace",
@@ -51,7 +51,6 @@ _TASK_REFUSED = {
     "wait_for_past_depends_before_skipping": "remove it, and set `depends_on_past` on the branch",
     "retry_policy": "use `retries`, and raise AirflowFailException for errors that are final",
     "run_as_user": "remove it, and use `queue` to select workers that run as this user",
-    "executor_config": "remove it, and select workers with `queue` or use KubernetesPodOperator",
     "start_from_trigger": "set it to False; the task then defers itself after it starts",
 }
 
@@ -87,6 +86,10 @@ def check_task(task: Any, report: Report) -> None:
         report.refuse(task, "has an id that Quorate cannot use", fix)
     unknown = unknown_arguments(operator_class(task), "BaseOperator", KNOWN_OF_TASK)
     _check(task, _TASK_REFUSED, unknown, report)
+    if task.executor_config:
+        fix = "the task runs on a worker; select one with `queue`, or use KubernetesPodOperator"
+        predicate = "sets `executor_config`, which Quorate ignores"
+        report.warn("airflow-ignored-argument", task, predicate, fix)
     if task.executor and not str(task.executor).endswith(_PLAIN_EXECUTORS):
         fix = "remove `executor`, and select workers with `queue`"
         report.refuse(task, f"needs the executor `{task.executor}`", fix)

@@ -74,14 +74,11 @@ def placement_keys(task: Any, pools: Collection[str], report: Report) -> Keys:
     return keys
 
 
-def past_keys(task: Any, catches_up: bool, report: Report) -> Keys:
-    """Quorate waits for the previous scheduled time, and Airflow for the previous run."""
-    if not task.depends_on_past:
-        return {}
-    if not catches_up:
-        fix = "set a `schedule` and `catchup=True`, so that every scheduled time has a run"
-        report.refuse(task, "sets `depends_on_past` in a DAG that does not catch up", fix)
-    return {"depends_on_past": True}
+def past_rule(dag: Any) -> bool | str:
+    """The `depends_on_past` of the scheduled runs. A manual run looks back from within its task."""
+    if type(dag.timetable).__name__ in ("NullTimetable", "AssetTriggeredTimetable"):
+        return False
+    return True if dag.catchup else "last_run"
 
 
 def limit(subject: Any, name: str, report: Report) -> int:

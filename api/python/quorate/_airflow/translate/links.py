@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import importlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -114,19 +114,3 @@ def _template(source: str, dag: Any) -> Callable[[Mapping[str, Any]], str]:
     strict.tests = {}
     render: Callable[[Mapping[str, Any]], str] = strict.from_string(source).render
     return render
-
-
-def updated_assets(dag: Any) -> set[str]:
-    return {name for task in dag.tasks for name in _asset_names(task.outlets)}
-
-
-def awaited_assets(dag: Any) -> set[str]:
-    return set(_asset_names(getattr(dag.timetable, "asset_condition", None)))
-
-
-def _asset_names(value: object) -> Iterator[str]:
-    parts = value if isinstance(value, (list, tuple, set)) else getattr(value, "objects", ())
-    for part in parts:
-        yield from _asset_names(part)
-    if inherits(type(value), "BaseAsset"):
-        yield from filter(None, (getattr(value, it, None) for it in ("name", "uri")))

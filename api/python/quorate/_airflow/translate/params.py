@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from ..host.contract import ASSET_EVENTS, IN_RUN
 from . import text
 from .report import Keys, Report
 
@@ -17,6 +18,7 @@ PARAMS_MAX = 255
 CHOICES_MAX = 256
 # The defaults are in a task's environment twice, and that has a limit of 64 KiB.
 DECLARED_BYTES_MAX = 12 * 1024
+PASSED_CHARS_MAX = 3000
 NESTING_MAX = 16
 
 _VALUE_TYPES = {str: "string", bool: "bool", int: "int", float: "float", list: "list", dict: "map"}
@@ -30,15 +32,15 @@ _SCHEMA_TYPES = {
 }
 
 
-def translate_params(dag: Any, report: Report) -> tuple[Keys, dict[str, str]]:
+def translate_params(dag: Any, has_assets: bool, report: Report) -> tuple[Keys, dict[str, str]]:
     """Returns the workflow's `params`, and the `env` that passes them to the tasks."""
     declared: Keys = {}
     others = []
     room = DECLARED_BYTES_MAX
     for name in dag.params:
-        keys = _declare(dag.params.get_param(name)) if _is_free(name) else None
+        keys = _declare(dag.params.get_param(name)) if _is_free(name, has_assets) else None
         size = len(json.dumps([name, name, keys.get("default")])) + 8 if keys else 0
-        if keys is None or size > room or len(declared) == PARAMS_MAX:
+        if keys is None or size > room or len(declared) == PARAMS_MAX - has_assets:
             others.append(f"`{name}`")
             continue
         declared[name] = keys
@@ -50,18 +52,29 @@ def translate_params(dag: Any, report: Report) -> tuple[Keys, dict[str, str]]:
             f"has params that `-p NAME=VALUE` cannot set: {', '.join(others)}",
             """set them with -p conf='{"NAME": VALUE}'""",
         )
-    env = {"DAG_CONF": text.template(f"params.{CONF} | json")}
+    env = {"DAG_CONF": _if_short(f"params.{CONF} | json")}
     if declared:
         values = ", ".join(f"{text.quote(name)}: params[{text.quote(name)}]" for name in declared)
         defaults = {name: keys["default"] for name, keys in declared.items() if "default" in keys}
-        env["DAG_PARAMS"] = text.template("{" + values + "} | json")
+        env["DAG_PARAMS"] = _if_short("{" + values + "} | json")
         env["DAG_PARAM_DEFAULTS"] = text.per_attempt(json.dumps(defaults))
     declared[CONF] = {"type": "map", "default": {}, "description": "The run's `dag_run.conf`."}
+    if has_assets:
+        about = "The asset events that started the run."
+        declared[ASSET_EVENTS] = {"type": "map", "default": {}, "description": about}
     return declared, env
 
 
-def _is_free(name: object) -> bool:
-    return isinstance(name, str) and name != CONF and name.isidentifier() and text.is_name(name)
+def _if_short(expression: str) -> str:
+    """A task reads a longer value from its run, because its environment is limited."""
+    return text.template(
+        f'({expression}) if ({expression} | length) <= {PASSED_CHARS_MAX} else "{IN_RUN}"'
+    )
+
+
+def _is_free(name: object, has_assets: bool) -> bool:
+    is_taken = name == CONF or (has_assets and name == ASSET_EVENTS)
+    return isinstance(name, str) and not is_taken and name.isidentifier() and text.is_name(name)
 
 
 def _declare(param: Any) -> Keys | None:

@@ -40,6 +40,8 @@ class Translation:
     refusals: list[Problem] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
     links: list[Link] = field(default_factory=list)
+    # The assets that the tasks update, also if the DAG is refused.
+    outlets: list[str] = field(default_factory=list)
 
 
 class Report:

@@ -39,6 +39,7 @@ impl DeleteWorkflow {
         state.trim_versions(&name, 0);
         state.workflows.remove(&name);
         state.sync_freshness(&name);
+        state.sync_asset_queues(&name);
         for kind in [AlertKind::Failure, AlertKind::Timeout] {
             state.forget_recoveries(&name, kind);
         }

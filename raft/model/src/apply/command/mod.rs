@@ -15,6 +15,7 @@ mod cancel_worker_shutdown;
 mod change_namespace;
 mod check_gate;
 mod complete_external_op;
+mod consume_assets;
 mod create_session;
 mod create_token;
 mod create_user;
@@ -35,6 +36,7 @@ mod fail_task;
 mod fire_trigger;
 mod forget_namespace;
 mod forget_worker;
+mod import_assets;
 mod mint_node_id;
 mod note_token_use;
 mod pause_run;
@@ -116,6 +118,7 @@ pub use cancel_worker_shutdown::CancelWorkerShutdown;
 pub use change_namespace::{ChangeNamespace, CollectFiles, NamespaceChange, NamespaceUpdate};
 pub use check_gate::CheckGate;
 pub use complete_external_op::CompleteExternalOp;
+pub use consume_assets::ConsumeAssets;
 pub use create_session::{CreateSession, VerifiedLogin};
 pub use create_token::CreateToken;
 pub use create_user::CreateUser;
@@ -136,6 +139,7 @@ pub use fail_task::FailTask;
 pub use fire_trigger::FireTrigger;
 pub use forget_namespace::ForgetNamespace;
 pub use forget_worker::ForgetWorker;
+pub use import_assets::ImportAssets;
 pub use mint_node_id::MintNodeId;
 pub use note_token_use::NoteTokenUse;
 pub use pause_run::PauseRun;
@@ -416,6 +420,12 @@ pub enum Command {
     /// See [`ExchangeToken`].
     #[serde(serialize_with = "crate::format::since::<5, _, _>")]
     ExchangeToken(ExchangeToken),
+    /// See [`ConsumeAssets`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    ConsumeAssets(ConsumeAssets),
+    /// See [`ImportAssets`].
+    #[serde(serialize_with = "crate::format::since::<5, _, _>")]
+    ImportAssets(ImportAssets),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -535,6 +545,8 @@ impl Command {
             Self::SetWorkerProfile(c) => c.apply(state, output),
             Self::ExpireRuns(c) => c.apply(output),
             Self::FireTrigger(c) => c.apply(state, output),
+            Self::ConsumeAssets(c) => Ok(c.apply(state, output)),
+            Self::ImportAssets(c) => c.apply(state, output),
             Self::AmendRun(c) => c.apply(state, output),
             Self::DeleteRun(c) => c.apply(state, output),
             Self::ForgetNamespace(c) => c.apply(state),

@@ -3,6 +3,7 @@
 //! No date is stored in the [`State`], so memory does not grow with past dates. Each query folds the
 //! [`RunRecord`]s of the dates that it needs, and gives the same answer on every node.
 
+mod baseline;
 mod cause;
 mod due;
 mod eras;
@@ -36,6 +37,7 @@ use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::run::{ArchivedRun, Run, RunEnd};
 use crate::types::standing::Standing;
 use crate::types::workflow::{Definition, INTERVAL_WINDOWS};
+pub use baseline::Baselines;
 pub use frame::Frame;
 pub use gate::{PlannedDates, Reader};
 pub use moves::MovedDay;
@@ -47,6 +49,15 @@ pub(super) use timetable::Timetable;
 /// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
 /// to hold the last date that was due.
 pub const PREVIOUS: &str = "previous";
+
+/// The window of `depends_on_past: last_run`: the last earlier date that has a run.
+pub const PREVIOUS_RUN: &str = "previous_run";
+
+/// Whether a window is one of `depends_on_past`.
+#[must_use]
+pub fn is_previous(window: &str) -> bool {
+    [PREVIOUS, PREVIOUS_RUN].contains(&window)
+}
 
 /// The newest dates among which a run is sought that shows a version to have been in use.
 const USED_DATES_MAX: usize = 20;
@@ -450,7 +461,7 @@ pub fn window_ranges(
     since: UnixMs,
     timezone: Option<&str>,
 ) -> Vec<Range<UnixMs>> {
-    if window == PREVIOUS {
+    if is_previous(window) {
         return vec![instant(since)];
     }
     if let Some((period, _)) = INTERVAL_WINDOWS.iter().find(|(_, it)| *it == window) {

@@ -1,6 +1,6 @@
 //! Finds the date that `depends_on_past` reads: the last one on which its task was due.
 
-use super::{Dates, PAGE_DATES, instant};
+use super::{Dates, PAGE_DATES, PREVIOUS_RUN, instant};
 use crate::types::date::Date;
 use crate::types::id::{Name, UnixMs};
 use crate::types::standing::Standing;
@@ -27,12 +27,15 @@ impl Dates<'_> {
     /// interval of `at` starts at `since`.
     pub(super) fn previous(
         &self,
-        (workflow, task): (&Name, Option<&Name>),
+        (workflow, task, window): (&Name, Option<&Name>, &str),
         (at, since): (UnixMs, UnixMs),
         view: impl Fn(Date) -> Date,
     ) -> Result<Option<Date>, String> {
         if since >= at {
             return Ok(None);
+        }
+        if window == PREVIOUS_RUN {
+            return self.last_with_run(workflow, at, view);
         }
         let listed =
             |at| Ok::<_, String>(self.list(workflow, instant(at), 1)?.pop().filter(is_due));
@@ -53,6 +56,25 @@ impl Dates<'_> {
             });
             if !is_skipped {
                 return Ok(Some(date));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the last date before `end` that has a run, unless an event started all its runs.
+    fn last_with_run(
+        &self,
+        workflow: &Name,
+        mut end: UnixMs,
+        view: impl Fn(Date) -> Date,
+    ) -> Result<Option<Date>, String> {
+        for size in [2, PAGE_DATES, SKIPPED_DATES_MAX] {
+            let page = self.with_runs(workflow, UnixMs(0)..end, size)?;
+            let next = page.get(size - 1).map(|last| last.at);
+            let has_run = |date: &Date| date.runs.iter().any(|run| !run.is_triggered);
+            match (page.into_iter().map(&view).find(has_run), next) {
+                (None, Some(at)) => end = at,
+                (found, _) => return Ok(found),
             }
         }
         Ok(None)

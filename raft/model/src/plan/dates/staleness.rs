@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::{Dates, PREVIOUS, instant, window_ranges};
+use super::{Dates, instant, is_previous, window_ranges};
 use crate::types::date::{Date, DateState, Staleness};
 use crate::types::date_record::{Part, RunRecord};
 use crate::types::id::{LogIndex, Name, UnixMs};
@@ -230,8 +230,8 @@ fn reads_of(
     for (input, index) in inputs {
         let expected_until = (!input.is_optional).then_some(run.created.at);
         let own_date = (input.workflow == *own).then_some(date.at);
-        let ranges = if input.window == PREVIOUS {
-            let of = (&input.workflow, input.task.as_ref());
+        let ranges = if is_previous(&input.window) {
+            let of = (&input.workflow, input.task.as_ref(), input.window.as_str());
             let previous = dates.previous(of, (date.at, run.since), |date| date)?;
             let is_later = |run: &RunRecord| run.created.index > index;
             // A date that is being rerun may have been skipped when the task looked back.

@@ -1,7 +1,7 @@
 //! Looks up the dates in the windows of wait tasks.
 
 use super::last_run::{self, Order};
-use super::{Dates, PAGE_DATES, PREVIOUS, instant};
+use super::{Dates, PAGE_DATES, instant, is_previous};
 use crate::apply::command::{BeginWait, Command, RefreshWait};
 use crate::format::{Feature, Since};
 use crate::state::State;
@@ -161,7 +161,7 @@ impl Dates<'_> {
     ) -> Result<Finding, String> {
         let live = self.live(&wanted.workflow);
         let is_instant = instant(window.from).end == window.to;
-        let found = if wanted.window == PREVIOUS {
+        let found = if is_previous(&wanted.window) {
             self.previous_date(waiter, wanted, window)?
         } else if *wanted.every_time && !live.exists {
             Finding::without_run(Lookup::Done, window.from)
@@ -240,7 +240,11 @@ impl Dates<'_> {
         let view = |date| waiter.view(wanted, date);
         // Apply would not notice a change outside the window, which grows only from format 4.
         let date = if self.read(State::cluster_version).has(Feature::PreviousDate) {
-            self.previous((workflow, wanted.task.as_ref()), (waiter.at, waiter.since), view)?
+            self.previous(
+                (workflow, wanted.task.as_ref(), &wanted.window),
+                (waiter.at, waiter.since),
+                view,
+            )?
         } else {
             Some(view(self.get(workflow, window.from)?)).filter(|date| date.at < waiter.at)
         };
@@ -263,7 +267,7 @@ fn judge(wanted: &Dependency, date: &Date) -> Finding {
     }
     let at = date.at;
     let Some(newest) = date.newest() else { return Finding::without_run(Lookup::Lacks(at), at) };
-    let is_lenient = wanted.window == PREVIOUS;
+    let is_lenient = is_previous(&wanted.window);
     let (state, run) = match wanted.task.as_ref().map(|id| date.task(id.as_str())) {
         None => {
             let failed = date.tasks().find(|(_, task)| task.state == DateState::Failed);

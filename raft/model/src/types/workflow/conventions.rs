@@ -54,6 +54,10 @@ pub struct Conduct {
     pub has_journal: bool,
     /// Whether the script's YARN applications are checkpoints, so that they end with it.
     pub tracks_yarn: bool,
+    /// Whether `depends_on_past` passes over the dates that have no run.
+    pub awaits_last_run: bool,
+    /// Whether the worker stores no previews of the task's results.
+    pub omits_previews: bool,
 }
 
 /// Edges that neither handle a failure nor keep it from being handled.

@@ -413,6 +413,9 @@ pub struct TaskDefinition {
     /// The settings whose defaults edition 3 has changed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub conduct: Since<5, Conduct>,
+    /// The assets that each success of the task, or of one of its items, updates.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub outlets: Since<5, Box<[String]>>,
 }
 
 impl TaskDefinition {
@@ -468,6 +471,7 @@ impl TaskDefinition {
             connections: Since(None),
             links: Since::default(),
             conduct: Since::default(),
+            outlets: Since::default(),
         }
     }
 

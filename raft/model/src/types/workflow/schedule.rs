@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
+use crate::types::asset::AssetCondition;
 use crate::types::id::{DurationMs, Json, Name, UnixMs};
 
 /// A schedule of a workflow.
@@ -39,6 +40,9 @@ pub struct ScheduleDefinition {
     /// which the past keeps its times. All schedules of a version have the same value.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub shares_intervals: Since<5, bool>,
+    /// The assets whose events start runs too. With them, `timing` may have no times.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub assets: Since<5, Option<AssetCondition>>,
 }
 
 impl ScheduleDefinition {
@@ -58,6 +62,7 @@ impl ScheduleDefinition {
             calendar: None,
             paused: Since(false),
             shares_intervals: Since(false),
+            assets: Since(None),
         }
     }
 
@@ -90,7 +95,7 @@ pub enum Timing {
     },
     /// At explicit times.
     At {
-        /// The times in ascending order; at least one.
+        /// The times in ascending order. Only a schedule on assets may have none.
         instants: Vec<UnixMs>,
     },
 }
@@ -144,6 +149,9 @@ pub struct CatchUp {
     /// `limit` then do not apply.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub pacing: Since<3, Option<Pacing>>,
+    /// Whether only outages are caught up, and the times of a pause are skipped.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub skips_paused: Since<5, bool>,
 }
 
 /// The options of a paced catch-up.
@@ -173,6 +181,7 @@ impl Default for CatchUp {
             window: None,
             limit: Self::LIMIT_DEFAULT,
             pacing: Since(None),
+            skips_paused: Since(false),
         }
     }
 }

@@ -366,9 +366,11 @@ fn check_schedules(schedules: &[ScheduleDefinition]) -> Result<(), DefinitionErr
             Timing::Every { period } => *period >= PERIOD_MIN,
             Timing::At { instants } => {
                 let in_order = instants.windows(2).all(|pair| pair[0] < pair[1]);
-                in_order && (1..=INSTANTS_MAX).contains(&instants.len())
+                in_order
+                    && (usize::from(one.assets.is_none())..=INSTANTS_MAX).contains(&instants.len())
             }
         };
+        let has_timing = has_timing && one.assets.iter().all(|it| it.is_valid());
         if !has_timing || one.catch_up.limit > CATCH_UP_MAX || !names.insert(&one.name) {
             return Err(DefinitionError::BadSchedule { name: one.name.clone() });
         }

@@ -97,6 +97,7 @@
 mod account;
 mod alert;
 mod answer;
+mod asset;
 mod attempt;
 mod credential;
 mod date;
@@ -181,6 +182,7 @@ impl goldenscript::Runner for Script {
             "namespaces" => tenancy::show(&self.replicas.state)?,
             "tokens" => token::show(&self.replicas.state),
             "why" => self.show_obstacle(args.next_pos())?,
+            "assets" => asset::show(&self.replicas.state, &mut args)?,
             "happened" => self.show_due_triggers(),
             "demand" => self.show_demand(&mut args)?,
             "outstanding" => self.show_outstanding(args.next_pos())?,

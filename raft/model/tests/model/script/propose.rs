@@ -126,6 +126,8 @@ impl Script {
             }),
             "ask" => Command::AskPerson(self.ask(args)?),
             "await" => Command::BeginWait(self.begin_wait(args)?),
+            "consume" => Command::ConsumeAssets(super::asset::consume(&self.replicas.state, args)?),
+            "import_assets" => Command::ImportAssets(super::asset::import(args)?),
             "fire" => Command::FireTrigger(self.fire(args)?),
             "arrived" => self.arrived(args)?,
             "refuse_event" => Command::RefuseEvent(refuse_event(args)?),

@@ -370,6 +370,8 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::BeginDeed(_)
         | Command::EndDeed(_)
         | Command::FireTrigger(_)
+        | Command::ConsumeAssets(_)
+        | Command::ImportAssets(_)
         | Command::AmendRun(_)
         | Command::DeleteRun(_)
         | Command::RefuseEvent(_)

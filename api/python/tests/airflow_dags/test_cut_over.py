@@ -1,0 +1,122 @@
+"""A real Airflow hands its DAGs over. Both then go on, and must write the same rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from .harness import Airflow, Quorate
+from .scheduler import Scheduler, eventually, postgres, running
+from .user import User
+
+DAGS = """
+from datetime import datetime, timedelta
+from airflow.providers.standard.sensors.external_task import ExternalTaskSensor
+from airflow.sdk import Asset
+from airflow.timetables.interval import CronDataIntervalTimetable
+
+orders, rates = Asset("orders"), Asset("rates")
+def daily(first):
+    schedule = CronDataIntervalTimetable("0 0 * * *", "UTC")
+    days = {"start_date": datetime(2024, 3, first), "end_date": datetime(2024, 3, LAST)}
+    return {"schedule": schedule, "catchup": True, "max_active_runs": 1, **days}
+
+with DAG("increment", **daily(1)):
+    @task(outlets=[orders], depends_on_past=True)
+    def load(ti=None, ds=None, prev_data_interval_end_success=None, outlet_events=None):
+        mark = ti.xcom_pull(task_ids="load", key="mark", include_prior_dates=True)
+        first = ti.xcom_pull(task_ids="load", key="first", include_prior_dates=True)
+        note("load", ds, str(prev_data_interval_end_success)[:10], repr(mark), repr(first))
+        ti.xcom_push("mark", (ds, timedelta(1)))
+        if ds == "2024-03-01":
+            ti.xcom_push("first", "007")
+        outlet_events[orders].extra = {"day": ds}
+    load()
+with DAG("verify", **daily(3)):
+    ExternalTaskSensor(
+        task_id="wait", external_dag_id="increment", external_task_id="load", poke_interval=2,
+        execution_delta=timedelta(days=1), timeout=300,
+    ) >> task(lambda ds=None: note("verify", ds), task_id="check")()
+with DAG("adjust"):
+    task(lambda: None, task_id="fix", outlets=[orders])()
+with DAG("fetch"):
+    task(lambda: None, task_id="get", outlets=[rates])()
+with DAG("report", schedule=orders & rates):
+    @task(inlets=[orders])
+    def show(ti=None, triggering_asset_events=None, inlet_events=None):
+        events = [(it.source_dag_id, it.extra) for it in triggering_asset_events[orders]]
+        last = ti.xcom_pull(task_ids="show", key="count", include_prior_dates=True)
+        note("report", events, last, [it.extra for it in inlet_events[orders]])
+        ti.xcom_push("count", len(events))
+    show()
+"""
+
+IDS = ("adjust", "fetch", "increment", "verify", "report")
+
+
+def settle(real: Scheduler, count: int) -> None:
+    def is_done() -> bool:
+        assert "failed" not in (states := real.states())
+        return states == ["success"] * count
+
+    eventually(f"Airflow has finished {count} runs", is_done)
+
+
+def pause(real: Scheduler, is_paused: bool, *dags: str) -> None:
+    for dag in dags:
+        real.request(f"dags/{dag}", {"is_paused": is_paused}, "PATCH")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", ["newest", "middle"])
+def test_rows_after_a_cut_over_equal_those_of_airflow(
+    tmp_path: Path, find_airflow: Callable[[str], Airflow], release: str, quorate: Quorate
+) -> None:
+    airflow = find_airflow(release)
+    user = User(tmp_path, airflow, quorate)
+    user.dag("site", DAGS.replace("LAST", "3"))
+    with postgres() as database, running(airflow, tmp_path / "repo", len(IDS), database) as real:
+        pause(real, False, "adjust", "fetch", "report")
+        for dag in ("adjust", "fetch"):
+            real.request(f"dags/{dag}/dagRuns", {"logical_date": None})
+        settle(real, 3)
+        pause(real, False, "increment", "verify")
+        settle(real, 7)
+        assert len(user.notes()) == 5
+
+        assert "airflow-missing-past" in user.apply()
+        copy = ["airflow", "import", "--results", "--from-url", real.base, "--days=3660"]
+        assert "increment: it is not paused" in user.cli(*copy, "--final", code=7)
+        pause(real, True, *IDS)
+        said = user.cli(*copy, "--final")
+        assert "report: 3 asset events pending" in said and "0 runs copied, 7 unchanged" in said
+
+        user.dag("site", DAGS.replace("LAST", "5"))
+        real.request(f"parseDagFile/{real.request('dags/report')['file_token']}", method="PUT")
+        pause(real, False, *IDS)
+        settle(real, 11)
+        real.request("dags/fetch/dagRuns", {"logical_date": None})
+        settle(real, 13)
+    expected = user.notes()
+    assert len(expected) == 5
+
+    def await_runs(count: int) -> None:
+        def states() -> list[str]:
+            runs = quorate.items("/v1/runs", skip_imported=True)
+            return [it["state"] for it in runs if "ended_at" in it]
+
+        eventually(f"{count} runs have ended", lambda: len(states()) == count or "failed" in states())
+        for run in quorate.items("/v1/runs", state="failed"):
+            pytest.fail(quorate.outcome(run["id"]).failures)
+
+    user.apply()
+    for dag in ("increment", "verify"):
+        user.cli("schedule", "resume", dag)
+    await_runs(4)
+    # The events count although their consumer is resumed last.
+    user.cli("submit", "fetch", "--wait")
+    user.cli("schedule", "resume", "report")
+    await_runs(6)
+    assert user.notes() == expected

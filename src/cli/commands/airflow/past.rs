@@ -1,0 +1,194 @@
+//! `airflow import --results`: copies recent runs from Airflow's REST API.
+//!
+//! `quorate/_airflow/past` reads Airflow and converts its runs. This module stores them.
+
+use std::collections::BTreeMap;
+use std::io::{Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use quorate_client::{Client, RunQuery};
+use quorate_model::{Name, ScheduleId};
+use quorate_runtime::text_file;
+use quorate_wire::page::PAGE_LIMIT_MAX;
+use quorate_wire::request::{ImportAssetEventsRequest, ImportDateRequest};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::apply::selector;
+use crate::commands::workflows::apply::undefined;
+use crate::render::output::counted;
+use crate::render::stdio::stdout;
+use crate::session::exit::{Exit, Failure};
+use crate::session::{python, transfer};
+
+/// The options of `airflow import` that copy runs.
+#[derive(Debug, clap::Args)]
+pub(super) struct PastArgs {
+    /// Copy recent runs, task states and XComs to the applied DAGs
+    #[arg(long, requires = "from_url")]
+    pub(super) results: bool,
+    /// Airflow's web server; set AIRFLOW_USERNAME and AIRFLOW_PASSWORD, or AIRFLOW_TOKEN
+    #[arg(long, value_name = "URL", requires = "results")]
+    from_url: Option<String>,
+    /// File with a token for Airflow's API
+    #[arg(long, value_name = "FILE", requires = "results")]
+    from_token_file: Option<PathBuf>,
+    /// Copy only this DAG (repeatable)
+    #[arg(long = "dag", value_name = "DAG_ID", requires = "results")]
+    dags: Vec<String>,
+    /// Copy the runs of this many days
+    #[arg(long, value_name = "N", default_value_t = 62, requires = "results", value_parser = clap::value_parser!(u32).range(1..=3660))]
+    days: u32,
+    /// Copy at most this many of each DAG's newest runs
+    #[arg(long, value_name = "N", default_value_t = 500, requires = "results", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    runs: u32,
+    /// Fail unless the DAGs are paused in Airflow and their runs have ended; copy pending asset events
+    #[arg(long = "final", requires = "results")]
+    is_final: bool,
+}
+
+#[derive(Deserialize)]
+struct Fatal {
+    message: String,
+    help: String,
+    is_denied: bool,
+}
+
+/// The result of the first request.
+#[derive(Deserialize)]
+struct Site {
+    /// The API's address and credentials, for the later requests.
+    session: Value,
+    dags: Vec<String>,
+}
+
+/// The past of one DAG.
+#[derive(Deserialize)]
+struct Past {
+    runs: Vec<ImportDateRequest>,
+    unchanged: usize,
+    /// By the name of the schedule.
+    events: BTreeMap<Name, ImportAssetEventsRequest>,
+    notes: Vec<String>,
+    /// The reasons why Airflow may still produce results.
+    pending: Vec<String>,
+}
+
+/// Copies the runs and prints a report.
+pub(super) async fn copy(
+    client: &Client,
+    args: &PastArgs,
+    interpreter: &Path,
+    dry_run: bool,
+) -> anyhow::Result<Exit> {
+    // The path is not quoted, in case it is the token itself.
+    let token = args.from_token_file.as_deref().map(text_file::read).transpose();
+    let token = token
+        .map_err(|_| Failure::new(Exit::Usage, "could not read the file of --from-token-file"))?;
+    let stored = undefined(client, &[], &selector()?).await?;
+    let mut names: Vec<&str> = stored.iter().filter_map(|it| it.rsplit("::").next()).collect();
+    if let Some(id) = args.dags.iter().find(|id| !names.contains(&id.as_str())) {
+        return Err(not_applied(&format!("the namespace has no DAG {id}")));
+    } else if names.is_empty() {
+        return Err(not_applied("the namespace has no DAG"));
+    }
+    names.retain(|name| args.dags.is_empty() || args.dags.iter().any(|id| id == name));
+    let site: Site = ask(interpreter, &json!({"url": args.from_url, "token": token}))?;
+    let (mut lines, mut pending) = (Vec::new(), Vec::new());
+    let (mut dags, mut copied, mut unchanged) = (0, 0, 0);
+    let bar = transfer::items("copying", names.len());
+    for name in names {
+        bar.inc(1);
+        if !site.dags.iter().any(|it| it == name) {
+            lines.push(format!("{name}: Airflow has no such DAG, or its user cannot see it"));
+            continue;
+        }
+        let workflow = client.workflow(name).await?;
+        let request = json!({
+            "session": site.session, "dag": name, "workflow": workflow, "days": args.days,
+            "runs": args.runs, "known": known(client, name).await?, "is_final": args.is_final,
+        });
+        let past: Past = ask(interpreter, &request)?;
+        for run in &past.runs {
+            let stored =
+                if dry_run { Ok(()) } else { client.import_date(name, run).await.map(drop) };
+            match stored {
+                Ok(()) => copied += 1,
+                Err(error) if error.status() == Some(409) => lines.push(format!(
+                    "{name}: {} ran on both systems; the result here stays",
+                    run.logical_time
+                )),
+                Err(error) => {
+                    return Err(error).with_context(|| {
+                        format!(
+                            "could not store the run {} in {name}; fix the cause and repeat",
+                            run.note
+                        )
+                    });
+                }
+            }
+        }
+        for (schedule, events) in past.events.iter().filter(|_| !dry_run && past.pending.is_empty())
+        {
+            let id = ScheduleId { workflow: workflow.name.clone(), name: schedule.clone() };
+            // A schedule that was resumed has taken over already.
+            if client.schedule(&id).await?.pause.is_some() {
+                client.import_asset_events(&id, events).await?;
+                let events = Some(events.events.len()).filter(|count| *count > 0);
+                lines.extend(
+                    events.map(|it| format!("{name}: {} pending", counted(it, "asset event"))),
+                );
+            }
+        }
+        (dags, unchanged) = (dags + 1, unchanged + past.unchanged);
+        lines.extend(past.notes.iter().map(|it| format!("{name}: {it}")));
+        pending.extend(past.pending.iter().map(|it| format!("{name}: {it}")));
+    }
+    bar.finish_and_clear();
+    let mut out = stdout();
+    for line in lines.iter().chain(&pending) {
+        writeln!(out, "{}", quorate_runtime::escape::line(line))?;
+    }
+    let (dags, copied) = (counted(dags, "DAG"), counted(copied, "run"));
+    let suffix = if dry_run { " (dry run)" } else { "" };
+    writeln!(out, "{dags}: {copied} copied, {unchanged} unchanged{suffix}")?;
+    out.flush()?;
+    if args.is_final && !pending.is_empty() {
+        let failure = Failure::new(Exit::Conflict, "Airflow may still run these DAGs");
+        return Err(failure.hint("let their runs end, pause them, and repeat").into());
+    }
+    Ok(Exit::Done)
+}
+
+fn not_applied(message: &str) -> anyhow::Error {
+    Failure::new(Exit::NotFound, message).hint("run `quorate airflow apply` first").into()
+}
+
+/// Returns the labels of the runs that were imported before, newest first.
+async fn known(client: &Client, name: &str) -> anyhow::Result<Vec<BTreeMap<Name, String>>> {
+    let workflows = vec![name.to_owned()];
+    let mut query = RunQuery { workflows, limit: PAGE_LIMIT_MAX, ..RunQuery::default() };
+    let mut all = Vec::new();
+    loop {
+        let page = client.runs(&query).await?;
+        all.extend(page.items.into_iter().filter(|run| run.imported).map(|run| run.labels));
+        query.page_token = page.next_page_token;
+        if query.page_token.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+fn ask<T: DeserializeOwned>(interpreter: &Path, request: &Value) -> anyhow::Result<T> {
+    // The request holds credentials, so its file has no name.
+    let mut input = tempfile::tempfile()?;
+    input.write_all(request.to_string().as_bytes())?;
+    input.rewind()?;
+    let result: Result<T, Fatal> =
+        python::run_with(interpreter, "quorate._airflow.past", Path::new("-"), input.into())?;
+    result.map_err(|Fatal { message, help, is_denied }| {
+        Failure::new(if is_denied { Exit::Denied } else { Exit::Error }, message).hint(help).into()
+    })
+}
