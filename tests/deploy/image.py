@@ -8,6 +8,9 @@ from harness import DEPLOY, IMAGE, USER, Client, Site, expect, inspect, log_of, 
 
 BASE = "localhost/quorate-base:check"
 PROGRAMS = ["bash", "sh", "cat", "chown", "env", "grep", "id", "mkdir", "sleep", "touch"]
+PROGRAMS += ["getent", "uname"]
+# The base has this machine's Python, in place of the package.
+PYTHON = Path("/usr/bin/python3")
 RESTRICTED = ["--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges"]
 ADDRESS = "localhost:8780"
 
@@ -20,9 +23,12 @@ def build(site: Site) -> None:
     (base / "bin").symlink_to("usr/bin")
     (base / "etc/passwd").write_text("root:x:0:0::/:/bin/sh\n")
     (base / "etc/group").write_text("root:x:0:\n")
-    programs = [Path(shutil.which(name) or name) for name in PROGRAMS]
+    programs = [PYTHON, *(Path(shutil.which(name) or name) for name in PROGRAMS)]
     for program in programs:
         shutil.copy(program, base / "usr/bin")
+    modules = Path("/usr/lib", PYTHON.resolve().name)
+    shutil.copytree(modules, base / modules.relative_to("/"), ignore_dangling_symlinks=True)
+    programs += modules.glob("lib-dynload/*.so")
     for library in set(re.findall(r"\s(/\S+) \(0x", run("ldd", site.binary, *programs))):
         copy = base / library.lstrip("/")
         copy.parent.mkdir(parents=True, exist_ok=True)

@@ -9,14 +9,21 @@ from pathlib import Path
 import chart
 import compose
 import image
+import local
 from harness import CheckFailed, Site, run
 
 TOOLS = {
     "image": ["podman", "runc", "ip", "iptables"],
+    "local": ["devcontainer"],
     "compose": ["docker-compose"],
     "chart": ["helm", "kubectl", "kube-apiserver", "kube-controller-manager", "etcd", "openssl"],
 }
-CHECKS = {"image": image.check, "compose": compose.check, "chart": chart.check}
+CHECKS = {
+    "image": image.check,
+    "local": local.check,
+    "compose": compose.check,
+    "chart": chart.check,
+}
 
 
 def main() -> int:

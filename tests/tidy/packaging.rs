@@ -72,6 +72,21 @@ fn every_path_dependency_can_be_packaged() {
     assert_none(problems);
 }
 
+#[test]
+fn every_published_package_has_its_licence_and_a_readme() {
+    let licence = fs::read(root().join("LICENSE")).expect("the licence can be read");
+    let mut problems = Vec::new();
+    for folder in members().iter().filter(|it| manifest(it)["package"]["publish"] != false) {
+        if !fs::read(folder.join("LICENSE")).is_ok_and(|text| text == licence) {
+            problems.push(format!("{}: link LICENSE to the root's", relative(folder)));
+        }
+        if !folder.join("README.md").is_file() {
+            problems.push(format!("{}: add a README.md", relative(folder)));
+        }
+    }
+    assert_none(problems);
+}
+
 /// The paths of the modules that are compiled only for tests, without `.rs`.
 fn test_modules(sources: &[Source]) -> Vec<PathBuf> {
     let declared = Regex::new(r"#\[cfg\(test\)\]\n(?:pub\S* )?mod (\w+);").expect("it is valid");
