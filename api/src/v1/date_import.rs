@@ -67,6 +67,7 @@ async fn plan_run(
         app.with_state(|state| state.calendars_for(&definition.namespace, &definition.schedules));
     let mut schedules = definition.schedules.iter();
     let spec = schedules.find(|&it| plan::scheduled_interval_start([it], &calendars, at).is_some());
+    let spec = spec.or_else(|| definition.schedules.first().filter(|_| body.scheduled));
     let source = WorkflowSource::Stored { name: name.clone(), version };
     let mut start = StartRun::new(RunId(Uuid::now_v7()), source);
     start.logical_time = at;

@@ -55,7 +55,9 @@ fn changed_resource_reaches_the_definition_that_uses_it() {
     assert_eq!(api.get("/resources/list?type=FILE"), json!([]));
     assert_eq!(run(&api, &code, 3), "FAILURE");
     upload("three");
-    assert_eq!(run(&api, &code, 4), "SUCCESS");
+    let failed = api.await_instances(&code, 3)[0]["id"].take();
+    api.execute(&failed, "START_FAILURE_TASK_PROCESS");
+    assert_eq!(api.await_instances(&code, 3)[0]["state"], "SUCCESS");
     assert_eq!(ledger.lines(), ["one", "two", "three"]);
 }
 

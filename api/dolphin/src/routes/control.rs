@@ -66,9 +66,23 @@ async fn preview(call: &Call, run: &RunView, body: &Value) -> Result<Preview> {
     call.api.post(&format!("/v1/runs/{}/retry", run.id), &body).await
 }
 
+/// Whether the latest version differs from the instance's only in its resources. DolphinScheduler
+/// reruns an instance with its own definition, but with today's resources.
+async fn has_newer_resources(call: &Call, found: &Instance<'_>) -> Result<bool> {
+    if found.version() == found.workflow.summary.version {
+        return Ok(false);
+    }
+    let own = Workflow::version(call, found.workflow, found.version()).await?;
+    let own = own.and_then(|own| own.posted);
+    Ok(own.is_some() && own == Workflow::latest(call, found.workflow).await?.posted)
+}
+
 /// Requests that arrive together have the same key, so they start one run.
-async fn rerun(call: &Call, found: &Instance<'_>, body: Value) -> Result<()> {
+async fn rerun(call: &Call, found: &Instance<'_>, mut body: Value) -> Result<()> {
     found.workflow.check_online()?;
+    if has_newer_resources(call, found).await? {
+        body["version"] = "latest".into();
+    }
     // A refusal by the concurrency limit would be stored under the key.
     let mut warnings = preview(call, &found.run, &body).await?.warnings.into_iter();
     if let Some(refusal) = warnings.find(|it| it.code == ValidationIssue::WOULD_NOT_START) {

@@ -31,7 +31,7 @@ def main() -> None:
         "errors": [],
     }
     readers: dict[str, Callable[[Json, str, Any], str]] = {
-        "variables": _variable,
+        "variables": add_variable,
         "connections": _connection,
         "pools": _pool,
     }
@@ -111,7 +111,7 @@ def _env_lines(text: str) -> Iterable[tuple[str, str]]:
             yield key.strip(), re.sub(r"""^(['"])(.*)\1$""", r"\2", value.strip())
 
 
-def _variable(plan: Json, key: str, entry: Any) -> str:
+def add_variable(plan: Json, key: str, entry: Any) -> str:
     # Any other object with `value` is the variable's own JSON.
     if isinstance(entry, dict) and entry.keys() == {"value", "description"}:
         entry = entry["value"]

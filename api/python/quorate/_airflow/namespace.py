@@ -11,6 +11,8 @@ from pathlib import Path
 # From the kernel's headers.
 _NEW_MOUNTS, _NEW_USERS = 0x20000, 0x10000000
 _READ_ONLY, _REMOUNT, _BIND, _RECURSIVE, _SLAVE = 0x1, 0x20, 0x1000, 0x4000, 0x80000
+# No set-user-ID, no devices and no execution.
+_RESTRICTIONS = 0x2 | 0x4 | 0x8
 _CAPABILITY_VERSION_3 = 0x20080522
 
 
@@ -86,24 +88,37 @@ def create(path: Path, is_folder: bool) -> None:
         path.touch()
 
 
+def protect(mount: Path) -> None:
+    """Make a mount read-only, and with it all that are later bound from it."""
+    # A user namespace may not drop these flags.
+    kept = os.statvfs(mount).f_flag & _RESTRICTIONS
+    _call("mount", None, os.fsencode(mount), None, _REMOUNT | _BIND | _READ_ONLY | kept, None)
+
+
 def conjure(path: Path, is_folder: bool) -> None:
     """Make a missing path exist in this namespace only. Its nearest folder becomes read-only."""
     above = next(it for it in path.parents if it.is_dir())
     if above == above.parent:
         raise OSError(f"{Path(*path.parts[:2])} does not exist, and cannot be created")
-    covered = os.open(above, os.O_RDONLY | os.O_DIRECTORY)
+    extend(above, {str(path.relative_to(above)): is_folder})
+
+
+def extend(folder: Path, missing: dict[str, bool]) -> None:
+    """Cover a folder with a read-only one that also has these paths. True marks a folder."""
+    covered = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        real, target = Path(f"/proc/self/fd/{covered}"), os.fsencode(above)
-        entries = list(os.scandir(real))
-        _call("mount", b"quorate", target, b"tmpfs", 0, b"mode=755,size=1m")
+        real = Path(f"/proc/self/fd/{covered}")
+        entries = [it for it in os.scandir(real) if it.name not in missing]
+        _call("mount", b"quorate", os.fsencode(folder), b"tmpfs", 0, b"mode=755,size=1m")
         for entry in entries:
             if entry.is_symlink():
-                (above / entry.name).symlink_to(os.readlink(entry))
+                (folder / entry.name).symlink_to(os.readlink(entry))
                 continue
-            create(above / entry.name, entry.is_dir())
+            create(folder / entry.name, entry.is_dir())
             with suppress(OSError):
-                bind(real / entry.name, above / entry.name)
-        create(path, is_folder)
-        _call("mount", None, target, None, _REMOUNT | _BIND | _READ_ONLY, None)
+                bind(real / entry.name, folder / entry.name)
+        for path, is_folder in missing.items():
+            create(folder / path, is_folder)
+        protect(folder)
     finally:
         os.close(covered)

@@ -107,7 +107,9 @@ def test_past_without_catch_up_waits_for_the_last_run(
     eventually("today's run waits for the failed one", is_waiting)
     user.add("fixed", "")
     user.cli("retry", first, "--wait")
-    eventually("today's run has ended", lambda: all("ended_at" in it for it in quorate.items("/v1/runs")))
+    eventually(
+        "today's run has ended", lambda: all("ended_at" in it for it in quorate.items("/v1/runs"))
+    )
     earlier, _today = (tmp_path / "ledger").read_text().split()
     assert earlier == "2024-03-01"
 

@@ -14,7 +14,7 @@ from .user import User
 DAGS = """
 from datetime import datetime, timedelta
 from airflow.providers.standard.sensors.external_task import ExternalTaskSensor
-from airflow.sdk import Asset
+from airflow.sdk import Asset, Variable
 from airflow.timetables.interval import CronDataIntervalTimetable
 
 orders, rates = Asset("orders"), Asset("rates")
@@ -29,6 +29,8 @@ with DAG("increment", **daily(1)):
         mark = ti.xcom_pull(task_ids="load", key="mark", include_prior_dates=True)
         first = ti.xcom_pull(task_ids="load", key="first", include_prior_dates=True)
         note("load", ds, str(prev_data_interval_end_success)[:10], repr(mark), repr(first))
+        note("watermark", ds, Variable.get("watermark", None))
+        Variable.set("watermark", ds)
         ti.xcom_push("mark", (ds, timedelta(1)))
         if ds == "2024-03-01":
             ti.xcom_push("first", "007")
@@ -39,6 +41,10 @@ with DAG("verify", **daily(3)):
         task_id="wait", external_dag_id="increment", external_task_id="load", poke_interval=2,
         execution_delta=timedelta(days=1), timeout=300,
     ) >> task(lambda ds=None: note("verify", ds), task_id="check")()
+with DAG("once", schedule="@once", start_date=datetime(2024, 3, 1)):
+    task(lambda: note("once"), task_id="seed")()
+with DAG("drifting", schedule=timedelta(days=3000), start_date=datetime(2024, 3, 1)):
+    task(lambda: note("drifting"), task_id="seed")()
 with DAG("adjust"):
     task(lambda: None, task_id="fix", outlets=[orders])()
 with DAG("fetch"):
@@ -46,19 +52,21 @@ with DAG("fetch"):
 with DAG("report", schedule=orders & rates):
     @task(inlets=[orders])
     def show(ti=None, triggering_asset_events=None, inlet_events=None):
-        events = [(it.source_dag_id, it.extra) for it in triggering_asset_events[orders]]
+        # Airflow returns them in any order.
+        events = sorted(f"{it.source_dag_id} {it.extra}" for it in triggering_asset_events[orders])
         last = ti.xcom_pull(task_ids="show", key="count", include_prior_dates=True)
         note("report", events, last, [it.extra for it in inlet_events[orders]])
         ti.xcom_push("count", len(events))
     show()
 """
 
-IDS = ("adjust", "fetch", "increment", "verify", "report")
+IDS = ("adjust", "fetch", "increment", "verify", "report", "once", "drifting")
 
 
 def settle(real: Scheduler, count: int) -> None:
     def is_done() -> bool:
-        assert "failed" not in (states := real.states())
+        states = real.states()
+        assert "failed" not in states
         return states == ["success"] * count
 
     eventually(f"Airflow has finished {count} runs", is_done)
@@ -82,37 +90,41 @@ def test_rows_after_a_cut_over_equal_those_of_airflow(
         for dag in ("adjust", "fetch"):
             real.request(f"dags/{dag}/dagRuns", {"logical_date": None})
         settle(real, 3)
-        pause(real, False, "increment", "verify")
-        settle(real, 7)
-        assert len(user.notes()) == 5
+        pause(real, False, "increment", "verify", "once", "drifting")
+        settle(real, 9)
+        assert len(user.notes()) == 10
 
         assert "airflow-missing-past" in user.apply()
         copy = ["airflow", "import", "--results", "--from-url", real.base, "--days=3660"]
         assert "increment: it is not paused" in user.cli(*copy, "--final", code=7)
         pause(real, True, *IDS)
-        said = user.cli(*copy, "--final")
-        assert "report: 3 asset events pending" in said and "0 runs copied, 7 unchanged" in said
+        assert "these variables: watermark" in user.cli(*copy, "--final", code=7)
+        user.cli(*copy, "--final", "--keep-variable=watermark")
+        said = user.cli(*copy, "--final", "--overwrite")
+        assert "report: 3 asset events pending" in said and "0 runs copied, 9 unchanged" in said
 
         user.dag("site", DAGS.replace("LAST", "5"))
         real.request(f"parseDagFile/{real.request('dags/report')['file_token']}", method="PUT")
         pause(real, False, *IDS)
-        settle(real, 11)
-        real.request("dags/fetch/dagRuns", {"logical_date": None})
         settle(real, 13)
+        real.request("dags/fetch/dagRuns", {"logical_date": None})
+        settle(real, 15)
     expected = user.notes()
-    assert len(expected) == 5
+    assert len(expected) == 7
 
     def await_runs(count: int) -> None:
         def states() -> list[str]:
             runs = quorate.items("/v1/runs", skip_imported=True)
             return [it["state"] for it in runs if "ended_at" in it]
 
-        eventually(f"{count} runs have ended", lambda: len(states()) == count or "failed" in states())
+        eventually(
+            f"{count} runs have ended", lambda: len(states()) == count or "failed" in states()
+        )
         for run in quorate.items("/v1/runs", state="failed"):
             pytest.fail(quorate.outcome(run["id"]).failures)
 
     user.apply()
-    for dag in ("increment", "verify"):
+    for dag in ("once", "drifting", "increment", "verify"):
         user.cli("schedule", "resume", dag)
     await_runs(4)
     # The events count although their consumer is resumed last.

@@ -17,9 +17,19 @@ with DAG("fixed"):
     first >> BashOperator(task_id="b", bash_command="cd OLD; echo $(cat seed out kept data/*) >> LEDGER")
 """
 
+# Each task waits for the rows of the others.
+SHARED = """
+from airflow.providers.standard.operators.bash import BashOperator
+script = "cd OLD/data; echo $(cat seed)N >> rows; until [ $(wc -l < rows) = 3 ]; do sleep .1; done"
+with DAG("shared"):
+    for n in "012":
+        BashOperator(task_id=n, bash_command=f"timeout 100 sh -c '{script.replace('N >', n + ' >')}'")
+"""
+
 SCRIPT = """
 cd OLD; echo new $(ls scripts) >> LEDGER
-echo changed > seed; echo made > out; mkdir -p data; echo more > data/b
+echo changed >> seed || rm seed || echo refused >> LEDGER
+echo made > out; mkdir -p data; echo more > data/b
 """
 
 
@@ -31,7 +41,7 @@ def repository(folder: Path, airflow: Airflow, quorate: Quorate, old: Path) -> U
     user.dag("fixed", placed(DAG))
     user.add("repo/dags/scripts/load.sh", placed(SCRIPT))
     user.add("repo/dags/seed", "applied\n")
-    for name, text in {"scripts/load.sh": "echo old", "scripts/gone.sh": "", "kept": "kept\n"}.items():
+    for name, text in {"scripts/load.sh": "echo old", "kept": "kept\n"}.items():
         user.add(str(old / name), placed(text))
     return user
 
@@ -51,15 +61,21 @@ def test_applied_files_cover_the_old_checkout(
             assert user.notes() == []
             return
         assert outcome.state == "success", outcome.failures
-        assert user.notes() == ["changed made kept more", "new load.sh"]
+        assert user.notes() == ["applied made kept more", "new load.sh", "refused"]
         assert (old / "scripts/load.sh").read_text() == "echo old"
+        assert sorted(it.name for it in old.iterdir()) == ["data", "kept", "out", "scripts"]
 
-        # A new version of a file wins over what a task has made of the earlier one.
-        user.add("repo/dags/seed", "newer\n")
-        user.add("repo/dags/scripts/load.sh", "true")
-        user.apply()
-        user.cli("submit", "fixed", "--wait")
-        assert user.notes() == ["newer made kept more"]
+
+def test_parallel_tasks_share_the_workers_folder(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
+    user, old = User(tmp_path, newest_airflow, quorate), tmp_path / "home/airflow/dags"
+    user.add("repo/dags/data/seed", "applied")
+    user.dag("shared", SHARED.replace("OLD", str(old)))
+    user.apply()
+    user.cli("submit", "shared", "--wait")
+    assert sorted((old / "data/rows").read_text().split()) == ["applied0", "applied1", "applied2"]
+    assert [it.name for it in old.rglob("*") if it.is_file()] == ["rows"]
 
 
 def test_other_paths_are_named_and_mounted_on_request(

@@ -22,7 +22,7 @@ use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
 /// The routes that a task may use, with their methods. None of them streams without an end.
-const ALLOWED: [(&str, &[&str]); 17] = [
+const ALLOWED: [(&str, &[&str]); 18] = [
     ("/v1/connections/{name}", &["GET"]),
     ("/v1/namespaces/{namespace}", &["GET"]),
     ("/v1/runs", &["GET"]),
@@ -38,6 +38,7 @@ const ALLOWED: [(&str, &[&str]); 17] = [
     ("/v1/variables", &["GET"]),
     ("/v1/variables/{name}", &["GET", "PUT", "DELETE"]),
     ("/v1/version", &["GET"]),
+    ("/v1/workflows", &["GET"]),
     ("/v1/workflows/{name}", &["GET"]),
     ("/v1/workflows/{name}/runs", &["GET", "POST"]),
 ];

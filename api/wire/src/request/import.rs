@@ -38,6 +38,10 @@ pub struct ImportDateRequest {
     /// The other scheduler's own record of the run, up to 1 MiB. The run returns it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<Value>,
+    /// Whether a schedule started the run. The paused schedule then moves past its time, even if
+    /// that is none of its own times.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub scheduled: bool,
 }
 
 /// The updates of assets for which another scheduler has not started a run.
@@ -79,6 +83,7 @@ impl ImportDateRequest {
             labels,
             params,
             record,
+            scheduled: false,
         }
     }
 }

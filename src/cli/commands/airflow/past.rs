@@ -17,9 +17,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::apply::selector;
+use super::settings::{self, Exports};
 use crate::commands::workflows::apply::undefined;
 use crate::render::output::counted;
-use crate::render::stdio::stdout;
+use crate::render::stdio::{eprint_line, stdout};
 use crate::session::exit::{Exit, Failure};
 use crate::session::{python, transfer};
 
@@ -44,9 +45,12 @@ pub(super) struct PastArgs {
     /// Copy at most this many of each DAG's newest runs
     #[arg(long, value_name = "N", default_value_t = 500, requires = "results", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     runs: u32,
-    /// Fail unless the DAGs are paused in Airflow and their runs have ended; copy pending asset events
+    /// Fail unless the DAGs are paused in Airflow, their runs have ended and the variables agree; copy pending asset events
     #[arg(long = "final", requires = "results")]
     is_final: bool,
+    /// With --final, keep this variable as it is here, whatever Airflow has (repeatable)
+    #[arg(long = "keep-variable", value_name = "KEY", requires = "is_final")]
+    kept: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -76,12 +80,23 @@ struct Past {
     pending: Vec<String>,
 }
 
+/// Airflow's variables, compared with the cluster's.
+#[derive(Deserialize)]
+struct Variables {
+    differing: Vec<String>,
+    /// Airflow's values of those.
+    values: Exports,
+    /// The keys whose value one side hides.
+    unknown: Vec<String>,
+}
+
 /// Copies the runs and prints a report.
 pub(super) async fn copy(
     client: &Client,
     args: &PastArgs,
     interpreter: &Path,
     dry_run: bool,
+    overwrite: bool,
 ) -> anyhow::Result<Exit> {
     // The path is not quoted, in case it is the token itself.
     let token = args.from_token_file.as_deref().map(text_file::read).transpose();
@@ -147,19 +162,58 @@ pub(super) async fn copy(
         pending.extend(past.pending.iter().map(|it| format!("{name}: {it}")));
     }
     bar.finish_and_clear();
-    let mut out = stdout();
-    for line in lines.iter().chain(&pending) {
-        writeln!(out, "{}", quorate_runtime::escape::line(line))?;
-    }
     let (dags, copied) = (counted(dags, "DAG"), counted(copied, "run"));
-    let suffix = if dry_run { " (dry run)" } else { "" };
-    writeln!(out, "{dags}: {copied} copied, {unchanged} unchanged{suffix}")?;
-    out.flush()?;
+    lines.extend_from_slice(&pending);
+    print(&lines, &format!("{dags}: {copied} copied, {unchanged} unchanged"), dry_run)?;
     if args.is_final && !pending.is_empty() {
         let failure = Failure::new(Exit::Conflict, "Airflow may still run these DAGs");
         return Err(failure.hint("let their runs end, pause them, and repeat").into());
     }
+    if args.is_final {
+        let snapshot = settings::snapshot(client).await?;
+        let request = json!({"session": site.session, "snapshot": snapshot, "kept": args.kept});
+        settle(client, &ask(interpreter, &request)?, dry_run, overwrite).await?;
+    }
     Ok(Exit::Done)
+}
+
+/// Only the user knows which side has the newer value, because DAGs may move one at a time.
+async fn settle(
+    client: &Client,
+    variables: &Variables,
+    dry_run: bool,
+    overwrite: bool,
+) -> anyhow::Result<()> {
+    let Variables { differing, values, unknown } = variables;
+    let list = |keys: &[String]| quorate_runtime::escape::line(&keys.join(", ")).to_string();
+    if !unknown.is_empty() {
+        eprint_line(format_args!(
+            "these variables are secret, and were not compared: {}; if tasks change one, export \
+             it again, and import it with --overwrite",
+            list(unknown)
+        ));
+    }
+    if differing.is_empty() {
+        return Ok(());
+    }
+    if !overwrite {
+        let message = format!("Airflow has other values of these variables: {}", list(differing));
+        let hint = "pass --overwrite to take Airflow's, and --keep-variable KEY for each exception";
+        return Err(Failure::new(Exit::Conflict, message).hint(hint).into());
+    }
+    if !dry_run {
+        values.store(client).await?;
+    }
+    print(&[], &format!("variables copied: {}", list(differing)), dry_run)
+}
+
+fn print(lines: &[String], summary: &str, dry_run: bool) -> anyhow::Result<()> {
+    let mut out = stdout();
+    for line in lines {
+        writeln!(out, "{}", quorate_runtime::escape::line(line))?;
+    }
+    writeln!(out, "{summary}{}", if dry_run { " (dry run)" } else { "" })?;
+    Ok(out.flush()?)
 }
 
 fn not_applied(message: &str) -> anyhow::Error {

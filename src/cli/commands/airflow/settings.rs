@@ -279,7 +279,8 @@ pub async fn import(global: &Global, args: ImportArgs) -> anyhow::Result<Exit> {
     out.flush()?;
     drop(out);
     if args.past.results {
-        return Box::pin(past::copy(&client, &args.past, &interpreter, args.dry_run)).await;
+        let copy = past::copy(&client, &args.past, &interpreter, args.dry_run, args.overwrite);
+        return Box::pin(copy).await;
     }
     Ok(Exit::Done)
 }

@@ -242,6 +242,10 @@ pub(super) fn recovery_hint(id: &ScheduleId, paused: PauseScope) -> String {
 /// Reports the catch-up of a paused schedule. `first` is a command that must run before it starts.
 pub(super) fn print_backlog(view: &ScheduleView, first: Option<&str>) {
     let (id, Some(backlog)) = (&view.id, view.backlog) else { return };
+    if !view.pending_assets.is_empty() {
+        let updated = view.pending_assets.join(", ");
+        eprint_line(format_args!("{id} has updates of these assets for its next run: {updated}"));
+    }
     let Backlog { starts, leaves_out: skips, more } = backlog;
     // The server stops counting when the backlog is very long.
     let count = |count: u64| if more { format!("at least {count}") } else { count.to_string() };

@@ -49,8 +49,8 @@ def has_data(events: Json) -> bool:
 
 
 def _event(name: str, data: Any, source: Json, time: datetime, uri: str | None) -> Json:
-    is_object = isinstance(data, dict)
-    facts = data[ASSET_FACTS] if is_object and ASSET_FACTS in data else {"extra": data if is_object else {}}
+    given: Json = data if isinstance(data, dict) else {}
+    facts: Json = given.get(ASSET_FACTS, {"extra": given})
     uri = uri or facts.get("uri", name)
     return {
         "asset": {"name": name, "uri": uri, "extra": facts.get("asset_extra", {})},

@@ -1,17 +1,18 @@
 """Shows a task the applied files at the absolute paths that they had under Airflow.
 
-The applied files cover the worker's own at such a path. Everything else there stays visible, except
-for scripts that the repository has dropped. When the task ends, the files that it has written are
-kept on the worker, as they would be under Airflow.
+Each applied file is mounted read-only in the worker's own folder. The rest of that folder is not
+copied, so tasks and other programs share it as they did under Airflow. Where the worker lacks an
+applied file, an empty placeholder carries the mount until no task needs it.
 """
 
 from __future__ import annotations
 
+import fcntl
 import filecmp
-import hashlib
 import json
 import os
-import shutil
+import signal
+import stat
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -21,12 +22,7 @@ from .. import namespace
 from .contract import ARTIFACTS
 from .instance import Refused
 
-# A leftover of an old checkout with such a name would be imported, or found by a pattern.
-_CODE = (".py", ".pyc", ".sh", ".sql")
-# Has an empty file for each file that a task has written. Its name covers the path and the applied
-# content that the file replaces, so that a newly applied version wins again.
-_MARKS = ".quorate-written"
-_OWN = {".airflow", "_quorate", "__pycache__", ARTIFACTS, _MARKS}
+_OWN = {".airflow", "_quorate", "__pycache__", ARTIFACTS}
 
 
 @contextmanager
@@ -41,115 +37,120 @@ def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
         for at, (target, (source, is_needed)) in enumerate(sorted(wanted.items()))
         if (root / source).exists() and Path(target).resolve() not in taken
     ]
-    done = []
-    try:
-        if mounts:
-            namespace.enter()
-        for mount, _ in mounts:
-            mount.show()
-            done.append(mount)
-    except OSError as error:
-        for mount, is_needed in mounts[len(done) :]:
-            mount.check(is_needed, error)
-    if done:
-        namespace.drop_capabilities()
-    yield
-    for mount in done:
+    if not mounts:
+        yield
+        return
+    with _tidied([mount for mount, _ in mounts]):
+        done: list[str] = []
+        is_entered = False
         try:
-            mount.keep_changes()
+            namespace.enter()
+            is_entered = True
+            for mount, _ in mounts:
+                mount.show()
+                done.append(str(mount.target))
         except OSError as error:
-            log(
-                f"WARNING Later tasks will not find the files that this task wrote under "
-                f"{mount.target}: {error.strerror}. Let the worker's user write to that folder."
-            )
+            for mount, is_needed in mounts[len(done) :]:
+                mount.check(is_needed, error)
+        if done:
+            log(f"INFO The applied files are read-only at {', '.join(done)}")
+        if is_entered:
+            namespace.drop_capabilities()
+        yield
 
 
-def _entries(folder: Path) -> dict[str, os.DirEntry[str]]:
+@contextmanager
+def _tidied(mounts: list[Mount]) -> Iterator[None]:
+    """Remove the placeholders afterwards. Only a process without the mounts can do that."""
+    ended, ends = os.pipe()
+    helper = os.fork()
+    if not helper:
+        try:
+            for number in (signal.SIGINT, signal.SIGTERM):
+                signal.signal(number, signal.SIG_IGN)
+            os.close(ends)
+            os.read(ended, 1)
+            for mount in mounts:
+                mount.tidy()
+        finally:
+            os._exit(0)
+    try:
+        yield
+    finally:
+        for mount in mounts:
+            mount.release()
+        with suppress(OSError):
+            os.write(ends, b".")
+            os.waitpid(helper, 0)
+
+
+def _entries(folder: Path) -> dict[str, Path]:
+    return {it.name: it for it in folder.iterdir() if it.name not in _OWN}
+
+
+def _remove_placeholders(folder: Path, applied: Path) -> None:
     with suppress(OSError):
-        return {it.name: it for it in os.scandir(folder) if it.name not in _OWN}
-    return {}
+        for path in folder.iterdir():
+            with suppress(OSError):
+                found = path.lstat()
+                if (found.st_mode, found.st_size) == (stat.S_IFREG, 0):
+                    path.unlink()
+                elif (applied / path.name).is_dir():
+                    _remove_placeholders(path, applied / path.name)
 
 
-def _stamp(path: Path) -> tuple[int, ...]:
-    found = path.lstat()
-    return found.st_ino, found.st_size, found.st_mtime_ns
+def _lay(applied: dict[str, Path], folder: Path) -> None:
+    missing = {name: it.is_dir() for name, it in applied.items() if not (folder / name).exists()}
+    whole = set()
+    try:
+        for name, is_folder in missing.items():
+            with suppress(FileExistsError):
+                if is_folder:
+                    (folder / name).mkdir()
+                else:
+                    os.close(os.open(folder / name, os.O_CREAT | os.O_EXCL, 0))
+    except OSError:
+        # No task could write here anyway.
+        namespace.extend(folder, missing)
+        whole = set(missing)
+    for name, source in applied.items():
+        if source.is_dir() and name not in whole:
+            _lay(_entries(source), folder / name)
+        else:
+            namespace.bind(source, folder / name)
 
 
 class Mount:
     def __init__(self, source: Path, target: Path, scratch: Path) -> None:
-        self.source, self.target = source, target
-        # The folder that the task sees, and the worker's own folder below it.
-        self._view, self._real = scratch / "view", scratch / "real"
-        # The files of the view by relative path, and the worker's folders that are mounted in it.
-        self._stamps: dict[Path, tuple[int, ...]] = {}
-        self._shared: set[Path] = set()
+        self.source, self.target, self._scratch = source, target, scratch
+        self._folder = target if source.is_dir() else target.parent
+        # Each task holds a shared lock on the folder, because a removal would undo its mounts.
+        self._lock: int | None = None
 
     def show(self) -> None:
-        is_folder = self.source.is_dir()
-        if not self.target.exists():
-            try:
-                namespace.create(self.target, is_folder)
-            except OSError:
-                namespace.conjure(self.target, is_folder)
-        if not is_folder:
-            namespace.bind(self.source, self.target)
+        applied, is_folder = self._scratch, self.source.is_dir()
+        namespace.create(applied, is_folder)
+        namespace.bind(self.source, applied)
+        namespace.protect(applied)
+        try:
+            self._folder.mkdir(parents=True, exist_ok=True)
+        except OSError:
+            namespace.conjure(self.target, is_folder)
+            namespace.bind(applied, self.target)
             return
-        self._real.mkdir(parents=True)
-        namespace.bind(self.target, self._real)
-        self._merge(Path(), set(_entries(self._real / _MARKS)))
-        namespace.bind(self._view, self.target)
+        self._lock = os.open(self._folder, os.O_RDONLY)
+        fcntl.flock(self._lock, fcntl.LOCK_SH)
+        _lay(_entries(applied) if is_folder else {self.target.name: applied}, self._folder)
 
-    def _merge(self, folder: Path, marks: set[str]) -> None:
-        (self._view / folder).mkdir()
-        applied, real = _entries(self.source / folder), _entries(self._real / folder)
-        for name in applied.keys() | real.keys():
-            path = folder / name
-            if name in applied and applied[name].is_dir():
-                self._merge(path, marks)
-                continue
-            if name not in applied and real[name].is_dir():
-                (self._view / path).mkdir()
-                namespace.bind(self._real / path, self._view / path)
-                self._shared.add(path)
-                continue
-            is_written = name in real and marks and self._mark(path) in marks
-            if name in applied and not is_written:
-                shutil.copy(self.source / path, self._view / path)
-            elif is_written or not name.endswith(_CODE):
-                (self._view / path).symlink_to(self._real / path)
-            else:
-                continue
-            self._stamps[path] = _stamp(self._view / path)
+    def release(self) -> None:
+        if self._lock is not None:
+            with suppress(OSError):
+                fcntl.flock(self._lock, fcntl.LOCK_UN)
 
-    def _mark(self, path: Path) -> str:
-        applied = (self.source / path).read_bytes() if (self.source / path).is_file() else b""
-        return hashlib.sha256(os.fsencode(path) + b"\0" + applied).hexdigest()
-
-    def keep_changes(self) -> None:
-        if not self.source.is_dir():
-            return
-        self._keep(Path())
-        for path in self._stamps:
-            if not os.path.lexists(self._view / path) and not (self.source / path).exists():
-                (self._real / path).unlink(missing_ok=True)
-
-    def _keep(self, folder: Path) -> None:
-        for name, entry in _entries(self._view / folder).items():
-            path = folder / name
-            if entry.is_dir(follow_symlinks=False):
-                if path not in self._shared:
-                    if not (self.source / path).exists():
-                        (self._real / path).mkdir(parents=True, exist_ok=True)
-                    self._keep(path)
-            elif self._stamps.get(path) != _stamp(self._view / path) and entry.is_file():
-                kept = self._real / path
-                kept.parent.mkdir(parents=True, exist_ok=True)
-                # A task may have renamed the link to a file of the worker.
-                draft = kept.with_name(f".quorate-{os.urandom(8).hex()}")
-                shutil.copy2(entry, draft)
-                draft.replace(kept)
-                if name.endswith(_CODE) or (self.source / path).exists():
-                    namespace.create(self._real / _MARKS / self._mark(path), is_folder=False)
+    def tidy(self) -> None:
+        with suppress(OSError):
+            fcntl.flock(os.open(self._folder, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _remove_placeholders(self._folder, self.source)
 
     def check(self, is_needed: bool, error: OSError) -> None:
         """Without a mount, the worker's own files must be the applied ones."""

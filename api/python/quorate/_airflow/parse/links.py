@@ -109,8 +109,13 @@ def check_assets(dags: list[Dag], stored: dict[str, list[str]]) -> list[Problem]
     advice = "apply the DAG that updates it; replace an event from outside with a run of such a DAG"
     return [
         Problem(
-            *(dag.file, dag.line, f"the DAG is scheduled on {name}, which no task updates"),
-            *(advice, "airflow-asset-event", dag.id, (summary, name)),
+            dag.file,
+            dag.line,
+            f"the DAG is scheduled on {name}, which no task updates",
+            advice,
+            "airflow-asset-event",
+            dag.id,
+            (summary, name),
         )
         for dag in dags
         for name in dag.awaited_assets

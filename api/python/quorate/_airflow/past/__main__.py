@@ -8,6 +8,7 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
+from . import variables
 from .convert import Past
 from .site import Failed, Site
 
@@ -16,7 +17,9 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     request = json.load(sys.stdin.buffer)
     try:
-        if "session" in request:
+        if "snapshot" in request:
+            result = {"Ok": variables.compare(Site(**request.pop("session")), **request)}
+        elif "session" in request:
             result = {"Ok": Past(Site(**request.pop("session")), **request).read()}
         else:
             site = Site.open(request["url"], request["token"])

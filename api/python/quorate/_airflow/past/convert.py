@@ -18,6 +18,7 @@ from typing import Any
 from ..dates.cron import INSTANT, UTC, Cron
 from ..dates.runs import RUN_ID_LABEL, RunDates, imported_labels, interval_of, parse_time
 from ..host.contract import ASSET_EVENTS, ASSET_FACTS, stored_id
+from . import printed
 from .site import Failed, Json, Site, path
 
 # The state and the end of an imported run. It is copied again if they change.
@@ -67,8 +68,10 @@ class Past:
         return {
             "runs": converted,
             "unchanged": len(chosen) - len(changed),
-            "events": {it["name"]: self._queued(it["assets"]) for it in schedules if "assets" in it},
-            "notes": self.notes,
+            "events": {
+                it["name"]: self._queued(it["assets"]) for it in schedules if "assets" in it
+            },
+            "notes": sorted(set(self.notes)),
             "pending": self.pending,
         }
 
@@ -102,15 +105,17 @@ class Past:
             key = entry["task_id"], entry["key"]
             last[key] = max(last.get(key, entry), entry, key=_pushed_for)
         for entry in last.values():
-            run = self._run_of(entry, chosen)
-            if run and run["state"] in ("success", "failed"):
-                chosen.setdefault(run["dag_run_id"], run)
+            found = self._run_of(entry, chosen)
+            if found and found["state"] in ("success", "failed"):
+                chosen.setdefault(found["dag_run_id"], found)
 
     def _run_of(self, xcom: Json, chosen: dict[str, Json]) -> Json | None:
         if "run_id" in xcom:
             return chosen.get(xcom["run_id"]) or self.site.run(self.dag, xcom["run_id"])
         date = xcom["execution_date"]
-        return next(self.site.runs(self.dag, execution_date_gte=date, execution_date_lte=date), None)
+        return next(
+            self.site.runs(self.dag, execution_date_gte=date, execution_date_lte=date), None
+        )
 
     def _convert(self, run: Json, sent: dict[tuple[str, str, int], Json]) -> Json | None:
         run_id = run["dag_run_id"]
@@ -129,16 +134,23 @@ class Past:
         for task in (it for it in self.workflow["tasks"] if it["id"] in tasks and "hook" not in it):
             states = {it["state"] for it in tasks[task["id"]]}
             if states <= {"succeeded", "skipped"}:
-                ends["succeeded_tasks" if "succeeded" in states else "skipped_tasks"].append(task["id"])
+                ends["succeeded_tasks" if "succeeded" in states else "skipped_tasks"].append(
+                    task["id"]
+                )
             elif "failed" in states:
                 ends["failed_tasks"].append(task["id"])
         return {
             "logical_time": time.isoformat(timespec="milliseconds"),
             "succeeded": run["state"] == "success",
+            "scheduled": run["run_type"] == "scheduled",
             "note": f"of Airflow's run {run_id}",
             "labels": {**imported_labels(dates), STATE_LABEL: _state(run)},
             "params": self._params(run),
-            "record": {"started_at": run["start_date"], "ended_at": run["end_date"], "tasks": tasks},
+            "record": {
+                "started_at": run["start_date"],
+                "ended_at": run["end_date"],
+                "tasks": tasks,
+            },
             **ends,
         }
 
@@ -169,27 +181,32 @@ class Past:
     def _instances(self, run_id: str, sent: dict[tuple[str, str, int], Json]) -> Json:
         base = path("dags", self.dag, "dagRuns", run_id, "taskInstances")
         views: dict[tuple[str, int], Json] = {}
-        for it in self.site.items(base, "task_instances", **{} if self.site.is_old else {"order_by": "id"}):
+        for it in self.site.items(
+            base, "task_instances", **{} if self.site.is_old else {"order_by": "id"}
+        ):
             if it["state"] == "removed":
                 continue
-            state, key = _STATES.get(it["state"], "waiting"), (it["task_id"], it["map_index"])
+            state, place = _STATES.get(it["state"], "waiting"), (it["task_id"], it["map_index"])
             view = {"position": it["map_index"], "state": state, "started_at": it["start_date"]}
             view["ended_at"] = it["end_date"] or it["start_date"]
             view["failures"] = max(0, it["try_number"] - (state != "failed"))
-            if events := sent.get((run_id, *key)):
+            if events := sent.get((run_id, *place)):
                 view["outputs"] = {ASSET_EVENTS: events}
-            views[key] = view
+            views[place] = view
         values = [(len(json.dumps(it[2])), *it) for it in self._xcoms(base) if it[0] in views]
         room = min(XCOMS_BYTES_MAX, INSTANCES_BYTES_MAX - len(json.dumps(list(views.values()))) * 2)
         for size, place, key, value in sorted(values, key=lambda it: it[0]):
             room -= size + len(key) + 16
-            if room >= 0:
-                views[place].setdefault("xcoms", {})[key] = value
-                continue
             why = f"the XComs of its run exceed {XCOMS_BYTES_MAX >> 10} KiB"
+            try:
+                if room >= 0:
+                    value = printed.restored(value) if self.site.is_old else value
+                    views[place].setdefault("xcoms", {})[key] = value
+                    continue
+            except printed.Unreadable:
+                why = "Airflow 2 gives its objects only as text"
             views[place].setdefault("omitted", {})[key] = why
-        if room < 0 and values:
-            self.notes.append(f"run {run_id} has XComs that are too large; a task that reads one fails")
+            self.notes.append(f"a task that reads the XCom {key} of {place[0]} may fail: {why}")
         tasks = defaultdict(list)
         for (task_id, _), view in sorted(views.items(), key=lambda it: it[0]):
             tasks[stored_id(task_id)].append(view)
@@ -217,11 +234,14 @@ class Past:
         runs = islice(self.site.runs(self.dag), 10 * self.runs)
         last = next((it for it in runs if it["run_type"] == "asset_triggered"), None)
         since = parse_time(last["run_after"]) if last else None
-        queued, names, events = self.site.queued_assets(self.dag), set(_names(condition)), []
+        queued, names = self.site.queued_assets(self.dag), set(_names(condition))
+        events: list[Json] = []
         for asset in (it for it in self.site.assets() if it["name"] in names):
             if since or queued & {asset["id"], asset["uri"]}:
                 found = islice(self.site.events(asset_id=asset["id"]), EVENTS_MAX)
-                events += takewhile(lambda it: not since or parse_time(it["timestamp"]) > since, found)
+                events += takewhile(
+                    lambda it: not since or parse_time(it["timestamp"]) > since, found
+                )
         events.sort(key=lambda it: parse_time(it["timestamp"]))
         return {"events": [{**_event(it), "time": it["timestamp"]} for it in events]}
 

@@ -118,7 +118,9 @@ class Site:
         return site
 
     def get(self, route: str, **query: object) -> Json:
-        return dict(_send(f"{self.base}/{route}?{urlencode(query, doseq=True)}", self.authorization))
+        return dict(
+            _send(f"{self.base}/{route}?{urlencode(query, doseq=True)}", self.authorization)
+        )
 
     def items(self, route: str, key: str, **query: object) -> Iterator[Json]:
         offset = 0
@@ -132,7 +134,9 @@ class Site:
     def runs(self, dag: str, **query: object) -> Iterator[Json]:
         """Yield a DAG's runs, newest first."""
         order = "-execution_date" if self.is_old else "-run_after"
-        return map(self._run, self.items(path("dags", dag, "dagRuns"), "dag_runs", order_by=order, **query))
+        return map(
+            self._run, self.items(path("dags", dag, "dagRuns"), "dag_runs", order_by=order, **query)
+        )
 
     def run(self, dag: str, run_id: str) -> Json:
         return self._run(self.get(path("dags", dag, "dagRuns", run_id)))

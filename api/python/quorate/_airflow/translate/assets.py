@@ -75,6 +75,8 @@ def outlets(task: Any, report: Report) -> list[str]:
             names.add(ALIAS_PREFIX + outlet.name)
         elif _is(outlet, "AssetUriRef"):
             names.add(outlet.uri)
-            predicate = f"updates {outlet.uri} by its URI, which counts only if that is its name too"
+            predicate = (
+                f"updates {outlet.uri} by its URI, which counts only if that is its name too"
+            )
             report.warn("airflow-asset-event", task, predicate, "use `Asset.ref(name=...)`")
     return sorted(names)

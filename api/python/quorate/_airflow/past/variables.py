@@ -1,0 +1,45 @@
+"""Compares Airflow's variables with the cluster's, because tasks may have changed them."""
+
+from __future__ import annotations
+
+import json
+
+from .. import exports, settings
+from .site import Failed, Json, Site
+
+# What Airflow's API puts in place of a sensitive value, or of such a part of JSON.
+_MASK = "***"
+
+
+def _parsed(text: str) -> object:
+    """An export changes the layout of JSON."""
+    try:
+        return json.dumps(json.loads(text), sort_keys=True)
+    except (ValueError, RecursionError):
+        return text
+
+
+def compare(site: Site, snapshot: Json, kept: list[str]) -> Json:
+    """Return the keys that differ, their values as an import, and the keys that cannot be read."""
+    own, differing, unknown = settings.Snapshot(snapshot), [], []
+    plan: Json = {"variables": {}, "connections": {}, "pools": {}, "notes": [], "errors": []}
+    try:
+        entries = list(site.items("variables", "variables"))
+    except Failed as error:
+        error.help += ", and variables"
+        raise
+    for entry in (it for it in entries if it["key"] not in kept):
+        key, text = entry["key"], entry.get("value")
+        try:
+            stored = own.variable(key)
+            if text is None or _MASK in text and text != stored:
+                unknown.append(key)
+            elif stored is None or _parsed(stored) != _parsed(text):
+                exports.add_variable(plan, key, text)
+                differing.append(key)
+        except settings.Hidden:
+            unknown.append(key)
+        except settings.Unsupported as error:
+            advice = "pass it to --keep-variable to leave it out"
+            raise Failed(f"the variable {key[:250]!r} cannot be stored: {error}", advice) from None
+    return {"differing": differing, "values": plan, "unknown": unknown}
