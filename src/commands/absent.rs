@@ -10,8 +10,8 @@ use quorate_cli::session::exit::{Exit, Failure};
 /// The path of each command, and what to do instead.
 const COMMANDS: [(&str, &str); 10] = [
     ("demo", ON_LINUX),
-    ("run", "try it on a cluster: `quorate submit FILE --no-save --wait`"),
-    ("airflow run", "store the DAG with `quorate airflow apply`, and `quorate submit` it"),
+    ("run", RUN),
+    ("airflow run", AIRFLOW_RUN),
     ("server", ON_LINUX),
     ("doctor", ON_NODE),
     ("recover", ON_NODE),
@@ -21,8 +21,13 @@ const COMMANDS: [(&str, &str); 10] = [
     ("secret new-key", ON_NODE),
 ];
 
-pub(super) const ON_LINUX: &str =
-    "install the full build, which runs on Linux; see Installing in the manual";
+const RUN: &str = "try it on a cluster with `quorate submit FILE --no-save --wait`, or use the dev \
+    container, or `podman run --rm -u 0 -v .:/work -w /work quorate-dev run FILE`; see Installing \
+    in the manual";
+const AIRFLOW_RUN: &str = "store the DAG with `quorate airflow apply` and `quorate submit` it, or \
+    use the dev container; see Installing in the manual";
+pub(super) const ON_LINUX: &str = "the full build runs on Linux; use it in the dev container, or \
+    with `podman run quorate-dev`; see Installing in the manual";
 pub(super) const ON_NODE: &str = "run it on a node";
 
 /// Replaces the examples of the top-level help, which start nodes.

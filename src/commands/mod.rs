@@ -169,7 +169,7 @@ fn parse_with_matches(
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<(Cli, clap::ArgMatches), clap::Error> {
     let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-    let matches = usage::command().try_get_matches_from(&words).or_else(|error| {
+    let matches = usage::command_for(&words).try_get_matches_from(&words).or_else(|error| {
         let reordered = word_order::subcommands_first(&usage::command(), &words).ok_or(error)?;
         usage::command().try_get_matches_from(reordered)
     });

@@ -9,12 +9,21 @@ fn in_zone(user: &User, zone: &str, line: &str) -> Ran {
 #[test]
 fn help_groups_commands_and_shows_examples() {
     let user = User::new();
-    for line in ["quorate help", "quorate -h", "quorate --help"] {
+    for line in ["quorate help", "quorate --help"] {
         let help = user.run(line).exits(0).prints("\nRun commands:\n  submit ");
         let help = help.prints("\nCluster commands:\n").prints("\nExamples:\n").prints("--address");
         assert!(!help.out.contains("keeper"), "{help:#?}");
     }
     user.run("quorate pool set -h").exits(0).prints("\nExamples:\n").prints("  quorate pool set ");
+}
+
+#[test]
+fn short_help_fits_on_a_screen_and_points_to_the_rest() {
+    let user = User::new();
+    let help = user.run("quorate -h").exits(0).prints("\n  submit ").prints("`quorate --help`");
+    assert_eq!(help.out.lines().filter(|line| line.starts_with("  ")).count(), 16, "{help:#?}");
+    assert!(help.out.lines().count() <= 24, "{help:#?}");
+    user.run("quorate").exits(2).prints_stderr(help.out.trim_end());
 }
 
 #[test]

@@ -5,12 +5,14 @@
 //! that every visible command has a section and that every example parses.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 
 use clap::{Command, CommandFactory as _};
 
 use crate::commands::Cli;
 
 const EXAMPLES: &str = include_str!("examples.txt");
+const HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n";
 
 /// The headings of the top-level help and their commands, in display order.
 pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
@@ -60,6 +62,12 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ("Other commands", &["api", "version", "completion", "man", "help"]),
 ];
 
+/// The commands that `quorate -h` lists, in the order in which a user meets them.
+const DAILY: [&str; 16] = [
+    "init", "run", "validate", "server", "login", "apply", "submit", "ls", "describe", "logs",
+    "why", "cancel", "retry", "backfill", "repair", "schedule",
+];
+
 /// The topics of `quorate help` that are not commands.
 pub(crate) const TOPICS: [(&str, &str); 6] = [
     ("file", "Keys of a workflow file"),
@@ -100,6 +108,18 @@ pub(crate) fn command() -> Command {
     let command = crate::commands::absent::add(command);
     let command = decorate(command, "", &examples());
     let template = overview(&command);
+    command.help_template(template)
+}
+
+/// Returns the CLI definition for a command line. `quorate` and `quorate -h` get the short help.
+pub(crate) fn command_for(words: &[OsString]) -> Command {
+    let command = command();
+    if words.iter().skip(1).any(|word| word != "-h") {
+        return command;
+    }
+    let mut template = HEAD.to_owned() + &section(&command, "Daily commands", &DAILY);
+    template
+        .push_str("\nRun `quorate --help` for all commands, and `quorate help COMMAND` for one.");
     command.help_template(template)
 }
 
@@ -147,22 +167,32 @@ fn decorate(mut command: Command, path: &str, examples: &BTreeMap<&str, Vec<&str
     })
 }
 
+fn title(root: &Command, text: &str) -> String {
+    let heading = root.get_styles().get_header();
+    format!("\n{heading}{text}:{heading:#}\n")
+}
+
+fn row(root: &Command, name: &str, about: &str) -> String {
+    let literal = root.get_styles().get_literal();
+    format!("  {literal}{name:<14}{literal:#}{about}\n")
+}
+
+fn section(root: &Command, heading: &str, names: &[&str]) -> String {
+    let mut text = title(root, heading);
+    for child in names.iter().filter_map(|name| root.find_subcommand(name)) {
+        let about = child.get_about().map(ToString::to_string).unwrap_or_default();
+        text.push_str(&row(root, child.get_name(), &about));
+    }
+    text
+}
+
 /// Builds the top-level help template, because clap cannot group subcommands.
 fn overview(root: &Command) -> String {
-    let (heading, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
-    let title = |text: &str| format!("\n{heading}{text}:{heading:#}\n");
-    let row = |name: &str, about: &str| format!("  {literal}{name:<14}{literal:#}{about}\n");
-    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (group, names) in GROUPS {
-        text.push_str(&title(group));
-        for child in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let about = child.get_about().map(ToString::to_string).unwrap_or_default();
-            text.push_str(&row(child.get_name(), &about));
-        }
-    }
-    text.push_str(&title("Help topics"));
-    text.extend(TOPICS.map(|(name, about)| row(name, about)));
-    text + &title("Global options") + "{options}{after-help}"
+    let mut text = HEAD.to_owned();
+    text.extend(GROUPS.map(|(group, names)| section(root, group, names)));
+    text.push_str(&title(root, "Help topics"));
+    text.extend(TOPICS.map(|(name, about)| row(root, name, about)));
+    text + &title(root, "Global options") + "{options}{after-help}"
 }
 
 /// Returns `command` and all its visible descendants, each with its path.
