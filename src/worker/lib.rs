@@ -51,6 +51,7 @@ mod local_format;
 mod logs;
 pub mod outbox;
 mod pressure;
+mod previews;
 mod priority;
 mod project;
 pub mod remote;

@@ -29,6 +29,7 @@ pub(crate) const PAGES: &[&str] = &[
     "/workflows",
     "/workflows/etl",
     "/workflows/etl/trend",
+    "/workflows/etl/numbers",
     "/workflows/etl/logs?text=e",
     "/workflows/etl/versions",
     "/workflows/etl/edit",

@@ -21,6 +21,7 @@ mod namespaces;
 mod nginx;
 mod proxy;
 mod repair;
+mod results;
 mod shop;
 mod sign_in;
 mod steps;

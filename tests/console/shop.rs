@@ -115,6 +115,7 @@ impl<'a> Shop<'a> {
             format!("/runs/{parent}/tasks/nightly"),
             format!("/runs/{marts}/tasks/dbt"),
             format!("/runs/{marts}/tasks/dbt/models"),
+            "/workflows/shop::marts/numbers?task=dbt".to_owned(),
         ];
         lists.into_iter().chain(others).collect()
     }

@@ -58,7 +58,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             // Workspaces, their isolation, and the files that enter and leave them.
             &["workspace"],
             &["isolation"],
-            &["artifacts"],
+            &["artifacts", "previews"],
             &["logs", "project"],
             &["replicator", "retention"],
             // Task kinds and engines.

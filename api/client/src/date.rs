@@ -2,7 +2,7 @@
 
 use quorate_wire::page::Page;
 use quorate_wire::request::ImportDateRequest;
-use quorate_wire::view::{DateView, Started};
+use quorate_wire::view::{DateNumbersView, DateView, Started};
 use reqwest::Method;
 
 use crate::request::Request;
@@ -25,6 +25,17 @@ pub struct DateQuery {
     pub page_token: Option<String>,
 }
 
+impl DateQuery {
+    fn select(&self, request: Request) -> Request {
+        let request = request
+            .query_if("from", self.from.as_ref())
+            .query_if("to", self.to.as_ref())
+            .query_if("limit", self.limit)
+            .query_if("page_token", self.page_token.as_ref());
+        self.states.iter().fold(request, |request, state| request.query("state", state))
+    }
+}
+
 impl Client {
     /// Records the result that a date had in another scheduler.
     ///
@@ -40,22 +51,30 @@ impl Client {
         self.view(request.json(result)).await
     }
 
+    /// Lists the numeric outputs and row counts of a page of dates, newest first, for one task or
+    /// all. `query.tasks` has no effect.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn numbers(
+        &self,
+        name: &str,
+        task: Option<&str>,
+        query: &DateQuery,
+    ) -> Result<Page<DateNumbersView>, Error> {
+        let request = self.read(format!("{}/numbers", workflow::path(name))).query_if("task", task);
+        self.view(query.select(request)).await
+    }
+
     /// Lists a page of dates, newest first. A page can be short and still not be the last one.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn dates(&self, name: &str, query: &DateQuery) -> Result<Page<DateView>, Error> {
-        let mut request = self
-            .read(format!("{}/dates", workflow::path(name)))
-            .query_if("from", query.from.as_ref())
-            .query_if("to", query.to.as_ref())
-            .query_if("tasks", query.tasks.then_some(true))
-            .query_if("limit", query.limit)
-            .query_if("page_token", query.page_token.as_ref());
-        for state in &query.states {
-            request = request.query("state", state);
-        }
+        let request = self.read(format!("{}/dates", workflow::path(name)));
+        let request = query.select(request).query_if("tasks", query.tasks.then_some(true));
         self.view(request).await
     }
 }

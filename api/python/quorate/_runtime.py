@@ -273,6 +273,10 @@ def run(name: str, read: Any, returns: Any = None, flow: bool = False, **storage
             if stop.code not in (0, None):
                 raise
             value = None
+        if value is not None and not sys.modules.keys().isdisjoint(("pandas", "polars", "pyarrow")):
+            from ._tables import describe
+
+            describe(value)
         if returns:
             store(conform(value, returns, f"the result of {name}"), returns, **storage)
     except Refused as error:

@@ -280,6 +280,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .map(|item| worker_loss::on_lost(reader, item))
             .unwrap_or_default(),
         preemptible: fields.get("preemptible").map(|item| reader.flag(item)),
+        omits_previews: fields.get("previews").is_some_and(|item| !reader.flag(item)),
         on_master_loss,
         disconnect_grace,
         timeout: fields.get("timeout").and_then(|item| reader.timeout(item)),

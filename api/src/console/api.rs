@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Request, header};
@@ -78,6 +78,21 @@ impl Api {
     ) -> Result<Response, PageError> {
         let uri = with_query(path, query);
         self.call(Method::GET, &uri, &[], Body::empty()).await
+    }
+
+    /// Reads up to `length` bytes of a file.
+    pub(crate) async fn read_range(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, PageError> {
+        let range = format!("bytes={offset}-{}", offset.saturating_add(length.max(1) as u64 - 1));
+        let (uri, headers) = (with_query(path, query), [(header::RANGE, range.as_str())]);
+        let response = self.call(Method::GET, &uri, &headers, Body::empty()).await?;
+        let failed = |error| ApiError::new(Code::Internal, format!("cannot read {path}: {error}"));
+        Ok(to_bytes(response.into_body(), length.max(1)).await.map_err(failed)?)
     }
 
     /// Sends a write request with a JSON body.

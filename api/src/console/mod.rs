@@ -121,6 +121,7 @@ routes! {
     "/workflows/{name}" => get workflow::page;
     "/workflows/{name}/logs" => get log_search::page;
     "/workflows/{name}/trend" => get trend::page;
+    "/workflows/{name}/numbers" => get pages::numbers::page;
     "/workflows/{name}/versions" => get version::page;
     "/workflows/{name}/files" => get files::page;
     "/workflows/{name}/edit" => get editor::page, post editor::save;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use quorate_expression::Zone;
 use quorate_model::plan::{self, DateSource, Dates};
-use quorate_model::{ArchivedRun, Date, Name, RunId, RunRecord, ScheduleId, State, UnixMs};
+use quorate_model::{
+    ArchivedRun, Date, DateState, Name, RunId, RunRecord, ScheduleId, State, UnixMs,
+};
 use quorate_wire::error::Code;
 use quorate_wire::time::now;
 use quorate_wire::view::DayDatesView;
@@ -46,6 +48,37 @@ impl DateSource for BackendDates<'_> {
         let mut live = None;
         self.0.with_state(&mut |state| live = state.live_run(id));
         live.map_or_else(|| self.0.finished_run(id), |run| Ok(Some(run))).map_err(|error| error.0)
+    }
+}
+
+const STALE: &str = "stale";
+
+/// The `state` filter of a list of dates.
+pub(crate) struct States(Vec<&'static str>);
+
+impl States {
+    pub(crate) fn of(query: Query<'_>) -> Result<Self, ApiError> {
+        let known = [&DateState::ALL.map(DateState::text)[..], &[STALE]].concat();
+        let parse = |text: &str| {
+            let unknown = || format!("unknown state {text:?}; use one of {}", known.join(", "));
+            let found = known.iter().copied().find(|it| *it == text);
+            found.ok_or_else(|| bad_query("state", unknown()))
+        };
+        query.all("state").map(parse).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn has_stale(&self) -> bool {
+        self.0.contains(&STALE)
+    }
+
+    pub(crate) fn accepts(&self, date: &Date) -> bool {
+        self.is_empty()
+            || self.0.contains(&date.state.text())
+            || self.has_stale() && date.is_stale()
     }
 }
 

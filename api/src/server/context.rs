@@ -51,6 +51,7 @@ pub(crate) struct AppState {
     /// HTTP client for requests to other nodes.
     pub(crate) nodes: NodeClient,
     pub(crate) bundles: Arc<BundleReader>,
+    pub(crate) numbers: super::numbers::NumberCache,
     uploads: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     waits: Arc<Semaphore>,
@@ -96,6 +97,7 @@ impl AppState {
             inflight,
             nodes: NodeClient::new(node_tls),
             bundles: BundleReader::new(),
+            numbers: super::numbers::NumberCache::default(),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
             streams,
             waits,

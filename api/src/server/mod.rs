@@ -29,6 +29,7 @@ pub(crate) mod inflight;
 pub(crate) mod log_lines;
 pub(crate) mod long_poll;
 pub(crate) mod middleware;
+pub(crate) mod numbers;
 pub(crate) mod parameter;
 pub(crate) mod password;
 pub(crate) mod refusals;

@@ -217,6 +217,18 @@ pub const PARAMETERS: &[Parameter] = &[
     ),
     ("/v1/workflows/{name}/dates?to", "String", "Last day or time, inclusive."),
     (
+        "/v1/workflows/{name}/numbers?from",
+        "String",
+        "First day or time, in the workflow's time zone.",
+    ),
+    ("/v1/workflows/{name}/numbers?to", "String", "Last day or time, inclusive."),
+    ("/v1/workflows/{name}/numbers?task", "Name", "Return the numbers of only this task."),
+    (
+        "/v1/workflows/{name}/numbers?state",
+        "Vec<String>",
+        "Filter by state: `missing`, `running`, `incomplete`, `failed`, `succeeded` or `stale`.",
+    ),
+    (
         "/v1/workflows/{name}/dates?state",
         "Vec<String>",
         "Filter by state: `missing`, `running`, `incomplete`, `failed`, `succeeded` or `stale`.",

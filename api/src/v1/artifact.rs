@@ -69,6 +69,12 @@ pub(super) async fn get(
     }
     let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
     let mut entries = declared(&run, positions(&run, task));
+    if let Some(entry) = entries.first().filter(|_| task.is_some())
+        && std::path::Path::new(&path).starts_with(quorate_wire::previews::FOLDER)
+    {
+        let source = Source { artifact: Some(path.clone()), ..entry.source(&run) };
+        return send(&context, source, media(&path)).await;
+    }
     entries.retain(|entry| entry.may_cover(&path));
     let mut files = resolve(&run, &context.app, entries, usize::MAX).await;
     // If the files of an entry are gone, the file may have been one of them. Say why they are.
@@ -258,14 +264,16 @@ impl Artifact {
 
 /// Guesses the media type from the extension. Never returns a type that a browser would execute.
 fn media(path: &str) -> HeaderValue {
-    let ending = path.rsplit_once('.').map(|(_, ending)| ending);
-    HeaderValue::from_static(match ending {
+    let ending = path.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase());
+    HeaderValue::from_static(match ending.as_deref() {
         Some("md") => "text/markdown; charset=utf-8",
         Some("csv") => "text/csv; charset=utf-8",
         Some("json") => "application/json",
         Some("txt" | "log" | "tsv" | "yaml" | "yml" | "html") => "text/plain; charset=utf-8",
         Some("png") => "image/png",
         Some("jpg" | "jpeg") => "image/jpeg",
+        Some("gif") => "image/gif",
+        Some("webp") => "image/webp",
         Some("pdf") => "application/pdf",
         Some(_) | None => "application/octet-stream",
     })

@@ -25,8 +25,10 @@ mod log;
 mod log_search;
 mod namespace;
 mod namespace_contents;
+mod number;
 mod pause;
 mod pool;
+mod preview;
 mod probe;
 mod queue;
 mod raft_log;
@@ -193,6 +195,12 @@ routes! {
         ///
         /// Only runs still in the history are counted.
         get_workflow_trend: get VIEWER [Workflow] trend::get => 200 TrendView;
+    "/v1/workflows/{name}/numbers" Namespace:
+        /// List the numeric outputs and row counts of each logical date
+        ///
+        /// Dates are listed newest first. Each number comes from the run that has the task's current
+        /// result, while that run is in the history.
+        list_workflow_numbers: get VIEWER [Workflow] number::list => 200 Page<DateNumbersView>;
     "/v1/workflows/{name}/logs" Namespace:
         /// Search the logs of a workflow's runs
         ///
@@ -349,6 +357,9 @@ routes! {
     "/v1/runs/{run}/tasks/{task}/calls" Namespace:
         /// List the calls of a flow in the order of their start
         list_run_task_calls: get VIEWER [Run] task::calls => 200 Page<CallView>;
+    "/v1/runs/{run}/tasks/{task}/previews" Namespace:
+        /// Get the start of a task's data frames, query result and artifacts
+        get_run_task_previews: get VIEWER [Run] preview::get => 200 PreviewsView;
     "/v1/runs/{run}/tasks/{task}/attempts/{attempt}" Namespace:
         /// Get an attempt by number, or `latest`
         get_run_task_attempt: get VIEWER [Run] task::attempt => 200 AttemptView;
@@ -431,6 +442,13 @@ routes! {
         ///
         /// Its catch-up policy applies to the scheduled times that passed during the pause.
         resume_schedule: post OPERATOR [Schedule] schedule::resume(Empty, ResumeScheduleRequest)
+            => 200 ScheduleAccepted;
+    "/v1/schedules/{schedule}/asset-events" Namespace:
+        /// Import the pending events of a paused schedule on assets
+        ///
+        /// They replace the events of an earlier import. The updates during the rest of the pause
+        /// count too.
+        import_asset_events: put AUTHOR [Schedule] schedule::import_events(ImportAssetEventsRequest)
             => 200 ScheduleAccepted;
     "/v1/schedules/{schedule}/trigger" Namespace:
         /// Start a run now with the parameters of a schedule

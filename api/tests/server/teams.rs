@@ -242,7 +242,7 @@ async fn console_works_for_a_limited_caller_and_shows_only_its_team() {
                  /workers /workers/{worker} /settings /cluster /new /schedules/{schedule} \
                  /dependencies";
     let of_run = ["", "/events", "/logs", "/data", "/tasks/{task}"];
-    let of_workflow = ["", "/trend", "/logs", "/versions", "/files", "/edit", "/run"];
+    let of_workflow = ["", "/trend", "/numbers", "/logs", "/versions", "/files", "/edit", "/run"];
     let pages = (lists.split(' ').map(str::to_owned))
         .chain(of_run.map(|page| format!("/runs/{{run}}{page}")))
         .chain(of_workflow.map(|page| format!("/workflows/{{name}}{page}")));

@@ -28,6 +28,8 @@ pub mod pkce;
 #[doc(hidden)]
 pub mod placeholder;
 #[doc(hidden)]
+pub mod previews;
+#[doc(hidden)]
 pub mod read;
 pub mod request;
 #[doc(hidden)]

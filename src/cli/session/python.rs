@@ -33,7 +33,7 @@ const ADVICE: &str = "set QUORATE_PYTHON to Python 3.9 or newer";
 const SOURCE_VARIABLE: &str = "QUORATE_PYTHON_SOURCE";
 
 /// The modules that the tasks of a Python workflow import.
-const TASK_MODULES: [&str; 10] = [
+const TASK_MODULES: [&str; 11] = [
     "__init__.py",
     "_api.py",
     "_foreign.py",
@@ -41,6 +41,7 @@ const TASK_MODULES: [&str; 10] = [
     "_runtime.py",
     "_scopes.py",
     "_support.py",
+    "_tables.py",
     "_types.py",
     "_values.py",
     "context.py",

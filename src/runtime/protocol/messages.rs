@@ -48,6 +48,9 @@ impl<const V: u8> Added<V> {
 /// Removes the details of a report that `format` cannot hold. During an upgrade, the outcome must
 /// reach the log without them.
 pub fn fit_report(report: &mut ReportTask, format: FormatVersion) {
+    if let Some(files) = report.files.0.as_mut().filter(|_| !format.has(Feature::RowCounts)) {
+        files.rows = Since::default();
+    }
     if !format.has(Feature::VerifiedCopies) {
         report.error = Since::default();
         report.files = Since::default();

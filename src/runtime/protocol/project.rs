@@ -61,6 +61,9 @@ pub struct Project {
     /// The duties of a process that stays beside the task.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub escort: Since<5, Escort>,
+    /// Whether the worker stores no previews of the results.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub omits_previews: Since<5, bool>,
 }
 
 /// The services that a task needs while it runs.

@@ -11,6 +11,7 @@ use super::{Attempt, broken, hint};
 use crate::artifacts::{self, Origin};
 use crate::disk_fault::{PATIENCE, patiently};
 use crate::keeper::Status;
+use crate::previews::Request;
 use crate::workspace::{AttemptDir, outputs};
 
 /// How long a result waits for the end of a log that it does not depend on.
@@ -42,6 +43,7 @@ impl Attempt {
         let file = patiently(&self.interrupt, || ready(outputs::read(&file))).await?;
         let outputs = outputs.finish_with(file, &self.masks)?;
         self.save_artifacts(artifacts::keep).await?;
+        self.rows = self.save_previews().await;
         Ok(Outcome::Succeeded { outputs })
     }
 
@@ -52,6 +54,7 @@ impl Attempt {
         }
         // The failure of the task is the one to report.
         let _ = self.save_artifacts(artifacts::save_existing).await;
+        self.save_previews().await;
         match status {
             Status::Code(code) if let Some(outcome) = self.declared_exit(code) => outcome,
             Status::Code(code) => {
@@ -66,12 +69,33 @@ impl Attempt {
         }
     }
 
+    /// Stores the previews of the saved artifacts and of the task's tables, and returns the row
+    /// count. A problem is only a line in the log, because the task's work is done.
+    pub(super) async fn save_previews(&mut self) -> Option<u64> {
+        let tables = self.workspace.tables();
+        if self.artifacts.is_empty() && !tables.exists() {
+            return None;
+        }
+        let request = Request {
+            place: self.place.clone(),
+            entries: self.artifacts.clone(),
+            tables,
+            masks: self.masks.clone(),
+            is_wanted: !self.omits_previews,
+        };
+        let (rows, notes) = platform::blocking(move || request.save()).await.ok()?;
+        for note in notes {
+            self.capture.note(&self.masks.text(&note));
+        }
+        rows
+    }
+
     /// Runs `save` and logs its warnings. It can take long, so it leaves the agent's thread.
     pub(super) async fn save_artifacts(
         &mut self,
         save: fn(&Origin, &AttemptDir, &[String]) -> artifacts::Saved,
     ) -> Result<(), String> {
-        let paths = std::mem::take(&mut self.artifacts);
+        let paths = self.artifacts.clone();
         if paths.is_empty() {
             return Ok(());
         }

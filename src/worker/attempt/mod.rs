@@ -137,6 +137,9 @@ pub(crate) struct Attempt {
     limits: Limits,
     built_in: Option<BuiltIn>,
     has_journal: bool,
+    omits_previews: bool,
+    /// The row count of a success.
+    rows: Option<u64>,
     exit_codes: ExitCodes,
     /// The paths from which no artifact may be taken.
     protected: Arc<Protected>,
@@ -171,6 +174,8 @@ struct MemoExtension {
     namespace: Namespace,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_journal: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    omits_previews: bool,
 }
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
@@ -329,7 +334,7 @@ fn prepare_with(
     #[rustfmt::skip]
     let extension = MemoExtension {
         workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
-        exit_codes, has_journal,
+        exit_codes, has_journal, omits_previews: *project.omits_previews,
     };
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
     let noted = keeper::Memo(memo.encode(&extension));
@@ -344,6 +349,7 @@ fn prepare_with(
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
         replication, protected, limits, saved: None, built_in, exit_codes, interrupt, has_journal,
+        omits_previews: extension.omits_previews, rows: None,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -481,13 +487,13 @@ impl Attempt {
         };
         #[rustfmt::skip]
         let Self {
-            dispatch, on_master_loss, place, workspace, capture, replication, interrupt, ..
+            dispatch, on_master_loss, place, workspace, capture, replication, interrupt, rows, ..
         } = self;
         let replication = replication.filter(|_| {
             matches!(outcome, Outcome::Succeeded { .. })
                 || exit::is_declared(&outcome) && place.artifacts().exists()
         });
-        let files = capture.seal(replication.is_some()).await;
+        let files = capture.seal(replication.is_some(), rows).await;
         if let Some(replication) = replication {
             let success = job_report(dispatch, outcome.clone(), usage, ending.is_some(), files);
             let copy = replication.copy(&place, on_master_loss, success, &interrupt);

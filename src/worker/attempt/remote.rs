@@ -110,6 +110,8 @@ impl Files {
             limits: project.limits,
             built_in: None,
             has_journal: false,
+            omits_previews: *project.omits_previews,
+            rows: None,
             protected: context.services.boundaries.closed_to_artifacts(&context.namespace()),
             replication: None,
             saved: None,
@@ -138,11 +140,12 @@ impl Files {
         if matches!(outcome, Outcome::Exited { .. } | Outcome::Signalled { .. }) {
             // The failure of the job is the one to report.
             let _ = attempt.save_artifacts(artifacts::save_existing).await;
+            attempt.save_previews().await;
         }
         let needs_copy = project.replicate_artifacts
             && !context.artifacts.is_empty()
             && matches!(outcome, Outcome::Succeeded { .. });
-        attempt.capture.seal(needs_copy).await;
+        attempt.capture.seal(needs_copy, attempt.rows).await;
         if needs_copy {
             let (dispatch, of) = (context.dispatch(), context.on_master_loss);
             let copy = self.copier.copy(dispatch, &context.place, of, interrupt);

@@ -7,6 +7,7 @@
 //! ├── python      the spec of the virtual environment, if any
 //! ├── script      the script, unless it is passed on the command line
 //! ├── checkpoint  the state of the log capture; emptied after each attempt
+//! ├── tables      the first rows of the task's data frames or query result
 //! └── output      the task's outputs
 //! ```
 //! Most attempts leave no files, and then reuse needs no directory changes.
@@ -33,6 +34,9 @@ use crate::keeper::{self, JOB_PREFIX};
 pub(crate) use directory::{AttemptDir, open_plain, run_directory};
 pub(crate) use printed::Printed;
 pub(crate) use quorate_runtime::output::directory;
+
+/// The name of [`Workspace::tables`].
+pub(crate) const TABLES: &str = "tables";
 
 /// The subdirectory of the worker directory that holds the virtual environments.
 pub(crate) const VENVS: &str = "venvs";
@@ -219,6 +223,11 @@ impl Workspace {
         self.directory.join("output")
     }
 
+    /// The file in which the task describes its tables. The task finds it beside its outputs.
+    pub(crate) fn tables(&self) -> PathBuf {
+        self.directory.join(TABLES)
+    }
+
     /// Replaces one of the workspace's files. An earlier program of a remote job may have left a
     /// symlink in its place, or may own the workspace.
     pub(crate) fn write(&self, file: &Path, bytes: impl AsRef<[u8]>) -> io::Result<()> {
@@ -290,6 +299,7 @@ impl Workspace {
         self.marks().is_ok_and(|marks| Some(marks) == self.original)
             && is_gone(&self.output())
             && is_gone(&self.script())
+            && is_gone(&self.tables())
             && entries(&work) == 0
             && entries(&self.directory) == 1 + usize::from(self.clear_checkpoint())
     }

@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 use futures_util::future::OptionFuture;
-use quorate_model::{Name, RunId};
+use quorate_model::{Name, RunId, UNSAVED_VERSION};
 use quorate_wire::error::Problem;
 use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
@@ -11,8 +11,8 @@ use super::calls::Calls;
 use super::cause::{self, Cause, Lineage};
 use super::later::LaterRun;
 use super::log::Part;
-use super::models;
 use super::nested::Nested;
+use super::previews::Previews;
 use super::run::{PendingDecision, pairs};
 use super::steps::Steps;
 use crate::console::actions::Action;
@@ -76,6 +76,13 @@ impl<'a> Head<'a> {
         widgets::needs_repair(self.lineage.root())
     }
 
+    /// Whether this is a good result of a stored workflow's date. Its data may still be wrong.
+    fn is_result_of_date(&self) -> bool {
+        let (run, task) = (self.run(), self.task);
+        let is_own = run.version != UNSAVED_VERSION && run.parent.is_none() && task.hook.is_none();
+        is_own && run.state.is_final() && task.state == TaskState::Succeeded
+    }
+
     /// Whether a retry must start in a parent run, which would otherwise stay failed.
     fn is_retried_from_above(&self) -> bool {
         let state = self.run().state;
@@ -116,6 +123,7 @@ struct TaskPage<'a> {
     workers: WorkerNames,
     tried: Option<&'a AttemptView>,
     outputs: Vec<(String, String)>,
+    previews: Option<Previews>,
     steps: Steps,
     log: Part,
     /// The API path of the full log.
@@ -162,11 +170,14 @@ pub(crate) async fn page(
     });
     let steps = Steps::read(&context, &path, &log).await;
     let details = details(&context, &path, &log).await;
-    let has_files = attempt.is_some() && task.state.is_final() && problem.is_none();
-    let has_models = steps.are_of_dbt()
-        || has_files && matches!(models::files(&context, id, &name).await, Ok(Some(_)));
-    let lineage = Lineage::of(&context, run).await;
     let is_last = attempt.map(|it| it.attempt) == task.attempts.last().map(|it| it.attempt);
+    // If the log cannot be reached, the previews would only double the wait.
+    let is_reachable = problem.as_ref().is_none_or(|problem| problem.status < 500);
+    let previews = is_reachable.then(|| Previews::read(&context, id, &task));
+    let previews = OptionFuture::from(previews).await.flatten();
+    let has_models = steps.are_of_dbt() || previews.as_ref().is_some_and(Previews::has_models);
+    let previews = previews.filter(|_| is_last);
+    let lineage = Lineage::of(&context, run).await;
     let cause = is_last && cause::has_failed(&task);
     let cause = OptionFuture::from(cause.then(|| Cause::of(&context, id, &task))).await;
     let label = cause::label(&context, id, &task).await;
@@ -189,6 +200,7 @@ pub(crate) async fn page(
         tried: attempt,
         workers,
         outputs,
+        previews,
         steps,
         log,
         path,

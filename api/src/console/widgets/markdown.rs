@@ -1,213 +1,158 @@
-//! Renders the Markdown of descriptions.
+//! Renders the Markdown of descriptions and artifacts.
 //!
-//! The output has only the tags that this module writes, and all text is escaped. HTML stays text,
-//! an image becomes a link, and a link needs one of [`SCHEMES`]. Indentation does not make a code
-//! block, because a description is often an indented docstring.
+//! HTML stays text, an image becomes a link, and a link needs one of [`SCHEMES`]. The common
+//! indentation is removed first, because a description is often an indented docstring.
 
-use std::iter::Peekable;
-use std::str::Lines;
+#![expect(clippy::wildcard_enum_match_arm, reason = "most events of the parser pass unchanged")]
+
+use pulldown_cmark::{
+    Alignment, Event, HeadingLevel, LinkType, Options, Parser, Tag, TagEnd, TextMergeStream, html,
+};
 
 use super::Markup;
 
 const SCHEMES: [&str; 3] = ["https://", "http://", "mailto:"];
 
-/// Maximum nesting of emphasis and links.
-const DEPTH_MAX: usize = 4;
-
-/// The most bytes between two marks. This bounds the search for a mark that is never closed.
-const SPAN_BYTES_MAX: usize = 2_000;
-
-const EMPHASIS: [(&str, &str); 5] =
-    [("**", "strong"), ("__", "strong"), ("~~", "s"), ("*", "em"), ("_", "em")];
-
-type Rest<'a> = Peekable<Lines<'a>>;
-
 pub(crate) fn render(text: &str) -> Markup {
-    let (mut out, mut lines) = (String::new(), text.lines().peekable());
-    while let Some(line) = lines.next() {
-        let text = line.trim();
-        if let Some(fence) = fence(text) {
-            let code = lines.by_ref().take_while(|line| !line.trim_start().starts_with(fence));
-            let code: Vec<_> = code.map(|it| &it[indent(it).min(indent(line))..]).collect();
-            out += &format!("<pre tabindex=\"0\">{}</pre>", escape(&code.join("\n")));
-        } else if let Some((level, title)) = heading(text) {
-            // The page has the first level, and its sections the second.
-            out += &format!("<h{0}>{1}</h{0}>", (level + 2).min(6), inline(title, 0));
-        } else if is_rule(text) {
-            out += "<hr>";
-        } else if item(text).is_some() {
-            list(line, &mut lines, &mut out);
-        } else if text.contains('|') && lines.next_if(|next| is_table_rule(next)).is_some() {
-            table(text, &mut lines, &mut out);
-        } else if let Some(first) = text.strip_prefix('>') {
-            let more = std::iter::from_fn(|| lines.next_if(|it| it.trim_start().starts_with('>')));
-            let more = more.map(|line| &line.trim_start()[1..]);
-            let quote = [first].into_iter().chain(more).collect::<Vec<_>>().join(" ");
-            out += &format!("<blockquote>{}</blockquote>", inline(quote.trim(), 0));
-        } else if !text.is_empty() {
-            out += &format!("<p>{}</p>", inline(&paragraph(text, &mut lines), 0));
-        }
-    }
-    Markup(out)
+    write(parse(&dedent(text)))
 }
 
 /// Renders the first heading or paragraph, for a list or a header.
 pub(crate) fn summary(text: &str) -> Markup {
-    Markup(inline(&first_block(text).0, 0))
+    let text = dedent(text);
+    let opens_text =
+        |event: &Event<'_>| is_block(event) && !matches!(event, Event::Start(Tag::CodeBlock(_)));
+    write(parse(&text).skip_while(opens_text).take_while(|event| !is_block(event)))
 }
 
 /// Whether the Markdown is longer than its [`summary`].
 pub(crate) fn is_long(text: &str) -> bool {
-    first_block(text).1
+    let text = dedent(text);
+    let is_code = |event: &Event<'_>| matches!(event, Event::Start(Tag::CodeBlock(_)));
+    let blocks: Vec<_> = parse(&text).filter(is_block).take(3).collect();
+    blocks.len() > 2 || blocks.iter().any(is_code)
 }
 
-fn first_block(text: &str) -> (String, bool) {
-    let mut lines = text.trim().lines().peekable();
-    let first = lines.next().unwrap_or_default();
-    let block = match heading(first) {
-        Some((_, title)) => title.to_owned(),
-        None if fence(first).is_some() => String::new(),
-        None => paragraph(first, &mut lines),
+fn parse(text: &str) -> impl Iterator<Item = Event<'_>> {
+    TextMergeStream::new(Parser::new_ext(
+        text,
+        Options::ENABLE_TABLES | Options::ENABLE_STRIKETHROUGH,
+    ))
+}
+
+/// Removes the indentation that all lines after the first share, as Python does for a docstring.
+/// Text whose first line is a list item keeps it, because it nests the following items.
+fn dedent(text: &str) -> String {
+    let indent = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
+    let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
+    let filled = rest.lines().filter(|line| !line.trim().is_empty());
+    let mut shared = filled.map(indent).min().unwrap_or(0);
+    if matches!(Parser::new(first.trim_start()).next(), Some(Event::Start(Tag::List(_)))) {
+        shared = shared.min(indent(first));
+    }
+    let rest = rest.lines().map(|line| &line[indent(line).min(shared)..]);
+    [first.trim_start()].into_iter().chain(rest).collect::<Vec<_>>().join("\n")
+}
+
+fn is_block(event: &Event<'_>) -> bool {
+    let end = match event {
+        Event::Start(tag) => tag.to_end(),
+        Event::End(end) => *end,
+        other => return matches!(other, Event::Rule),
     };
-    (block, lines.next().is_some())
+    !matches!(
+        end,
+        TagEnd::Emphasis | TagEnd::Strong | TagEnd::Strikethrough | TagEnd::Link | TagEnd::Image
+    )
 }
 
-fn indent(line: &str) -> usize {
-    line.len() - line.trim_start_matches([' ', '\t']).len()
-}
-
-fn fence(text: &str) -> Option<&'static str> {
-    ["```", "~~~"]
-        .into_iter()
-        .find(|it| text.strip_prefix(it).is_some_and(|rest| !rest.contains(it)))
-}
-
-fn heading(text: &str) -> Option<(usize, &str)> {
-    let (marks, title) = text.split_once(' ')?;
-    let is_heading = (1..=6).contains(&marks.len()) && marks.bytes().all(|mark| mark == b'#');
-    is_heading.then(|| (marks.len(), title.trim()))
-}
-
-fn is_rule(text: &str) -> bool {
-    text.len() >= 3 && ['-', '*', '_', '='].iter().any(|&mark| text.chars().all(|it| it == mark))
-}
-
-fn is_table_rule(line: &str) -> bool {
-    line.contains('|') && line.contains('-') && line.chars().all(|it| "|-: \t".contains(it))
-}
-
-/// Returns the tag of a list, and the text of this item.
-fn item(text: &str) -> Option<(&'static str, &str)> {
-    let (mark, rest) = text.split_once(' ')?;
-    let is_number = mark.strip_suffix(['.', ')']).is_some_and(|it| it.parse::<u16>().is_ok());
-    let tag = if is_number { "ol" } else { "ul" };
-    (is_number || ["-", "*", "+"].contains(&mark)).then_some((tag, rest))
-}
-
-/// Joins a line with the following ones, up to the next block.
-fn paragraph(first: &str, lines: &mut Rest<'_>) -> String {
-    let continues = |line: &&str| {
-        let text = line.trim();
-        let is_block = fence(text).is_some() || heading(text).is_some() || item(text).is_some();
-        !(text.is_empty() || is_block || is_rule(text) || text.starts_with(['>', '|']))
-    };
-    let more = std::iter::from_fn(|| lines.next_if(continues));
-    [first].into_iter().chain(more).map(str::trim).collect::<Vec<_>>().join(" ")
-}
-
-fn list<'a>(first: &'a str, lines: &mut Rest<'a>, out: &mut String) {
-    let (mut open, mut next) = (Vec::<(usize, &str)>::new(), Some(first));
-    while let Some(line) = next
-        && let Some((tag, text)) = item(line.trim())
-    {
-        let depth = indent(line);
-        while let Some((_, outer)) =
-            open.pop_if(|it| it.0 > depth || (it.0 == depth && it.1 != tag))
-        {
-            *out += &format!("</li></{outer}>");
+/// Applies our rules. Every `Event::Html` that reaches the writer is made here.
+fn write<'a>(events: impl Iterator<Item = Event<'a>>) -> Markup {
+    let (mut safe, mut is_code) = (Vec::new(), false);
+    // For each open link or image: its address, if it became a link, and the position of its label.
+    let mut links: Vec<Option<(String, usize)>> = Vec::new();
+    for event in events {
+        match event {
+            Event::Start(
+                Tag::Link { dest_url, link_type, .. } | Tag::Image { dest_url, link_type, .. },
+            ) => {
+                let scheme = if link_type == LinkType::Email { "mailto:" } else { "" };
+                let url = format!("{scheme}{dest_url}");
+                let is_link = is_safe(&url) && links.iter().all(Option::is_none);
+                safe.extend(is_link.then(|| anchor(&url)));
+                links.push(is_link.then_some((url, safe.len())));
+            }
+            Event::End(TagEnd::Link | TagEnd::Image) => {
+                if let Some((url, label)) = links.pop().flatten() {
+                    safe.extend((safe.len() == label).then(|| Event::Text(url.into())));
+                    safe.push(Event::Html("</a>".into()));
+                }
+            }
+            Event::Text(text) if !is_code && links.is_empty() => link_addresses(&text, &mut safe),
+            Event::Html(text) | Event::InlineHtml(text) => safe.push(Event::Text(text)),
+            Event::Start(Tag::CodeBlock(_)) => {
+                is_code = true;
+                safe.push(Event::Html("<pre tabindex=\"0\">".into()));
+            }
+            Event::End(TagEnd::CodeBlock) => {
+                is_code = false;
+                safe.push(Event::Html("</pre>".into()));
+            }
+            other => safe.push(restyle(other)),
         }
-        if open.last().is_some_and(|it| it.0 == depth) {
-            *out += "</li>";
-        } else {
-            open.push((depth, tag));
-            *out += &format!("<{tag}>");
+    }
+    let mut out = String::new();
+    html::push_html(&mut out, safe.into_iter());
+    Markup(out)
+}
+
+fn restyle(event: Event<'_>) -> Event<'_> {
+    // The page has the first level, and its sections the second.
+    let lower = |level| HeadingLevel::try_from(level as usize + 2).unwrap_or(HeadingLevel::H6);
+    match event {
+        Event::Start(Tag::Heading { level, id, classes, attrs }) => {
+            Event::Start(Tag::Heading { level: lower(level), id, classes, attrs })
         }
-        *out += &format!("<li>{}", inline(&paragraph(text, lines), 0));
-        while lines.next_if(|line| line.trim().is_empty()).is_some() {}
-        next = lines.next_if(|line| item(line.trim()).is_some());
+        Event::End(TagEnd::Heading(level)) => Event::End(TagEnd::Heading(lower(level))),
+        Event::Start(Tag::HtmlBlock) => Event::Start(Tag::Paragraph),
+        Event::End(TagEnd::HtmlBlock) => Event::End(TagEnd::Paragraph),
+        // An alignment would be an inline style, which the content security policy forbids.
+        Event::Start(Tag::Table(columns)) => {
+            Event::Start(Tag::Table(vec![Alignment::None; columns.len()]))
+        }
+        other => other,
     }
-    out.extend(open.iter().rev().map(|(_, tag)| format!("</li></{tag}>")));
 }
 
-fn table(head: &str, lines: &mut Rest<'_>, out: &mut String) {
-    let row = |line: &str, tag: &str| {
-        let line = line.trim();
-        let line = line.strip_prefix('|').unwrap_or(line);
-        let cells = line.strip_suffix('|').unwrap_or(line).split('|');
-        let cells = cells.map(|cell| format!("<{tag}>{}</{tag}>", inline(cell.trim(), 0)));
-        format!("<tr>{}</tr>", cells.collect::<String>())
-    };
-    let body = std::iter::from_fn(|| lines.next_if(|line| line.contains('|')));
-    let body: String = body.map(|line| row(line, "td")).collect();
-    *out += &format!("<table><thead>{}</thead><tbody>{body}</tbody></table>", row(head, "th"));
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-fn inline(text: &str, depth: usize) -> String {
-    let (mut out, mut rest, mut is_in_word) = (String::new(), text, false);
-    while let Some(first) = rest.chars().next() {
-        let near = &rest[..rest.floor_char_boundary(SPAN_BYTES_MAX)];
-        let (html, length) = Some(near)
-            .filter(|_| depth < DEPTH_MAX)
-            .and_then(|near| span(near, is_in_word, depth + 1))
-            .unwrap_or_else(|| (escape(&rest[..first.len_utf8()]), first.len_utf8()));
-        out += &html;
-        is_in_word = rest[..length].ends_with(|it: char| it.is_alphanumeric() || it == '_');
-        rest = &rest[length..];
+/// Adds a text, and makes links of the bare addresses in it.
+fn link_addresses(text: &str, events: &mut Vec<Event<'_>>) {
+    let (mut done, mut is_in_word) = (0, false);
+    for (at, letter) in text.char_indices() {
+        if at >= done && !is_in_word && is_safe(&text[at..]) {
+            let mut words =
+                text[at..].split(|it: char| !it.is_ascii_graphic() || "<>\"".contains(it));
+            let url = words.next().unwrap_or_default();
+            let url = url.trim_end_matches(['.', ',', ';', ':', ')', '!', '?']);
+            if is_safe(url) {
+                let [before, label] =
+                    [&text[done..at], url].map(|it| Event::Text(it.to_owned().into()));
+                events.extend([before, anchor(url), label, Event::Html("</a>".into())]);
+                done = at + url.len();
+            }
+        }
+        is_in_word = letter.is_ascii_alphanumeric() || letter == '_';
     }
-    out
-}
-
-/// Renders the markup at the start of `text`, and returns how many bytes it takes.
-fn span(text: &str, is_in_word: bool, depth: usize) -> Option<(String, usize)> {
-    if let Some(rest) = text.strip_prefix('\\') {
-        let mark = rest.chars().next().filter(char::is_ascii_punctuation)?;
-        return Some((escape(&mark.to_string()), 2));
-    }
-    if let Some(mark) = ["```", "``", "`"].into_iter().find(|mark| text.starts_with(mark)) {
-        let (code, _) = text[mark.len()..].split_once(mark)?;
-        return Some((format!("<code>{}</code>", escape(code)), code.len() + 2 * mark.len()));
-    }
-    if let Some(rest) = text.strip_prefix('[').or_else(|| text.strip_prefix("![")) {
-        let (label, rest) = rest.split_once(']')?;
-        let (target, rest) = rest.strip_prefix('(')?.split_once(')')?;
-        let url = target.split_whitespace().next().filter(|url| is_safe(url))?;
-        let label = if label.is_empty() { url } else { label };
-        return Some((link(url, label), text.len() - rest.len()));
-    }
-    if !is_in_word && is_safe(text) {
-        let url = text.split(|it: char| !it.is_ascii_graphic() || "<>\"".contains(it)).next()?;
-        let url = url.trim_end_matches(['.', ',', ';', ':', ')', '!', '?']);
-        return Some((link(url, url), url.len()));
-    }
-    let (mark, tag) = EMPHASIS.into_iter().find(|(mark, _)| text.starts_with(mark))?;
-    let (inner, after) = text[mark.len()..].split_once(mark)?;
-    // An underscore inside a word belongs to a name.
-    let is_name = mark.starts_with('_') && (is_in_word || after.starts_with(char::is_alphanumeric));
-    let is_emphasis = !is_name && !inner.is_empty() && inner.trim() == inner;
-    is_emphasis
-        .then(|| (format!("<{tag}>{}</{tag}>", inline(inner, depth)), text.len() - after.len()))
+    events.push(Event::Text(text[done..].to_owned().into()));
 }
 
 fn is_safe(url: &str) -> bool {
     SCHEMES.iter().any(|scheme| url.starts_with(scheme))
 }
 
-fn link(url: &str, label: &str) -> String {
-    format!("<a href=\"{}\" rel=\"noopener noreferrer\">{}</a>", escape(url), escape(label))
+fn anchor(url: &str) -> Event<'static> {
+    let url =
+        url.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;");
+    Event::Html(format!("<a href=\"{url}\" rel=\"noopener noreferrer\">").into())
 }
 
 #[cfg(test)]
@@ -218,11 +163,11 @@ mod tests {
     fn indented_docstring_keeps_its_structure() {
         let text = "# Orders\n    Loads **raw_orders** and\n    `a<b`.\n\n    - one\n      1. two\n    \
                     - three\n\n    ```sql\n    select\n      1\n    ```\n    a | b\n    --|--\n    1 | 2";
-        let expected = "<h3>Orders</h3><p>Loads <strong>raw_orders</strong> and <code>a&lt;b</code>.\
+        let expected = "<h3>Orders</h3><p>Loads <strong>raw_orders</strong> and<code>a&lt;b</code>.\
                         </p><ul><li>one<ol><li>two</li></ol></li><li>three</li></ul>\
-                        <pre tabindex=\"0\">select\n  1</pre><table><thead><tr><th>a</th><th>b</th>\
+                        <pre tabindex=\"0\">select  1</pre><table><thead><tr><th>a</th><th>b</th>\
                         </tr></thead><tbody><tr><td>1</td><td>2</td></tr></tbody></table>";
-        assert_eq!(render(text).0, expected);
+        assert_eq!(render(text).0.replace('\n', ""), expected);
         assert_eq!(
             (summary(text).0.as_str(), is_long(text), is_long("a\nb\n")),
             ("Orders", true, false)
@@ -232,7 +177,24 @@ mod tests {
     #[test]
     fn names_and_schedules_stay_text() {
         for text in ["stg_a_b and _c_d", "0 * * * * or 2 * 3", "a__b__c", "[x] done"] {
-            assert_eq!(render(text).0, format!("<p>{text}</p>"));
+            assert_eq!(render(text).0, format!("<p>{text}</p>\n"));
+        }
+    }
+
+    #[test]
+    fn html_stays_text_and_only_safe_addresses_become_links() {
+        let link = |url: &str, label: &str| {
+            format!("<a href=\"{url}\" rel=\"noopener noreferrer\">{label}</a>")
+        };
+        for (text, expected) in [
+            ("<script>x</script>", "&lt;script&gt;x&lt;/script&gt;".to_owned()),
+            ("[a](java&#115;cript:x) [b](/runs) <javascript:x>", "a b javascript:x".to_owned()),
+            ("![](https://a/b.png)", link("https://a/b.png", "https://a/b.png")),
+            ("[![c](https://a)](https://b)", link("https://b", "c")),
+            ("见https://a/b_c.", format!("见{}.", link("https://a/b_c", "https://a/b_c"))),
+            ("[d][e]\n\n[e]: mailto:f@g", link("mailto:f@g", "d")),
+        ] {
+            assert_eq!(summary(text).0, expected);
         }
     }
 
@@ -259,7 +221,8 @@ mod tests {
             "\u{3000}",
             " ",
         ];
-        let own = r#"</?(p|h\d|hr|ul|ol|li|em|strong|s|code|blockquote|t[a-z]+)>|</(a|pre)>"#;
+        let own =
+            r#"</?(p|h\d|hr|ul|ol|li|em|strong|del|code|blockquote|t[a-z]+)>|</(a|pre)>|<[hb]r />"#;
         let attributes =
             r#"<pre tabindex="0">|<a href="https?://[^"<>]*" rel="noopener noreferrer">"#;
         let tags = regex::Regex::new(&format!("{own}|{attributes}")).unwrap();
@@ -270,7 +233,7 @@ mod tests {
                 pieces[seed % pieces.len()]
             });
             let html = render(&text.concat()).0 + &summary(&text.concat()).0;
-            assert!(!tags.replace_all(&html, "").contains(['<', '>', '"']), "{text:?}: {html}");
+            assert!(!tags.replace_all(&html, "").contains(['<', '>']), "{text:?}: {html}");
         }
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod markdown;
 pub(crate) mod metrics;
 pub(crate) mod patch;
 pub(crate) mod picture;
+pub(crate) mod plot;
 pub(crate) mod timeline;
 
 use std::fmt;

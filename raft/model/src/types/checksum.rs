@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
+
 /// The size and the checksum of a file, or of a set of files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Checksum {
@@ -20,4 +22,8 @@ pub struct AttemptFiles {
     pub artifacts: Option<Checksum>,
     /// Whether the worker could not write the end of the log, for example on a full disk.
     pub is_log_incomplete: bool,
+    /// The rows of a successful attempt's query, copy, data frames or files. Keep this field last:
+    /// a worker's outbox relies on that.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub rows: Since<5, Option<u64>>,
 }

@@ -6,7 +6,7 @@ use quorate_client::DateQuery;
 use quorate_model::DateState;
 use quorate_spec::Warning;
 use quorate_wire::page::Page;
-use quorate_wire::view::{DateTaskView, DateView, TaskState};
+use quorate_wire::view::{DateNumbersView, DateTaskView, DateView, NumberView, TaskState};
 
 use crate::commands::runs::list;
 use crate::render::local_time;
@@ -18,6 +18,8 @@ use crate::session::options::Global;
 
 /// Tasks named in the row of a date.
 const NAMED_MAX: usize = 3;
+
+const HAS_EARLIER: &str = "earlier dates are not shown; raise --limit or set --to";
 
 /// Arguments of `quorate dates`.
 #[derive(Clone, Debug, clap::Args)]
@@ -42,6 +44,12 @@ pub struct DatesArgs {
     /// Show every task of each date
     #[arg(long)]
     tasks: bool,
+    /// Show the numeric outputs and row counts of each date
+    #[arg(long, conflicts_with = "tasks")]
+    numbers: bool,
+    /// Show the numbers of only this task
+    #[arg(long, value_name = "ID", requires = "numbers")]
+    task: Option<String>,
     /// Maximum number of dates to show, newest first
     #[arg(long, default_value_t = 50, value_parser = list::limit)]
     limit: usize,
@@ -55,10 +63,14 @@ pub struct DatesArgs {
 ///
 /// Fails if the cluster is unreachable, the workflow does not exist or a date is invalid.
 pub(crate) async fn dates(global: &Global, args: DatesArgs) -> anyhow::Result<Exit> {
-    let DatesArgs { workflow, from, to, states, tasks, limit, output } = args;
+    let DatesArgs { workflow, from, to, states, tasks, numbers, task, limit, output } = args;
     let query = DateQuery { from, to, states, tasks, limit: Some(limit), ..DateQuery::default() };
     let name = workflow.strip_prefix("workflow/").unwrap_or(&workflow);
-    let page = connect::client(global).await?.dates(name, &query).await?;
+    let client = connect::client(global).await?;
+    if numbers {
+        return print_numbers(&client.numbers(name, task.as_deref(), &query).await?, &output);
+    }
+    let page = client.dates(name, &query).await?;
     let mut out = stdout();
     if tasks && output.is_human_readable() {
         print_list(&mut out, &output, &task_rows(&page), &page, now_ms())?;
@@ -67,7 +79,7 @@ pub(crate) async fn dates(global: &Global, args: DatesArgs) -> anyhow::Result<Ex
     }
     out.flush()?;
     if page.next_page_token.is_some() && !output.is_machine_readable() {
-        eprint_line("earlier dates are not shown; raise --limit or set --to");
+        eprint_line(HAS_EARLIER);
     }
     if page.items.iter().any(|date| date.stale.is_none()) {
         eprint_warning(
@@ -154,6 +166,48 @@ impl Item for TaskRow<'_> {
             Cell::state(task.map_or_else(|| date.label(), DateTaskView::label)),
             Cell::maybe(task.and_then(|task| task.run)),
             Cell::maybe(task.and_then(changed_input)),
+        ]
+    }
+}
+
+/// A number of a date, or a date without numbers.
+#[derive(serde::Serialize)]
+struct NumberRow<'a>(&'a DateNumbersView, Option<&'a NumberView>);
+
+fn print_numbers(page: &Page<DateNumbersView>, output: &OutputArgs) -> anyhow::Result<Exit> {
+    let rows = page.items.iter().flat_map(|date| {
+        (0..date.numbers.len().max(1)).map(move |at| NumberRow(date, date.numbers.get(at)))
+    });
+    let mut out = stdout();
+    print_list(&mut out, output, &rows.collect::<Vec<_>>(), page, now_ms())?;
+    out.flush()?;
+    if page.next_page_token.is_some() && !output.is_machine_readable() {
+        eprint_line(HAS_EARLIER);
+    }
+    if page.items.iter().any(|date| date.truncated) {
+        eprint_line("some dates have more numbers; choose a task with --task");
+    }
+    Ok(Exit::Done)
+}
+
+impl Item for NumberRow<'_> {
+    const KIND: &'static str = "date";
+    const HEADINGS: &'static [&'static str] = &["DATE", "STATE", "TASK", "NUMBER", "VALUE", "RUN"];
+    const WIDE: usize = 0;
+
+    fn id(&self) -> String {
+        self.0.local.clone()
+    }
+
+    fn cells(&self, _now_ms: u64) -> Vec<Cell> {
+        let Self(date, number) = self;
+        vec![
+            self.id().into(),
+            Cell::state(date.state.text()),
+            Cell::maybe(number.map(|it| &it.task)),
+            Cell::maybe(number.map(|it| it.output.as_deref().unwrap_or("(rows)"))),
+            Cell::maybe(number.map(|it| &it.value)),
+            Cell::maybe(number.map(|it| it.run)),
         ]
     }
 }

@@ -335,6 +335,9 @@ fn project(
         resumes: Since(false),
         prefers_installed: Since(false),
         has_journal: Since(state.task_definition(task).is_ok_and(|it| it.conduct.has_journal)),
+        omits_previews: Since(
+            state.task_definition(task).is_ok_and(|it| it.conduct.omits_previews),
+        ),
         escort: Since(quorate_runtime::protocol::project::Escort {
             tracks_yarn: state.task_definition(task).is_ok_and(|it| it.conduct.tracks_yarn),
             kerberos: None,

@@ -84,6 +84,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
             refuses_preemption: task.conduct.refuses_preemption,
             has_new_params: task.conduct.has_new_params,
             tracks_yarn: task.conduct.tracks_yarn,
+            omits_previews: task.conduct.omits_previews,
             ..Conduct::default()
         }),
         ..TaskDefinition::new(task.id.clone(), action)
