@@ -234,7 +234,8 @@ impl Document {
     pub(crate) fn inspection(&self) -> &Inspection {
         self.inspection.get_or_init(|| {
             let name = spec::name_of_file(&self.file);
-            let mut found = project::inspect(&self.source, name.as_deref());
+            let exists = |path: &str| self.dir().join(path).exists();
+            let mut found = project::inspect_beside(&self.source, name.as_deref(), &exists);
             // A large file has hundreds of candidates, and files are inspected in parallel.
             found.mentioned.retain(|word| self.dir().join(&word.path).exists());
             found.mentioned.shrink_to_fit();

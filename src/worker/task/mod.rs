@@ -2,7 +2,9 @@
 //! executes itself, instead of running an external program, also has an arm in [`execute`].
 
 mod child;
+mod email;
 pub(super) mod escort;
+mod expectation;
 mod file;
 mod http;
 pub(super) mod permit;
@@ -114,6 +116,7 @@ async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<
         Some(WorkKind::Sql) => sql::execute(spec, identity).await,
         #[cfg(feature = "sql")]
         Some(WorkKind::Copy) => Box::pin(sql::copy::execute(spec, identity)).await,
+        None if kind == email::PROGRAM => email::execute(&spec, identity),
         _ => Err(Failure::permanent(format!("{kind:?} is not a built-in task kind"))),
     }
 }

@@ -4,7 +4,7 @@
 //! there. A bash script also gets each list or map as an array, such as `input_args`. The code that
 //! builds the arrays names only variables, so no value is ever parsed as code.
 
-use quorate_spec::uses::call::{Call, SCRIPT_KIND};
+use quorate_spec::uses::call::{Builtin, Call, SCRIPT_KIND};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -89,6 +89,9 @@ impl TaskKind for Uses {
     }
 
     fn prepare(&self, params: &Value, context: &Context<'_>) -> Result<Invocation, String> {
+        if let Some(Builtin::Email) = Builtin::of(params) {
+            return Ok(Invocation::of_child(super::email::PROGRAM, params, context));
+        }
         let checked = Checked::of(params)?;
         let script = checked.call.run.as_deref().ok_or("the template has no script")?;
         self.invocation(&checked, script, context)

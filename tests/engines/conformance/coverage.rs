@@ -6,7 +6,7 @@ use std::process::Command;
 use quorate_test_support::environment::repository;
 use serde_json::Value;
 
-use super::templates::ROUTES;
+use super::templates::{EMAIL, ROUTES};
 
 #[test]
 fn every_task_kind_is_in_the_suite() {
@@ -29,7 +29,7 @@ fn every_task_kind_is_in_the_suite() {
 
 #[test]
 fn every_shipped_template_is_in_the_suite() {
-    let tested: BTreeSet<_> = ROUTES.iter().map(|route| route.template).collect();
+    let tested: BTreeSet<_> = ROUTES.iter().map(|route| route.template).chain([EMAIL]).collect();
     let shipped = quorate_spec::uses::all_shipped().map(|(name, _)| name);
     assert_eq!(tested, shipped.collect(), "add a row to ROUTES");
 }

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use quorate_test_support::mailbox::Mailbox;
+use quorate_test_support::skip::skipped;
 use serde_json::{Value, json};
 
 use super::delivery::{by_name, in_order, named, recorded, run_to};
@@ -60,6 +62,9 @@ pub(super) const ROUTES: &[Route] = &[
     route("sqoop", "conf", "tool", commons_cli, "quoted"),
     route("sqoop", "args", "tool", parsers::sqoop, ""),
 ];
+
+/// The template without a tool, which has a test of its own.
+pub(super) const EMAIL: &str = "email";
 
 /// The stand-ins. A job exists once its arguments are recorded in the file `$TO`.
 const TOOLS: [(&str, &str); 7] = [
@@ -196,5 +201,28 @@ fn flink_with_standard_yaml_takes_every_value_on_yarn() {
     let with = json!({"jar": "a", "conf": by_name(&all)});
     run_to(&host.rig, &workflow(&[task(&host, "a", "flink-yarn", &with)]), "succeeded");
     found.texts("conf", &properties(&recorded(&host.rig, "a")), &all);
+    found.finish();
+}
+
+#[test]
+fn email_passes_each_value_whole() {
+    let Some(mailbox) = Mailbox::start(&[]) else { return skipped() };
+    let (host, all, mut found) = (start(), samples(), Findings::default());
+    let url = format!("smtp://127.0.0.1:{}?tls=none", mailbox.port);
+    host.rig.quorate(&format!("connection set mail {url}")).exits(0);
+    let with = json!({
+        "from": "a@example.com", "to": "b@example.com", "subject": "a", "rows": [by_name(&all)],
+        "format": "attachment", "filename": "a.csv",
+    });
+    let task = json!({"id": "a", "uses": EMAIL, "connection": "mail", "with": with});
+    run_to(&host.rig, &workflow(&[task]), "succeeded");
+    let file = mailbox.mail("a")["files"]["a.csv"].take();
+    let [names, cells]: [Vec<String>; 2] = serde_json::from_value(file).unwrap();
+    // The apostrophe keeps a spreadsheet from evaluating the cell.
+    let shown = |cell: String| match cell.strip_prefix('\'') {
+        Some(rest) if rest.starts_with(['=', '+', '-', '@']) => rest.to_owned(),
+        _ => cell,
+    };
+    found.texts(EMAIL, &names.into_iter().zip(cells.into_iter().map(shown)).collect(), &all);
     found.finish();
 }

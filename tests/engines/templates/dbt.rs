@@ -100,21 +100,30 @@ fn selector_without_nodes_fails_the_task_however_quiet_dbt_is() {
         ("partly", json!({"select": ["a", "typo"]}), Some("the selector typo matches no node")),
         ("quiet", json!({"args": ["--quiet", "-s", "tag:typo"]}), Some("tag:typo matches no node")),
         ("excluded", json!({"select": ["a"], "exclude": ["a"]}), Some("a matches no node")),
+        ("untested", json!({"command": "test", "select": ["a"]}), Some("selected no test")),
+        ("stale", json!({"command": "source freshness"}), Some("no source with a freshness rule")),
+        ("allowed", json!({"command": "test", "select": ["a"], "allow_empty": true}), Some("")),
+        ("tested", json!({"command": "test", "select": ["a", "one"]}), None),
         ("right", json!({"select": ["a+ path:models"], "args": ["--quiet"]}), None),
     ];
     let tasks = cases.iter().map(|(id, with, _)| json!({"id": id, "uses": "dbt", "with": with}));
-    let files = ["dbt_project.yml", "profiles.yml", "models"];
+    let files = ["dbt_project.yml", "profiles.yml", "models", "tests"];
     let workflow = json!({"files": files, "tasks": tasks.collect::<Vec<_>>()});
     for (file, text) in [
         ("w.yaml", workflow.to_string().as_str()),
         ("dbt_project.yml", "{name: p, profile: p, flags: {send_anonymous_usage_stats: false}}"),
         ("profiles.yml", "p: {target: t, outputs: {t: {type: duckdb}}}"),
         ("models/a.sql", "select 1 as n"),
+        ("models/raw.yml", "sources: [{name: raw, tables: [{name: t}]}]"),
+        ("tests/one.sql", "select 1 where false"),
     ] {
         write(&project.join(file), text).expect("the project is writable");
     }
     let run = rig.quorate(&format!("submit {}/w.yaml -q", project.display())).exits(0).word();
-    assert_eq!(rig.finished(&run)["failed_tasks"], json!(["partly", "quiet", "excluded"]));
+    assert_eq!(
+        rig.finished(&run)["failed_tasks"],
+        json!(["partly", "quiet", "excluded", "untested", "stale"])
+    );
     for (id, _, error) in cases {
         let log = rig.logs(&run, id);
         assert!(log.contains(error.unwrap_or("::step succeeded")), "{log}");

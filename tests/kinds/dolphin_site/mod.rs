@@ -3,6 +3,8 @@
 
 mod cut_over;
 mod exact;
+#[cfg(feature = "sql")]
+mod mail;
 mod projects;
 mod results;
 mod scripts;

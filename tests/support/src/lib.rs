@@ -20,6 +20,7 @@ pub mod issuer;
 pub mod kubernetes;
 pub mod log;
 pub mod machine;
+pub mod mailbox;
 pub mod minio;
 pub mod ports;
 pub mod proxy;

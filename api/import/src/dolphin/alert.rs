@@ -23,12 +23,27 @@ const LOST: [(&str, &str); 6] = [
 ];
 
 impl AlertInstance {
-    fn get(&self, key: &str) -> &str {
+    pub(super) fn get(&self, key: &str) -> &str {
         self.settings.get(key).map_or("", |value| value.trim())
     }
 
     fn has(&self, key: &str) -> bool {
         !matches!(self.get(key).to_lowercase().as_str(), "" | "false" | "no")
+    }
+
+    /// Whether it is an email instance with all that a mail needs.
+    pub(super) fn is_mailbox(&self) -> bool {
+        self.plugin == "email"
+            && ["serverhost", "serverport", "sender", "receivers"].iter().all(|key| self.has(key))
+    }
+
+    pub(super) fn tls(&self) -> &'static str {
+        let modes = [("sslenable", "tls"), ("starttlsenable", "starttls")];
+        modes.into_iter().find(|(key, _)| self.has(key)).map_or("none", |(_, mode)| mode)
+    }
+
+    pub(super) fn logs_in(&self) -> bool {
+        self.has("enablesmtpauth") && self.has("user")
     }
 
     fn takes(&self, event: &str) -> bool {
@@ -134,19 +149,26 @@ impl Context<'_, '_> {
         self.shared.settings.stand_ins.insert(channel.to_owned(), purpose);
     }
 
+    /// Returns the name of the secret that holds one setting of an alert instance.
+    pub(super) fn alert_secret(
+        &mut self,
+        id: &str,
+        instance: &AlertInstance,
+        suffix: &str,
+        what: &str,
+    ) -> String {
+        let wanted = format!("alert {id} {suffix}");
+        let purpose = format!("the alert instance {}: {what}", instance.name);
+        self.named_secret((String::new(), wanted.clone()), &wanted, purpose)
+    }
+
     /// Declares the channel of an alert instance, and returns its name.
     fn channel(&mut self, id: &str, instance: &AlertInstance) -> String {
         let Shared { channel_names, channels, .. } = &mut *self.shared;
         let claim = || channel_names.claim(&names::workflow(&instance.name));
         let name = channels.entry(id.to_owned()).or_insert_with(claim).clone();
         let converted = options(instance, &mut |suffix, what| {
-            let wanted = format!("alert {id} {suffix}");
-            let purpose = format!("the alert instance {}: {what}", instance.name);
-            password::reference(&self.named_secret(
-                (String::new(), wanted.clone()),
-                &wanted,
-                purpose,
-            ))
+            password::reference(&self.alert_secret(id, instance, suffix, what))
         });
         let Some((kind, options)) = converted else {
             self.stand_in(
@@ -222,20 +244,18 @@ fn options(instance: &AlertInstance, secret: Secret<'_>) -> Option<(&'static str
 }
 
 fn email(instance: &AlertInstance, secret: Secret<'_>) -> Option<Map> {
-    if !["serverhost", "serverport", "sender", "receivers"].iter().all(|key| instance.has(key)) {
+    if !instance.is_mailbox() {
         return None;
     }
     let to = ["receivers", "receiverccs"].into_iter().flat_map(|key| instance.get(key).split(','));
     let to: Vec<_> = to.map(str::trim).filter(|it| !it.is_empty()).collect();
-    let tls = [("sslenable", "tls"), ("starttlsenable", "starttls")];
-    let tls = tls.into_iter().find(|(key, _)| instance.has(key)).map_or("none", |(_, mode)| mode);
     let server = format!("{}:{}", instance.get("serverhost"), instance.get("serverport"));
     let mut options = Map::new()
         .with("server", literal(&server))
         .with("from", literal(instance.get("sender")))
         .with("to", literal(&to.join(", ")))
-        .with("tls", tls);
-    if instance.has("enablesmtpauth") && instance.has("user") {
+        .with("tls", instance.tls());
+    if instance.logs_in() {
         options.set("user", literal(instance.get("user")));
         options.set("password", secret("password", "its SMTP password"));
     }

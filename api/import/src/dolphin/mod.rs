@@ -20,6 +20,7 @@ mod kubernetes;
 mod launcher;
 mod link;
 pub mod live;
+mod mail;
 mod model;
 mod project;
 mod read;

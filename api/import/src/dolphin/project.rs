@@ -156,8 +156,11 @@ fn report_unused(
     let sources =
         sources.filter(|(id, _)| homes.values().all(|it| it.ids["datasources"][*id].is_null()));
     let instances = installation.alert_instances.iter();
-    let instances =
-        instances.filter(|(id, _)| homes.values().all(|it| !it.channels.contains_key(*id)));
+    let instances = instances.filter(|(id, _)| {
+        homes
+            .values()
+            .all(|it| !it.channels.contains_key(*id) && !it.mail_servers.contains_key(*id))
+    });
     let sources = sources.map(|(_, it)| ("data source", &it.name));
     let instances = instances.map(|(_, it)| ("alert instance", &it.name));
     let environments = (installation.environments.iter())

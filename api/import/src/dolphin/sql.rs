@@ -9,7 +9,7 @@ use super::fields::Fields;
 use super::model::Param;
 use super::sql_text::{Script, split, verb};
 use super::task::{Body, Converted};
-use super::{sql_output, text};
+use super::{mail, sql_output, text};
 use crate::yaml::Map;
 
 /// The start of the JDBC URL for a type of data source, where it is not the type's name.
@@ -25,6 +25,9 @@ const SCHEMES: [(&str, &str); 7] = [
 
 /// The rows that DolphinScheduler reads of a query without a `limit`.
 const ROWS_DEFAULT: u64 = 10_000;
+
+/// Sets the session's time zone in a `copy`, which has no key `timezone`.
+const SESSION_ZONE_VARIABLE: &str = "RUN_SESSION_TIMEZONE";
 
 /// The first words of the statements that return rows.
 const QUERIES: [&str; 8] = ["select", "with", "show", "values", "table", "desc", "explain", "call"];
@@ -86,8 +89,60 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
             requests.truncate(1);
         }
     }
+    let (script, main) = script(context, params, (&source, dialect), &requests)?;
+    if !params.word("udfs").is_empty() {
+        context.needs_work(
+            "its user-defined functions are not registered; add `create temporary function`",
+        );
+    }
+    let mailboxes = if is_query { mail::mailboxes(context, params) } else { Vec::new() };
+    let is_mailed = !mailboxes.is_empty();
+    let declared = context.outputs();
+    let limit = Some(params.count("limit")).filter(|&limit| limit > 0).unwrap_or(ROWS_DEFAULT);
+    let own_limit = Some(limit).filter(|&limit| limit < ROWS_DEFAULT);
+    // A file holds any number of rows, but a `copy` runs nothing except one query.
+    if is_mailed && declared.is_empty() && script.count == 1 && is_select(&requests, dialect) {
+        if let Some(limit) = own_limit {
+            context.changed(format!("the mail has all rows; DolphinScheduler sends only {limit}"));
+        }
+        let mut body = export(context, &source, dialect, script);
+        body.mails = mail::tasks(context, params, mailboxes, mail::Rows::File);
+        return Ok(body);
+    }
+    // A second row shows that there is no single value. No output has room for the most rows.
+    let needed = declared.iter().map(|param| if param.kind == "LIST" { 100_000 } else { 2 }).max();
+    let rows = if is_mailed { limit } else { needed.filter(|_| is_query).unwrap_or(0).min(limit) };
+    let mut result = Map::new().with("max_rows", rows);
+    result.set_nonempty(
+        "result_from",
+        (script.count > 1 && (is_mailed || !declared.is_empty())).then_some(main as u64),
+    );
+    let mut outputs = if is_query {
+        sql_output::report_rows(context, &requests.concat().concat(), limit);
+        sql_output::of_query(context, &source.kind, &requests.concat().concat())
+    } else {
+        sql_output::of_update(&declared)
+    };
+    if is_mailed {
+        context.changed("the task fails if the mailed rows exceed the 64 KiB of a task's outputs");
+        outputs.set(mail::ROWS, "${{ response.rows }}");
+        outputs.set(mail::COLUMNS, "${{ response.columns }}");
+    }
+    let mut body = finish(context, &source, dialect, script, result);
+    body.keys.set_nonempty("outputs", outputs);
+    body.mails = mail::tasks(context, params, mailboxes, mail::Rows::Outputs(own_limit));
+    Ok(body)
+}
+
+/// Joins all statements of a task. Also returns the number of the last main request's first one.
+fn script(
+    context: &mut Context<'_, '_>,
+    params: &Fields,
+    (source, dialect): (&Source, Dialect),
+    requests: &[Vec<String>],
+) -> Result<(Script, usize), String> {
     let mut script = Script::new(dialect, &source.kind);
-    if jdbc_scheme(&source) == "jdbc:hive2:" {
+    if jdbc_scheme(source) == "jdbc:hive2:" {
         for setting in params.text("connParams").split(';').filter(|it| it.contains('=')) {
             script.add(context, &format!("set {}", setting.trim()))?;
         }
@@ -96,41 +151,31 @@ pub(super) fn statements(context: &mut Context<'_, '_>, params: &Fields) -> Conv
         script.add_request(context, &split(&sql, dialect)?)?;
     }
     let mut main = 0;
-    for request in &requests {
+    for request in requests {
         main = script.add_request(context, request)?;
     }
     for sql in params.texts("postStatements") {
         script.add_request(context, &split(&sql, dialect)?)?;
     }
-    if !params.word("udfs").is_empty() {
-        context.needs_work(
-            "its user-defined functions are not registered; add `create temporary function`",
-        );
-    }
-    let is_mailed = params.flag("sendEmail")
-        || (!params.has("sendEmail") && !params.word("receivers").is_empty());
-    if is_query && is_mailed {
-        context.needs_work("the query's result is not sent by email");
-    }
-    let declared = context.outputs();
-    let limit = Some(params.count("limit")).filter(|&limit| limit > 0).unwrap_or(ROWS_DEFAULT);
-    // A second row shows that there is no single value. No output has room for the most rows.
-    let needed = declared.iter().map(|param| if param.kind == "LIST" { 100_000 } else { 2 }).max();
-    let rows = needed.filter(|_| is_query).unwrap_or(0).min(limit);
-    let mut result = Map::new().with("max_rows", rows);
-    result.set_nonempty(
-        "result_from",
-        (script.count > 1 && !declared.is_empty()).then_some(main as u64),
-    );
-    let outputs = if is_query {
-        sql_output::report_rows(context, &requests.concat().concat(), limit);
-        sql_output::of_query(context, &source.kind, &requests.concat().concat())
-    } else {
-        sql_output::of_update(&declared)
-    };
-    let mut body = finish(context, &source, dialect, script, result);
-    body.keys.set_nonempty("outputs", outputs);
-    Ok(body)
+    Ok((script, main))
+}
+
+fn is_select(requests: &[Vec<String>], dialect: Dialect) -> bool {
+    requests.iter().flatten().all(|sql| matches!(&*verb(sql, dialect), "select" | "with"))
+}
+
+/// Builds a `copy` of the query's rows to a file.
+fn export(
+    context: &mut Context<'_, '_>,
+    source: &Source,
+    dialect: Dialect,
+    script: Script,
+) -> Body {
+    let from = query_keys(context, source, dialect, &script);
+    let mut copy = Map::new().with("from", from).with("to", Map::new().with("csv", mail::FILE));
+    copy.set_nonempty("params", script.binds);
+    let env = Map::new().with(SESSION_ZONE_VARIABLE, timezone(context, dialect));
+    Body { env, ..Body::of("copy", copy) }
 }
 
 /// Returns the main statements, in the groups that DolphinScheduler gives to the driver.
@@ -192,15 +237,14 @@ fn timezone(context: &mut Context<'_, '_>, dialect: Dialect) -> String {
     })
 }
 
-/// Builds the task. `result` has the keys that select its result.
-fn finish(
+/// Returns the keys that name the connection and the statements.
+fn query_keys(
     context: &mut Context<'_, '_>,
     source: &Source,
     dialect: Dialect,
-    script: Script,
-    result: Map,
-) -> Body {
-    let (query, count) = (script.text.constant().unwrap_or_default(), script.count);
+    script: &Script,
+) -> Map {
+    let query = script.text.constant().unwrap_or_default();
     let jdbc = format!("a URL such as {}..., with --jar and --user", jdbc_scheme(source));
     let example = match dialect {
         _ if source.is_guessed => "a URL that starts with mysql:// or postgres://",
@@ -225,6 +269,18 @@ fn finish(
     if script.has_dynamic {
         context.note("a statement gets values as text, so it runs as dynamic SQL");
     }
+    sql
+}
+
+/// Builds the task. `result` has the keys that select its result.
+fn finish(
+    context: &mut Context<'_, '_>,
+    source: &Source,
+    dialect: Dialect,
+    script: Script,
+    result: Map,
+) -> Body {
+    let (mut sql, count) = (query_keys(context, source, dialect, &script), script.count);
     sql.set_nonempty("params", script.binds);
     sql.set("timezone", timezone(context, dialect));
     sql.extend(result);

@@ -8,7 +8,7 @@ use super::fields::Fields;
 use super::launcher::Launch;
 use super::model::{Schedule, Task, Version};
 use super::text;
-use super::{branch, datax, http, kubernetes, link, script, spark, sql, sqoop, tools};
+use super::{branch, datax, http, kubernetes, link, mail, script, spark, sql, sqoop, tools};
 use crate::yaml::{Map, Yaml, duration, one_or_list};
 
 /// The distance between priority levels. The priority within a task group fits in between.
@@ -30,6 +30,8 @@ pub(super) struct Body {
     pub(super) is_plain_bash: bool,
     /// The start of a shell or Python script.
     pub(super) launch: Option<Launch>,
+    /// The keys of further tasks, which mail the result.
+    pub(super) mails: Vec<Map>,
 }
 
 impl Body {
@@ -91,7 +93,7 @@ pub(super) fn convert_all(
     // A template's script and a remote script must keep their own shell.
     let is_default = parts.iter().filter(|(_, body, ..)| body.is_plain_bash).count() > 1
         && !parts.iter().any(|(_, body, ..)| body.has(&["uses", "ssh"]));
-    let mut tasks = Vec::new();
+    let (mut tasks, mut mails) = (Vec::new(), Vec::new());
     for ((mut task, mut body, tail, is_converted), &at) in
         parts.into_iter().zip(&context.graph.order)
     {
@@ -107,6 +109,10 @@ pub(super) fn convert_all(
         body.secrets.sort();
         body.secrets.dedup();
         task.set_nonempty("secrets", body.secrets);
+        for mut mail in body.mails {
+            mail.set_nonempty("group", tail.get("group").cloned());
+            mails.push((at, mail));
+        }
         task.extend(tail);
         // A task that was not converted must fail the run, not select a failure branch.
         if is_converted && context.is_only_tested(at) {
@@ -114,6 +120,8 @@ pub(super) fn convert_all(
         }
         tasks.push(task);
     }
+    // They go last, because the position of a task in the file identifies its original.
+    tasks.extend(mail::place(context, mails));
     let mut defaults = Map::new();
     defaults.set_nonempty("shell", is_default.then(|| vec!["bash"]));
     (tasks, defaults)

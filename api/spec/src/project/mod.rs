@@ -171,6 +171,16 @@ pub struct Inspection {
 /// Classifies and compiles a file and lists the paths that it names, parsing it only once.
 #[must_use]
 pub fn inspect(text: &str, default_name: Option<&str>) -> Inspection {
+    inspect_beside(text, default_name, &|_| false)
+}
+
+/// Like [`inspect`], for a caller that can tell whether a path `exists` beside the workflow file.
+#[must_use]
+pub fn inspect_beside(
+    text: &str,
+    default_name: Option<&str>,
+    exists: &dyn Fn(&str) -> bool,
+) -> Inspection {
     let root = match stray_syntax::read(text) {
         Ok(root) => root,
         Err(found) => {
@@ -181,6 +191,7 @@ pub fn inspect(text: &str, default_name: Option<&str>) -> Inspection {
         }
     };
     let mut reader = Reader::new(text);
+    reader.used.has_own_email = exists(crate::uses::email::OWN_FILE);
     let read = read_workflow(&mut reader, &root, text, default_name);
     let scripts = reader.mentions.as_deref().unwrap_or_default();
     let mentioned =

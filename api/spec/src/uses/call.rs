@@ -56,6 +56,33 @@ pub struct Call {
     /// The hooks, if the task is a remote job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
+    /// The part of Quorate that does the work, in place of a script.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub builtin: Option<Builtin>,
+}
+
+/// A program inside Quorate's executable that a template can name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Builtin {
+    /// Sends an email.
+    Email,
+}
+
+impl Builtin {
+    /// Reads the program from the parameters of a task.
+    #[must_use]
+    pub fn of(params: &Value) -> Option<Self> {
+        Self::deserialize(params.get("builtin")?).ok()
+    }
+
+    /// The list inputs that also take one item without brackets.
+    #[must_use]
+    pub fn loose_lists(self) -> &'static [&'static str] {
+        match self {
+            Self::Email => &["to", "cc", "bcc", "reply_to", "attach", "columns", "numbers"],
+        }
+    }
 }
 
 /// The declaration of an input.

@@ -8,7 +8,7 @@ use quorate_model::workflow::validate::PERIOD_MIN;
 use quorate_model::workflow::{ParamKind, Rules};
 use serde_json::Value as Json;
 
-use super::call::{Call, Hooks, Input, Presence};
+use super::call::{Builtin, Call, Hooks, Input, Presence};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Node, Value};
 use crate::report::Path;
@@ -36,7 +36,7 @@ pub(crate) static TEMPLATE: Schema = Schema {
     pointer: "",
     rules: shape!({
         "$id": "urn:quorate:template:1", "title": "Quorate task template", "required": ["kind"],
-        "oneOf": [{"required": ["run"]}, {"required": ["hooks"]}],
+        "oneOf": [{"required": ["run"]}, {"required": ["hooks"]}, {"required": ["builtin"]}],
     }),
     keys: keys! {
         /// Marks the file as a template.
@@ -61,6 +61,8 @@ pub(crate) static TEMPLATE: Schema = Schema {
         /// Script to run. It cannot contain expressions.
         "run": {"type": "string", "minLength": 1},
         "hooks": {"$ref": "#/$defs/hooks"},
+        /// Program inside Quorate that runs in place of a script.
+        "builtin": {"const": "email"},
     },
     later: &[],
     hints: &[
@@ -181,8 +183,17 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Te
     Some(template)
 }
 
-/// Reads `run` or `hooks`.
+/// Reads `run`, `hooks` or `builtin`.
 fn action<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>, call: &mut Call) {
+    if let Some(item) = fields.get("builtin") {
+        call.builtin =
+            reader.one_of(item, &[("email", Some(Builtin::Email))], "value for `builtin`");
+        if let Some(key) = ["run", "hooks", "shell"].into_iter().find(|key| fields.has(key)) {
+            let message = format!("`builtin` and `{key}` cannot be used together");
+            reader.bad_value(item, Code::Conflict, message);
+        }
+        return;
+    }
     match (fields.get("run"), fields.get("hooks")) {
         (Some(run), Some(_)) => {
             let message = "`run` and `hooks` cannot be used together".to_owned();

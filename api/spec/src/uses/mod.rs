@@ -2,7 +2,8 @@
 //!
 //! `uses: NAME` is a shipped template, or else the project file `templates/NAME.yaml`. A value with
 //! a `/` is the path of a project file. The name alone decides which, so a workflow can be checked
-//! without its project. A project file that a shipped template would hide is an error.
+//! without its project. A project file that a shipped template would hide is an error. The
+//! exception is `email`, where the project's file wins.
 //!
 //! A diagnostic can only point into the workflow file, so a message about a template starts with
 //! `FILE:LINE:COLUMN`.
@@ -10,6 +11,8 @@
 // For the worker, which runs the compiled form. Not a stable interface.
 #[doc(hidden)]
 pub mod call;
+mod dbt;
+pub(crate) mod email;
 pub(crate) mod file;
 mod spelling;
 
@@ -28,7 +31,7 @@ use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::template::Role;
 use crate::{edition, name, workspace};
-use call::{Call, HOOKS_KIND, Input, Presence, SCRIPT_KIND};
+use call::{Builtin, Call, HOOKS_KIND, Input, Presence, SCRIPT_KIND};
 use file::DECLARED_MAX;
 
 pub use file::{Template, read_template};
@@ -42,6 +45,7 @@ pub const JSON_SCHEMA: &str = include_str!("template.schema.json");
 pub fn all_shipped() -> impl Iterator<Item = (&'static str, &'static str)> + Clone {
     let mut all = SHIPPED.to_vec();
     all.push(("flink-detached", include_str!("shipped/flink-detached.yaml")));
+    all.push((email::NAME, include_str!("shipped/email.yaml")));
     all.sort_unstable();
     all.into_iter()
 }
@@ -49,7 +53,7 @@ pub fn all_shipped() -> impl Iterator<Item = (&'static str, &'static str)> + Clo
 /// The templates of release 0.2.0. The length is a part of the type, so [`all_shipped`] adds the rest.
 pub const SHIPPED: [(&str, &str); 9] = [
     ("datax", include_str!("shipped/datax.yaml")),
-    ("dbt", include_str!("shipped/dbt.yaml")),
+    ("dbt", dbt::TEXT),
     ("flink", include_str!("shipped/flink.yaml")),
     ("flink-sql", include_str!("shipped/flink-sql.yaml")),
     ("flink-yarn", include_str!("shipped/flink-yarn.yaml")),
@@ -89,6 +93,8 @@ pub(crate) struct Used {
     loaded: BTreeMap<String, Option<(Rc<Template>, usize)>>,
     /// The project files that must not exist, because a shipped template has their name.
     pub(crate) hidden: Vec<DeclaredFile>,
+    /// Whether the project has [`email::OWN_FILE`], for a caller that has no project files.
+    pub(crate) has_own_email: bool,
 }
 
 /// Returns the text of a shipped template.
@@ -167,6 +173,9 @@ pub(crate) fn read<'n>(
     };
     if let Some(template) = template.filter(|_| is_complete && !fields.is_rejected) {
         check_together(reader, uses, &template, &call);
+        if call.builtin == Some(Builtin::Email) {
+            email::check(reader, fields, uses, (&call, &template.call));
+        }
     }
     let kind = if call.hooks.is_some() { HOOKS_KIND } else { SCRIPT_KIND };
     (kind, serde_json::to_value(call).unwrap_or_default())
@@ -192,7 +201,9 @@ fn load<'n>(reader: &mut Reader<'n>, uses: Item<'n, '_>, written: &str) -> Optio
     } else {
         at(by_name)
     };
-    let shipped = shipped(written);
+    let is_own =
+        written == email::NAME && (reader.used.has_own_email || exists(reader, email::OWN_FILE));
+    let shipped = shipped(written).filter(|_| !is_own);
     if shipped.is_none() && !written.contains('/') {
         reader.declared_files.push(file.clone());
     }
@@ -221,13 +232,17 @@ fn load<'n>(reader: &mut Reader<'n>, uses: Item<'n, '_>, written: &str) -> Optio
     Some(template)
 }
 
+fn exists(reader: &Reader<'_>, path: &str) -> bool {
+    let read = reader.project_files.map(|files| files.read(path));
+    read.is_some_and(|read| !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound))
+}
+
 fn load_shipped(
     reader: &mut Reader<'_>,
     hidden: DeclaredFile,
     text: &str,
 ) -> Option<(Rc<Template>, usize)> {
-    let read = reader.project_files.map(|files| files.read(&hidden.pattern));
-    if read.is_some_and(|read| !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)) {
+    if exists(reader, &hidden.pattern) {
         reader.report.add(hidden_error(&hidden));
         return None;
     }
@@ -301,7 +316,9 @@ fn with<'n>(
                 is_complete = false;
                 continue;
             };
-            if let Some(input) = input {
+            let is_single = value.as_str().is_some_and(|text| !text.is_empty())
+                && call.builtin.is_some_and(|it| it.loose_lists().contains(&name));
+            if let Some(input) = input.filter(|_| !is_single) {
                 check_value(reader, item, (&call.template, input), &value);
             }
             if !value.is_string() {

@@ -257,3 +257,34 @@ fn capitalized_boolean_in_a_map_depends_on_the_edition() {
         assert_eq!(with["args"], json!(["False"]));
     }
 }
+
+#[test]
+fn email_is_repeated_only_by_the_choice_of_its_own_task() {
+    use quorate_model::workflow::{OnLost, RetryCause};
+    let read = |keys: &str| {
+        let text = format!(
+            "defaults: {{on_lost: retry, preemptible: true, retry: {{limit: 2, on: timeout}}}}\n\
+             tasks: [{{id: a, uses: email, connection: m, with: {{to: a@b, subject: s}}, {keys}}}]"
+        );
+        let task = parse(&text, Some("w")).unwrap().definition.tasks.remove(0);
+        assert!(task.conduct.has_new_params);
+        (task.on_lost, task.retry.on.clone(), task.conduct.refuses_preemption)
+    };
+    let careful = (OnLost::Fail, vec![RetryCause::ExitCode(75)], true);
+    assert_eq!((read(""), read("retry: 3")), (careful.clone(), careful));
+    let chosen = read("on_lost: retry, preemptible: true, retry: {limit: 1, on: exit}");
+    assert_eq!(chosen, (OnLost::Retry, vec![RetryCause::Exit], false));
+}
+
+#[test]
+fn email_inputs_are_checked_together() {
+    for (keys, expected) in [
+        ("with: {to: a@b, subject: s}", "needs a mail server"),
+        ("connection: m, with: {to: '', subject: s}", "must not be empty"),
+        ("connection: m, with: {to: a@b, subject: s, if_empty: skip}", "needs a result"),
+        ("connection: m, with: {to: a@b, subject: s, csv: a, rows: []}", "used together"),
+        ("connection: m, with: {to: a@b, subject: s, csv: a, filename: a.xls}", "must fully match"),
+    ] {
+        assert_error(compile(&format!("{{id: a, uses: email, {keys}}}")), expected);
+    }
+}

@@ -1,0 +1,134 @@
+//! The result that a mail carries.
+
+use csv::StringRecord;
+use serde_json::Value;
+
+use super::csv_file::CsvFile;
+
+/// Rows of text, in which NULL is empty. Every row has a cell for each column.
+pub(super) struct Table {
+    pub(super) columns: Vec<Column>,
+    pub(super) rows: Vec<StringRecord>,
+}
+
+#[derive(Clone)]
+pub(super) struct Column {
+    pub(super) name: String,
+    /// Whether JSON or the task declares it numeric. The look of a text never decides that.
+    pub(super) is_number: bool,
+}
+
+/// Whether a text is a decimal number, such as `-1.50` or `2e9`.
+pub(super) fn is_number(text: &str) -> bool {
+    text.parse().is_ok_and(f64::is_finite)
+}
+
+impl Table {
+    /// Reads a list of maps, or a list of lists whose columns have the `listed` names.
+    pub(super) fn of_json(rows: &Value, listed: &[String]) -> Result<Self, String> {
+        let parsed = rows.as_str().and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let rows = parsed.as_ref().unwrap_or(rows).as_array().ok_or(
+            "the input `rows` is not a list; pass the output `rows` of a `sql` task, or set `csv`",
+        )?;
+        let mut names: Vec<&String> = Vec::new();
+        for name in rows.iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys) {
+            names.extend((!names.contains(&name)).then_some(name));
+        }
+        if names.is_empty() {
+            names.extend(listed);
+        }
+        let mut cells: Vec<Vec<&Value>> = Vec::new();
+        for (number, row) in (1_usize..).zip(rows) {
+            cells.push(match row {
+                Value::Object(_) => names.iter().map(|name| &row[name.as_str()]).collect(),
+                Value::Array(row) if row.len() == names.len() => row.iter().collect(),
+                Value::Null
+                | Value::Bool(_)
+                | Value::Number(_)
+                | Value::String(_)
+                | Value::Array(_) => {
+                    return Err(format!(
+                        "item {number} of `rows` must be a map, or a list with one value for each \
+                         name in `columns`"
+                    ));
+                }
+            });
+        }
+        let column = |(at, name): (usize, &String)| Column {
+            name: name.clone(),
+            is_number: cells.iter().all(|row| row[at].is_number() || row[at].is_null()),
+        };
+        let text = |value: &&Value| match value {
+            Value::Null => String::new(),
+            Value::String(text) => text.clone(),
+            // Unlike JSON, Rust writes no exponent.
+            Value::Number(number) if number.to_string().contains('e') => {
+                number.as_f64().unwrap_or_default().to_string()
+            }
+            Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
+                value.to_string()
+            }
+        };
+        Ok(Self {
+            columns: names.into_iter().enumerate().map(column).collect(),
+            rows: cells.iter().map(|row| row.iter().map(text).collect()).collect(),
+        })
+    }
+
+    /// Takes the first record as the header.
+    pub(super) fn of_csv(file: CsvFile) -> Result<Self, String> {
+        let mut records = file.records.into_iter();
+        let header = records.next().ok_or("the file is empty; it needs at least a header")?;
+        let rows: Vec<_> = records.collect();
+        if let Some(row) = rows.iter().find(|row| row.len() != header.len()) {
+            return Err(format!(
+                "line {} has {} fields, but the header has {}; check that the file is complete and \
+                 starts with its header, or set `delimiter`",
+                row.position().map_or(0, csv::Position::line),
+                row.len(),
+                header.len()
+            ));
+        }
+        let column = |name: &str| Column { name: name.trim().to_owned(), is_number: false };
+        Ok(Self { columns: header.iter().map(column).collect(), rows })
+    }
+
+    fn position(&self, input: &str, name: &str) -> Result<usize, String> {
+        self.columns.iter().position(|column| column.name == name).ok_or_else(|| {
+            let names: Vec<_> = self.columns.iter().map(|column| column.name.as_str()).collect();
+            format!("`{input}` names {name:?}, but the result has the columns {}", names.join(", "))
+        })
+    }
+
+    pub(super) fn declare_numbers(&mut self, names: &[String]) -> Result<(), String> {
+        // An empty list of rows has no columns to look up.
+        let has_rows = !self.rows.is_empty();
+        for name in names.iter().filter(|_| has_rows) {
+            let at = self.position("numbers", name)?;
+            let is_other = |row: &StringRecord| !row[at].is_empty() && !is_number(&row[at]);
+            if let Some(row) = self.rows.iter().position(is_other) {
+                return Err(format!(
+                    "row {} of the column {name:?} is not a number such as -1234.5; remove the \
+                     column from `numbers`",
+                    row + 1
+                ));
+            }
+            self.columns[at].is_number = true;
+        }
+        Ok(())
+    }
+
+    /// Keeps these columns, in this order. No names keep all.
+    pub(super) fn select(self, names: &[String]) -> Result<Self, String> {
+        if names.is_empty() {
+            return Ok(self);
+        }
+        let kept = names.iter().map(|name| self.position("columns", name));
+        let kept: Vec<usize> = kept.collect::<Result<_, _>>()?;
+        let pick = |row: StringRecord| kept.iter().map(|&at| &row[at]).collect();
+        Ok(Self {
+            columns: kept.iter().map(|&at| self.columns[at].clone()).collect(),
+            rows: self.rows.into_iter().map(pick).collect(),
+        })
+    }
+}

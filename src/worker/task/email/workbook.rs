@@ -1,0 +1,76 @@
+//! Writes a result as an Excel workbook. A cell is a string or a number, and never a formula.
+
+use rust_xlsxwriter::{Format, Workbook, Worksheet, XlsxError};
+
+use super::table::Table;
+
+/// Excel rounds a number with more significant digits.
+const DIGITS_MAX: usize = 15;
+
+/// The most decimal places that a number format can have.
+const SCALE_MAX: usize = 30;
+
+/// The longest text in a cell, in UTF-16 units.
+const CELL_UNITS_MAX: usize = 32_767;
+
+/// The width of a column follows this many rows, between these bounds.
+const MEASURED_ROWS: usize = 200;
+const WIDTHS: (u16, u16) = (8, 60);
+
+pub(super) fn write(table: &Table) -> Result<Vec<u8>, String> {
+    let failed = |error: XlsxError| format!("cannot write the workbook: {error}");
+    let is_long = |cell: &str| cell.encode_utf16().count() > CELL_UNITS_MAX;
+    if let Some(row) = table.rows.iter().position(|row| row.iter().any(is_long)) {
+        return Err(format!(
+            "row {} has a value of more than {CELL_UNITS_MAX} characters, which a workbook cannot \
+             hold; shorten it, or set `filename: result.csv`",
+            row + 1
+        ));
+    }
+    let mut workbook = Workbook::new();
+    let sheet = workbook.add_worksheet_with_constant_memory().map_err(failed)?;
+    fill(sheet, table).map_err(failed)?;
+    workbook.save_to_buffer().map_err(failed)
+}
+
+fn fill(sheet: &mut Worksheet, table: &Table) -> Result<(), XlsxError> {
+    // Without the text format, Excel evaluates a cell once the reader has edited it.
+    let text = Format::new().set_num_format("@");
+    let (bold, general) = (text.clone().set_bold(), Format::new());
+    let fixed = |scale| Format::new().set_num_format(format!("{:.scale$}", 0.0));
+    let fixed: Vec<Format> = (0..=SCALE_MAX).map(fixed).collect();
+    for (at, column) in (0..).zip(&table.columns) {
+        let cells = table.rows.iter().take(MEASURED_ROWS).map(|row| &row[usize::from(at)]);
+        // A Chinese character has three bytes, and is about two digits wide.
+        let width = |cell: &str| usize::midpoint(cell.len(), cell.chars().count()) + 2;
+        let widest = cells.chain([column.name.as_str()]).map(width).max().unwrap_or_default();
+        let widest = u16::try_from(widest).unwrap_or(u16::MAX);
+        sheet.set_column_width(at, widest.clamp(WIDTHS.0, WIDTHS.1))?;
+        sheet.write_string_with_format(0, at, &column.name, &bold)?;
+    }
+    sheet.set_freeze_panes(1, 0)?;
+    for (line, row) in (1..).zip(&table.rows) {
+        for ((at, column), cell) in (0..).zip(&table.columns).zip(row) {
+            if let Some((number, scale)) = exact(cell).filter(|_| column.is_number) {
+                let format = scale.and_then(|scale| fixed.get(scale)).unwrap_or(&general);
+                sheet.write_number_with_format(line, at, number, format)?;
+            } else {
+                sheet.write_string_with_format(line, at, cell, &text)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns a number that Excel can hold, with its decimal places unless it has an exponent.
+fn exact(cell: &str) -> Option<(f64, Option<usize>)> {
+    let number = cell.parse().ok().filter(|it: &f64| it.is_finite())?;
+    let mantissa = cell.split(['e', 'E']).next()?;
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole.trim_start_matches(['+', '-']), fraction.trim_end_matches('0')].concat();
+    // A long integer is an id, whose last digits matter. A long fraction comes from floating point.
+    let is_float = !fraction.is_empty() && number.to_string() == cell;
+    (is_float || digits.trim_start_matches('0').len() <= DIGITS_MAX).then(|| {
+        (number, (mantissa == cell && digits.len() <= DIGITS_MAX).then_some(fraction.len()))
+    })
+}
