@@ -33,6 +33,7 @@ mod python_tasks;
 mod recovery;
 mod remote;
 mod report;
+mod results;
 mod schedules;
 mod secrets;
 mod security;
@@ -173,6 +174,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W12" => project::large_input(scale).await,
         "W13" => object_store::large_artifact(scale).await,
         "W14" => copy::between_databases(scale).await,
+        "W19" => copy::upsert(scale).await,
         "W16" => local_run::repeated(scale),
         "W18" => secrets::shared(scale).await,
         "W17" => flows::chain(scale).await,
@@ -191,6 +193,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "H2" => dates::dates(scale).await,
         "H3" => large_pages::large_pages(scale).await,
         "H4" => demand::demand(scale).await,
+        "H5" => results::results(scale).await,
         "Q1" => namespaces::behind_backlog(scale).await,
         "C1" => capacity::connected_workers(scale).await,
         "L1" => capacity::saturation(scale).await,

@@ -1,4 +1,4 @@
-//! W14: a `copy` task between two PostgreSQL databases, against a pipe between two psql processes.
+//! W14 and W19: a `copy` task between two PostgreSQL databases, against two psql processes.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -19,6 +19,7 @@ use crate::works::{Result, Scale, run, text};
 
 const MEMORY_MIB_MAX: f64 = 100.0;
 const TIMES_PSQL_MAX: f64 = 1.0;
+const UPSERT_TIMES_PSQL_MAX: f64 = 1.5;
 const CONVERTED_TIMES_PSQL_MAX: f64 = 2.0;
 
 /// The server refuses to run as root.
@@ -33,6 +34,12 @@ const OTHER_TYPES: &str = "select id::int, customer::bigint, amount::numeric(14,
 
 const CHECKSUM: &str = "select count(*), sum(id), sum(customer), sum(amount), max(placed), \
      sum(hashtext(note)) from orders";
+
+/// The script that a user of psql would write for an upsert.
+const STAGED_UPSERT: &str = "create temp table staging (like orders); copy staging from stdin; \
+     insert into orders select * from staging on conflict (id) do update set \
+     customer = excluded.customer, amount = excluded.amount, placed = excluded.placed, \
+     note = excluded.note";
 
 /// A server with a socket in its folder. Stopped when dropped.
 pub(crate) struct Postgres {
@@ -91,12 +98,12 @@ impl Postgres {
     }
 
     /// Returns the seconds that the yardstick takes.
-    fn pipe(&self) -> Result<f64> {
+    fn pipe(&self, load: &str) -> Result<f64> {
         let begun = Instant::now();
         let mut reader = self.psql("postgres", "copy (select * from orders) to stdout");
         let mut reader = reader.stdout(Stdio::piped()).spawn().map_err(text)?;
         let rows = reader.stdout.take().ok_or("psql has no output")?;
-        output(self.psql("target", "copy orders from stdin").stdin(rows))?;
+        output(self.psql("target", load).stdin(rows))?;
         reader.wait().map_err(text)?;
         Ok(begun.elapsed().as_secs_f64())
     }
@@ -125,13 +132,8 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).map_err(text)
 }
 
-/// W14: times a whole run, in rounds that alternate with the yardstick.
-pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
-    let Some(programs) = Postgres::programs() else {
-        println!("W14 is skipped, because PostgreSQL is not installed; see .ci/install");
-        return Ok(Vec::new());
-    };
-    let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 3) };
+/// Starts a server with a full source and an empty target. Returns the source's checksum too.
+fn with_orders(programs: PathBuf, rows: u32) -> Result<(Postgres, String)> {
     let postgres =
         Postgres::start(programs, "-c listen_addresses= -c autovacuum=off -c max_wal_size=2GB")?;
     let fill = format!(
@@ -143,6 +145,17 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
     }
     postgres.query("target", TABLE)?;
     let checksum = postgres.query("postgres", CHECKSUM)?;
+    Ok((postgres, checksum))
+}
+
+/// W14: times a whole run, in rounds that alternate with the yardstick.
+pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
+    let Some(programs) = Postgres::programs() else {
+        println!("W14 is skipped, because PostgreSQL is not installed; see .ci/install");
+        return Ok(Vec::new());
+    };
+    let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 3) };
+    let (postgres, checksum) = with_orders(programs, rows)?;
     let (servers, peak) = (Servers::start(1, &[]).await?, Cell::new(0.0));
     let copy = async |query: &str| -> Result<f64> {
         let from = json!({"connection": postgres.url("postgres"), "query": query});
@@ -157,7 +170,7 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
     };
     let (mut piped, mut copied) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        piped.push(postgres.pipe()?);
+        piped.push(postgres.pipe("copy orders from stdin")?);
         postgres.verify(&checksum)?;
         copied.push(copy("select * from orders").await?);
     }
@@ -174,6 +187,49 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
             .against("psql", piped)
             .aiming(Goal::TimesYardstick(CONVERTED_TIMES_PSQL_MAX)),
         Figure::new("W14", 1, "peak memory of the task", peak.get(), "MiB").within(MEMORY_MIB_MAX),
+    ])
+}
+
+/// W19: an upsert that updates half of its rows and inserts the others.
+pub(crate) async fn upsert(scale: Scale) -> Result<Vec<Figure>> {
+    let Some(programs) = Postgres::programs() else {
+        println!("W19 is skipped, because PostgreSQL is not installed; see .ci/install");
+        return Ok(Vec::new());
+    };
+    let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 2) };
+    let (postgres, checksum) = with_orders(programs, rows)?;
+    postgres.query("target", "alter table orders add primary key (id)")?;
+    let old = format!(
+        "insert into orders (id, note) select n, 'old' from generate_series(2, {rows}, 2) n"
+    );
+    let reset = || {
+        let steps = [old.as_str(), "vacuum analyze orders", "checkpoint"];
+        steps.into_iter().try_for_each(|sql| postgres.query("target", sql).map(drop))
+    };
+    let from = json!({"connection": postgres.url("postgres"), "query": "select * from orders"});
+    let to = json!({"connection": postgres.url("target"), "table": "orders", "upsert": ["id"]});
+    let source = json!({"tasks": [{"id": "copy", "copy": {"from": from, "to": to}}]});
+    let (servers, peak) = (Servers::start(1, &[]).await?, Cell::new(0.0));
+    let (client, mut staged, mut copied) = (servers.client()?, Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        reset()?;
+        staged.push(postgres.pipe(STAGED_UPSERT)?);
+        postgres.verify(&checksum)?;
+        reset()?;
+        copied.push(tokio::select! {
+            took = run(&client, "upsert", source.to_string()) => took?.as_secs_f64(),
+            never = watch_memory(servers.folder(), &peak) => match never {},
+        });
+        postgres.verify(&checksum)?;
+    }
+    if peak.get() == 0.0 {
+        return Err("the task's process was not found".to_owned());
+    }
+    Ok(vec![
+        Figure::new("W19", 1, &format!("upsert {rows} rows"), median(&mut copied), "s")
+            .against("psql", Some(median(&mut staged)))
+            .aiming(Goal::TimesYardstick(UPSERT_TIMES_PSQL_MAX)),
+        Figure::new("W19", 1, "peak memory of the task", peak.get(), "MiB").within(MEMORY_MIB_MAX),
     ])
 }
 

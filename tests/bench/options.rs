@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use crate::load::WORKFLOWS;
 use crate::works::Result;
 
-/// The last five leave gibibytes for the kernel to write back or discard.
-const TASK_ROWS: [&str; 22] = [
+/// The last six leave gibibytes for the kernel to write back or discard.
+const TASK_ROWS: [&str; 23] = [
     "W7", "model", "W8", "W6", "W5", "W1", "W15", "W3", "W4", "T1", "F1", "F2", "F3", "R1", "W16",
-    "W17", "W18", "W11", "W12", "W13", "W14", "W10",
+    "W17", "W18", "W11", "W12", "W13", "W14", "W19", "W10",
 ];
 const SCHEDULE_ROWS: [&str; 4] = ["S1", "S2", "S3", "S4"];
-const SCALE_ROWS: [&str; 14] =
-    ["H1", "H2", "H3", "H4", "P1", "P2", "Q1", "Q2", "C1", "D1", "L1", "N1", "G1", "G2"];
+const SCALE_ROWS: [&str; 15] =
+    ["H1", "H2", "H3", "H4", "H5", "P1", "P2", "Q1", "Q2", "C1", "D1", "L1", "N1", "G1", "G2"];
 const SHAPE_ROWS: [&str; 5] = ["X1", "X2", "X3", "X4", "X5"];
 
 /// The parsed arguments.

@@ -9,6 +9,8 @@ mod copy;
 mod dolphin_site;
 #[cfg(feature = "sql")]
 mod dolphin_sql;
+#[cfg(feature = "sql")]
+mod expectation;
 mod fence;
 mod http;
 mod http_outcome;

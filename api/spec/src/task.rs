@@ -222,7 +222,8 @@ pub(crate) fn body<'n>(
         task = sensor::as_sensor(task, wait::poll_timeout(reader, fields));
     }
     task.conduct.0.has_new_params |= task.conduct.tracks_yarn || uses::has_client(&task.action);
-    task.conduct.0.has_new_params |= expectation::is_wide(&task.action) || copy::is_upsert(&task.action);
+    task.conduct.0.has_new_params |=
+        expectation::is_wide(&task.action) || copy::is_upsert(&task.action);
     uses::email::send_once(fields, &mut task);
     (task, targets)
 }
@@ -287,7 +288,9 @@ fn worker_settings<'n>(
         refuses_preemption: task.poll.is_none()
             && conventions::refuses_preemption(reader, fields, defaults),
         has_journal: fields.get("journal").is_some_and(|item| reader.flag(item)),
-        omits_previews: fields.get("previews").map_or(defaults.omits_previews, |it| !reader.flag(it)),
+        omits_previews: fields
+            .get("previews")
+            .map_or(defaults.omits_previews, |it| !reader.flag(it)),
         tracks_yarn: fields.get("yarn").is_some_and(|item| reader.flag(item)),
         has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
         ..Conduct::default()

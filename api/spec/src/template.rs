@@ -14,6 +14,7 @@ use self::output::check_output;
 use crate::ancestors::Ancestors;
 use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{Node, Place, Style, Value};
+use crate::kind::expectation;
 use crate::needs::Positions;
 use crate::parts::{ParseError, Parts};
 use crate::reference::{Reference, Root, references_in, references_of_condition};
@@ -45,6 +46,8 @@ pub(crate) struct Template<'n> {
     node: &'n Node<'n>,
     pub(crate) pointer: String,
     pub(crate) role: Role,
+    /// Whether this is the condition of `expect`, which also reads the response.
+    is_expectation: bool,
     /// Computed on first use.
     pub(crate) quoting: OnceCell<injection::Quoting>,
 }
@@ -99,6 +102,12 @@ impl<'n> Reader<'n> {
     /// Records a condition of the task at this index for checking.
     pub(crate) fn condition(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
         self.templates.push(Template::new(&item, text, Role::Condition(task)));
+    }
+
+    /// Records an `expect`, which has the same names as the other values of its task.
+    pub(crate) fn expectation(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
+        let template = Template::new(&item, text, Role::Env(task));
+        self.templates.push(Template { is_expectation: true, ..template });
     }
 }
 
@@ -260,15 +269,15 @@ fn span_of_error(reader: &Reader<'_>, template: &Template<'_>, error: &SyntaxErr
 impl<'n> Template<'n> {
     fn new(item: &Item<'n, '_>, text: &'n str, role: Role) -> Self {
         let (node, pointer) = (item.node, item.path.to_string());
-        Self { text, node, pointer, role, quoting: OnceCell::new() }
+        Self { text, node, pointer, role, is_expectation: false, quoting: OnceCell::new() }
     }
 
     pub(crate) fn place(&self) -> Place {
         self.node.place
     }
 
-    fn is_condition(&self) -> bool {
-        matches!(self.role, Role::Condition(_))
+    pub(crate) fn is_condition(&self) -> bool {
+        self.is_expectation || matches!(self.role, Role::Condition(_))
     }
 
     /// Adds a diagnostic located at `word` within the template.
@@ -300,6 +309,7 @@ fn check_one(
 ) {
     let fields: Vec<&str> = reference.fields.iter().map(String::as_str).collect();
     let wrong = match (reference.root.as_str(), fields.as_slice()) {
+        (root, _) if template.is_expectation && expectation::is_own_name(root) => Ok(()),
         ("params", [param, ..]) => check_param(scope, param),
         ("tasks", [id, rest @ ..]) => check_task(scope, template.role, id, rest),
         ("env", [variable, ..]) => check_variable(scope, template.role, variable),

@@ -9,7 +9,6 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Place;
 use crate::edition::{self, Keep};
 use crate::section::{Item, Reader};
-use crate::template::Role;
 
 /// An expression or a template in the file.
 #[derive(Clone, Copy)]
@@ -34,7 +33,7 @@ pub(crate) fn check_all(reader: &mut Reader<'_>, definition: &Definition) {
                 || !matches!(task.action, Action::Work { .. } | Action::Noop | Action::Switch(_))
         });
     for template in &templates {
-        let is_condition = matches!(template.role, Role::Condition(_));
+        let is_condition = template.is_condition();
         if !is_condition && has_only_names(template.text) {
             continue;
         }

@@ -17,11 +17,18 @@ const VALUE_BYTES_MAX: usize = 200;
 /// `response.count > 0 (response.count is 0)`.
 #[must_use]
 pub fn with_values(condition: &str, root: &str, context: &Context) -> String {
+    with_values_of(condition, &[root], context)
+}
+
+/// Like [`with_values`], for several variables.
+#[must_use]
+pub fn with_values_of(condition: &str, roots: &[&str], context: &Context) -> String {
     let words = placed(condition);
     let mut paths: Vec<&str> = Vec::new();
     for (at, (range, word)) in words.iter().enumerate() {
         let is_field = at > 0 && words[at - 1].1 == Word::Sign('.');
-        if *word == Word::Name(root) && !is_field && paths.len() < VALUES_MAX {
+        let is_root = matches!(word, Word::Name(name) if roots.contains(name));
+        if is_root && !is_field && paths.len() < VALUES_MAX {
             let path = &condition[range.start..path_end(range.end, &words[at + 1..])];
             paths.extend((!paths.contains(&path)).then_some(path));
         }

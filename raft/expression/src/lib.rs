@@ -60,7 +60,7 @@ pub use engine::{
     SyntaxError, evaluate, evaluate_condition, is_one_expression, is_template, references,
     references_of_condition, render,
 };
-pub use explain::with_values;
+pub use explain::{with_values, with_values_of};
 pub use filter::FILTERS;
 pub use format_review::check_format;
 #[doc(hidden)]

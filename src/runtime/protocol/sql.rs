@@ -24,4 +24,7 @@ pub struct Facts {
     pub keeps_types: bool,
     /// For an item of a `for_each`, its share of the outputs that the loop can collect.
     pub share_bytes: Option<usize>,
+    /// Whether a word in double quotes is always a name in SQLite, and never a string.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_strict_names: bool,
 }

@@ -5,6 +5,7 @@
 //! only through the [`protocol`](quorate_runtime::protocol).
 
 mod alerts;
+mod baselines;
 mod certificates;
 mod child_cap;
 mod children;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::child_cap::ChildCap;
 use super::sessions::sources::PATIENCE;
-use super::{Sessions, children, propose, waits};
+use super::{Sessions, baselines, children, propose, waits};
 use crate::caps::Caps;
 
 /// Plans whenever an entry is applied or a worker becomes available, until the term ends.
@@ -48,6 +48,7 @@ pub(super) async fn run(
         let is_reading = planned.len() < count;
         planned.extend(releases);
         let commands = waits::add_history(&node, planned).await;
+        let commands = baselines::add(&node, commands).await;
         let commands = children::reuse_finished_tasks(&node, commands).await;
         if commands.is_empty() {
             drop(turn);

@@ -4,6 +4,8 @@ mod clients;
 mod csv;
 mod effects;
 mod matrix;
+mod names;
+mod upsert;
 mod values;
 
 use std::fs;

@@ -22,8 +22,17 @@ const DELIMITERS: [(&str, &str); 5] =
     [(",", ","), (";", ";"), ("|", "|"), ("tab", "\t"), ("\t", "\t")];
 
 /// The keys of either side that describe a database. All others describe a file.
-const OF_DATABASE: [&str; 8] =
-    ["connection", "query", "file", "table", "columns", "replace", "cascade", "allow_rounding"];
+const OF_DATABASE: [&str; 9] = [
+    "connection",
+    "query",
+    "file",
+    "table",
+    "columns",
+    "replace",
+    "upsert",
+    "cascade",
+    "allow_rounding",
+];
 
 pub(super) static KIND: Kind = Kind {
     key: key! {
@@ -67,7 +76,8 @@ static COPY: Schema = Schema {
             "type": "object", "propertyNames": {"pattern": "^[A-Za-z_ª-ￜ][A-Za-z0-9_ª-ￜ]{0,127}$"},
             "examples": [{"day": "${{ params.day }}"}],
         },
-        /// Condition on `response`. If it is false, the task fails and nothing is committed.
+        /// Condition on `response`, the run's values and earlier dates, as in `usual.count`. If it is
+        /// false, the task fails and nothing is committed.
         "expect" [Condition]: {"type": "string", "examples": ["response.count > 0"]},
         /// Record completion in the target database, in the same transaction, so that a later
         /// attempt does not copy the rows again.
@@ -146,6 +156,9 @@ static TO: Schema = Schema {
             "anyOf": [{"$ref": "#/$defs/statement"}, {"type": "boolean"}],
             "examples": ["day = :day"],
         },
+        /// The columns of a unique index. A row whose key is in the table updates that row, and any
+        /// other row is inserted.
+        "upsert": {"type": "array", "items": {"type": "string"}, "minItems": 1, "examples": [["id"]]},
         /// Let `replace` delete or change the rows that refer to its rows through foreign keys.
         "cascade": {"type": "boolean", "default": false},
         /// The columns whose values may be rounded to fit, or `true` for all.
@@ -170,7 +183,10 @@ static TO: Schema = Schema {
         ("params", "put `params` next to `to`"),
         ("once", "put `once` next to `to`"),
         ("file", "use `csv` to write a file"),
-        ("mode", "rows are appended, unless you set `replace` to a condition or to `true`"),
+        (
+            "mode",
+            "rows are appended, unless you set `upsert: [id]`, or `replace` to a condition or to `true`",
+        ),
     ],
 };
 
@@ -199,6 +215,12 @@ pub(crate) fn with_export(action: &Action, mut artifacts: Vec<String>) -> Vec<St
     artifacts
 }
 
+/// Whether an action is a copy with `upsert`, which older workers would refuse.
+pub(crate) fn is_upsert(action: &Action) -> bool {
+    let Action::Work { kind, params } = action else { return false };
+    WorkKind::Copy.is(kind.as_str()) && params.value()["to"].get("upsert").is_some()
+}
+
 /// Reads `copy`.
 fn read<'n>(
     reader: &mut Reader<'n>,
@@ -207,11 +229,12 @@ fn read<'n>(
     response: &mut Response,
 ) -> Map<String, Json> {
     let mut params = Map::new();
-    let counts = json!({"count": "${{ response.count }}", "deleted": "${{ response.deleted }}"});
-    response.texts.entry("outputs").or_insert(counts);
+    let has_outputs = response.texts.contains_key("outputs");
+    let output = |name: &str| (name.to_owned(), json!(format!("${{{{ response.{name} }}}}")));
+    let counts = |names: &str| Json::Object(names.split(", ").map(output).collect());
+    response.texts.entry("outputs").or_insert_with(|| counts(response.fields));
     let Some(fields) = reader.fields(item.node, &item.path, &COPY) else { return params };
     super::sql_placeholder::begin(reader, &fields);
-    response.condition(reader, "condition", fields.get("expect"));
     let values = fields.get("params").map(|item| (item, sql::values(reader, item, index)));
     let from = reader.need(&fields, "from", "add `from: {connection: NAME, query: select ...}`");
     let to = reader.need(&fields, "to", "add `to: {connection: NAME, table: NAME}`");
@@ -219,6 +242,13 @@ fn read<'n>(
     let sides =
         (reader.fields(from.node, &from.path, &FROM), reader.fields(to.node, &to.path, &TO));
     let (Some(from), Some(to)) = sides else { return params };
+    if to.has("upsert") {
+        response.fields = "count, inserted, updated";
+        response
+            .texts
+            .extend((!has_outputs).then(|| ("outputs".to_owned(), counts(response.fields))));
+    }
+    response.expectation(reader, fields.get("expect"), index);
     let (mut source, mut target) =
         (side(reader, &from, &FROM, index), side(reader, &to, &TO, index));
     let given = values.iter().flat_map(|(_, values)| values.keys()).map(String::as_str);
@@ -309,6 +339,7 @@ fn side<'n>(
             "decimal" => json!(reader.one_of(item, &[("point", "."), ("comma", ",")], "mark")),
             "date_order" => json!(reader.one_of(item, &[("dmy", "dmy"), ("mdy", "mdy")], "order")),
             "skip_lines" => json!(reader.whole(item, SKIPPED_LINES_MAX)),
+            "upsert" => json!(key_columns(reader, item)),
             "columns" | "skip_columns" => json!(names(reader, item)),
             _ => continue,
         };
@@ -320,6 +351,15 @@ fn side<'n>(
 fn names<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<&'n str> {
     let mut names = Vec::new();
     reader.one_or_more(item, "a list of columns", |reader, it| names.extend(reader.fixed(it)));
+    names
+}
+
+fn key_columns<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<&'n str> {
+    let names = names(reader, item);
+    if matches!(names[..], [] | ["true" | "false"]) {
+        let message = "`upsert` must list the columns of a unique index, such as [id]";
+        reader.bad_value(item, Code::BadValue, message.to_owned());
+    }
     names
 }
 
@@ -385,6 +425,10 @@ fn table<'n: 'p, 'p>(
         "true" => "1 = 1",
         _ => text,
     };
+    if fields.has("upsert") {
+        let help = "use `upsert` to update rows by their key, or `replace` to delete rows first";
+        conflict(reader, item, "`replace` and `upsert` cannot be used together", help);
+    }
     target.insert("replace".to_owned(), json!(text));
     let is_condition = |found: &[Statement]| matches!(found, [one] if !["delete", "where", "truncate"].contains(&one.word(0)));
     let message = match Readings::of(Source::Script(text), setting) {

@@ -232,7 +232,7 @@ fn read<'n>(
     );
     put("tls", get("tls").and_then(|item| tls(reader, item)));
     if let Some(item) = get("expect") {
-        expect(reader, item, response);
+        expect(reader, item, index, response);
     }
     put("job", get("job").and_then(|item| job(reader, item, index, response)));
     super::http_timing::read(reader, &fields, &mut params);
@@ -353,12 +353,12 @@ fn tls<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Json> {
     Some(tls.into())
 }
 
-fn expect<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, response: &mut Response) {
+fn expect<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, response: &mut Response) {
     let Some(fields) = reader.fields(item.node, &item.path, &EXPECT) else { return };
     if let Some(item) = fields.get("status") {
         response.texts.insert("status".to_owned(), statuses(reader, item));
     }
-    response.condition(reader, "condition", fields.get("condition"));
+    response.expectation(reader, fields.get("condition"), index);
 }
 
 fn statuses<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Json {

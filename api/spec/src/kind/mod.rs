@@ -5,16 +5,19 @@
 
 pub(super) mod copy;
 mod docker;
+pub(super) mod expectation;
 mod http;
 pub(super) mod http_timing;
 mod kubernetes;
 mod spark;
 pub mod spark_rules;
 mod sql;
+mod sql_condition;
 mod sql_control;
 mod sql_dialect;
 mod sql_file;
 mod sql_list;
+mod sql_name;
 pub(super) mod sql_options;
 mod sql_placeholder;
 mod sql_readings;

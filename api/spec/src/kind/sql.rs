@@ -90,7 +90,8 @@ static SQL: Schema = Schema {
             "type": "object", "propertyNames": {"pattern": "^[A-Za-z_ª-ￜ][A-Za-z0-9_ª-ￜ]{0,127}$"},
             "examples": [{"day": "${{ params.day }}"}],
         },
-        /// Condition on `response`. If it is false, the task fails and its changes are rolled back.
+        /// Condition on `response`, the run's values and earlier dates, as in `usual.affected`. If it
+        /// is false, the task fails and its changes are rolled back.
         "expect" [Condition]: {"type": "string", "examples": ["response.affected > 0"]},
         /// Whether to run all statements in one transaction. Defaults to true if there are several
         /// statements, or if `expect` or `once` is set.
@@ -154,7 +155,7 @@ fn read<'n>(
     params.extend(sql_options::read(reader, &fields, readings.as_ref().map(Readings::count)));
     params.extend(readings.map(Readings::into_param));
     params.extend(values.map(|(_, values)| ("params".to_owned(), values.into())));
-    response.condition(reader, "condition", fields.get("expect"));
+    response.expectation(reader, fields.get("expect"), index);
     for key in ["transaction", "once"] {
         let flag = fields.get(key).map(|item| reader.flag(item));
         params.extend(flag.map(|flag| (key.to_owned(), json!(flag))));

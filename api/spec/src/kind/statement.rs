@@ -3,7 +3,9 @@
 //! Both depend on the dialect, which may be known only on the worker. The compiler and the worker
 //! therefore share this scanner.
 
+pub use super::sql_condition::{Comparison, RowFilter};
 use super::sql_control::{AFTER_BEGIN, VERBS};
+pub use super::sql_name::with_strict_names;
 pub use super::sql_token::{Dialect, ScanError};
 use super::sql_token::{Kind, Token, tokenize};
 

@@ -10,6 +10,7 @@ use quorate_expression::with_task_fuel;
 
 use super::candidate::Cluster;
 use super::decision::{self, DECISIONS_MAX};
+use super::expectation::compares_dates;
 use super::expression::{Rendering, TaskScope, TemplateError, Unrendered};
 use super::forecast::Forecast;
 use super::parse_cache::ParseCache;
@@ -160,6 +161,8 @@ impl Draft {
                 let rendered = with_task_fuel(|| rendering.task(&state, assign.task, unrendered));
                 planned.extend(record(&mut rendering, assign.task));
                 match rendered {
+                    // Only the planner reads the history.
+                    Ok(Some(it)) if assign.after.is_some() && compares_dates(&it.params) => break,
                     Ok(rendered) => {
                         bytes += rendered.as_ref().map_or(0, placement::bytes);
                         assign.rendered = rendered;

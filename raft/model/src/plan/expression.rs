@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::parse_cache::ParseCache;
 use super::render_pass::{ParamPath, RenderPass};
 use super::variable::{SettingsLog, Variables, run_overrides};
-use super::{connection, take_up_to, wait};
+use super::{connection, expectation, take_up_to, wait};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
@@ -75,6 +75,7 @@ impl Unrendered {
                     || task.environment.is_some()
                     || texts.any(|text| is_template(text))
                     || may_have_template(params.as_str())
+                    || task.conduct.has_new_params && expectation::may_have_given(params.as_str())
                     || connection::is_used(state, &run.workflow, task);
                 is_needed.then_some(Self::Work)
             }
@@ -125,6 +126,7 @@ impl Rendering {
         }
         // A connection is shared by workflows of all editions.
         pass.context = pass.context.with_types(None);
+        expectation::fill(&mut params, &pass.context, definition)?;
         let connections = Since(connection::pin(state, &scope, &mut pass, (kind, &params), &env)?);
         let (params, secrets) = (Json::new(&params), pass.secrets);
         Ok(Some(Rendered { params, env, secrets, setup, connections }))
@@ -233,6 +235,11 @@ impl<'a> TaskScope<'a> {
     /// The run's logical date.
     pub(super) fn logical_time(&self) -> UnixMs {
         self.run.logical_time
+    }
+
+    /// The `for_each` item, if the task is one.
+    pub(super) fn item_value(&self) -> Option<&'a Json> {
+        self.item.map(|(_, value, _)| value)
     }
 
     pub(super) fn of(state: &'a State, id: TaskId) -> Option<Self> {

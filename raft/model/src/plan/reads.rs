@@ -40,6 +40,9 @@ impl Reads {
                 tasks.extend(&task.needs);
             }
         }
+        for condition in super::expectation::wide_expectations(&task.action) {
+            reads.add(&words(&condition), inputs(&condition, true));
+        }
         if has_process || reads.0.iter().any(|path| path[0] == "env") {
             let texts = definition.env.values().chain(&definition.environment);
             texts.for_each(|text| reads.add_template(text));
@@ -62,7 +65,8 @@ impl Reads {
     }
 
     /// Like [`of_template`](Self::of_template), for a condition.
-    pub(super) fn of_condition(text: &str) -> Self {
+    #[must_use]
+    pub fn of_condition(text: &str) -> Self {
         let mut reads = Self::default();
         reads.add(&words(text), inputs(text, true));
         reads
@@ -98,6 +102,11 @@ impl Reads {
             [task, field, key, ..] if field == "outputs" => Some((task.as_str(), key.as_str())),
             _ => None,
         })
+    }
+
+    /// Returns every path. A path comes before those that continue it.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &[String]> {
+        self.0.iter().map(Vec::as_slice)
     }
 
     /// Combines two sets.

@@ -17,6 +17,7 @@ pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
     Some(Facts {
         is_poll: state.task_definition(task).ok()?.poll.is_some(),
         keeps_types: *state.definition(owner.definition).keeps_types,
+        has_strict_names: state.definition(owner.definition).conventions.checks_types,
         // The list adds a comma for each item, and its brackets.
         share_bytes: items
             .map(|it| (COLLECTED_BYTES_MAX / it.values.len().max(1)).saturating_sub(2)),

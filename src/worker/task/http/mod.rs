@@ -22,6 +22,7 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use quorate_expression::Context as Known;
+use quorate_model::plan::expectation::Given;
 use quorate_model::workflow::WorkKind;
 use quorate_runtime::http::{
     HttpRequest, Network, Proxies, RequestOptions, Response, TlsOptions, address, becomes_get,
@@ -30,7 +31,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::child::{AttemptIdentity, Failure, Outputs, evaluate, in_run_zone, log_line};
-use super::{Context, Invocation, TaskKind};
+use super::{Context, Invocation, TaskKind, expectation};
 
 /// Default request timeout.
 const TIMEOUT_DEFAULT_MS: u64 = 30_000;
@@ -106,6 +107,8 @@ struct Expected {
     status: Vec<u16>,
     #[serde(default)]
     condition: Option<String>,
+    #[serde(default)]
+    given: Given,
     #[serde(default)]
     outputs: BTreeMap<String, String>,
     /// For a job: the condition that means success.
@@ -188,7 +191,8 @@ async fn request(way: &Requester<'_>, params: &Params) -> Result<Outputs, Failur
     if params.job.is_none() {
         judge(&response, &params.response, &known)?;
     }
-    outputs(&params.response.outputs, &response, &known)
+    let outputs = outputs(&params.response.outputs, &response, &known)?;
+    Ok(expectation::with_compared(outputs, &params.response.given, &known))
 }
 
 /// Evaluates the outputs. Refuses one in which undecodable bytes were replaced.
@@ -393,11 +397,12 @@ fn judge(response: &Response, expected: &Expected, known: &Known) -> Result<(), 
         return Err(Failure::of_status(status, message));
     }
     let Some(condition) = &expected.condition else { return Ok(()) };
-    if holds(condition, response, known)? {
-        return Ok(());
-    }
+    let own = || evaluate(&expected.outputs, known).unwrap_or_default();
+    let unmet = expectation::unmet((condition, &expected.given), known, own).map_err(|error| {
+        explained(&format!("{condition}: {error}"), response.why_missing(condition))
+    })?;
+    let Some(condition) = unmet else { return Ok(()) };
     show(response);
-    let condition = quorate_expression::with_values(condition, "response", known);
     Err(Failure::permanent(format!("the response does not meet the condition: {condition}")))
 }
 

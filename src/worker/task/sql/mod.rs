@@ -27,6 +27,7 @@ mod ability;
 mod connection;
 pub(super) mod copy;
 mod dolphin;
+mod identifier;
 mod jdbc;
 mod literal;
 mod mysql;
@@ -35,6 +36,7 @@ mod offsets;
 mod once;
 mod own_ca;
 mod postgres;
+mod preview;
 mod progress;
 mod result;
 mod session;
@@ -48,6 +50,7 @@ mod zone;
 
 use std::collections::BTreeMap;
 
+use quorate_model::plan::expectation::Given;
 use quorate_model::workflow::WorkKind;
 use quorate_runtime::protocol::sql::Facts;
 use quorate_spec::sql::{self, Dialect, Scanner, Statement};
@@ -124,6 +127,8 @@ enum Query {
 struct Expected {
     #[serde(default)]
     condition: Option<String>,
+    #[serde(default)]
+    given: Given,
     /// Whether a lone zero, false or null fails the condition.
     #[serde(default)]
     needs_value: bool,
@@ -187,6 +192,7 @@ impl<'p> Task<'p> {
         let (mut values, mut list_values) = (params.params.clone(), 0);
         for statement in &mut statements {
             resolve_dynamic(statement, dialect, &values).map_err(refuse)?;
+            identifier::insert(statement, dialect, &values).map_err(refuse)?;
             statement.expand_lists(dialect, &mut values).map_err(refuse)?;
             list_values += statement.names().filter(|name| is_list_item(name)).count();
             if list_values > LIST_VALUES_MAX {

@@ -8,6 +8,7 @@ use quorate_spec::sql::{DOLPHIN_FIELD, HAS_ROWS};
 use serde_json::{Value, json};
 
 use super::super::child::{Failure, Outputs, evaluate, in_run_zone, log_line};
+use super::super::expectation::{self, with_compared};
 use super::session::{StatementResult, too_many_rows};
 use super::{Params, dolphin};
 
@@ -39,10 +40,7 @@ pub(super) fn judge(answer: &StatementResult, params: &Params) -> Result<Outputs
         let is_poll = params.facts.is_poll;
         return Err(if is_poll { Failure::transient(reason) } else { Failure::permanent(reason) });
     }
-    let outputs = match &expected.outputs {
-        Some(outputs) => evaluate(outputs, &known)?,
-        None => default_outputs(answer, params.facts),
-    };
+    let outputs = with_compared(outputs(answer, params, &known)?, &expected.given, &known);
     let bytes = size(&outputs);
     if bytes > OUTPUT_BYTES_MAX {
         return Err(Failure::invalid(format!(
@@ -51,6 +49,11 @@ pub(super) fn judge(answer: &StatementResult, params: &Params) -> Result<Outputs
         )));
     }
     Ok(outputs)
+}
+
+fn outputs(answer: &StatementResult, params: &Params, known: &Context) -> Result<Outputs, Failure> {
+    let texts = params.response.outputs.as_ref();
+    texts.map_or_else(|| Ok(default_outputs(answer, params.facts)), |it| evaluate(it, known))
 }
 
 /// Returns the reason if the result does not meet the task's condition.
@@ -71,12 +74,10 @@ fn unmet(
             ));
         }
     }
-    let holds = quorate_expression::evaluate_condition(condition, known)
+    let own = || outputs(answer, params, known).unwrap_or_default();
+    let unmet = expectation::unmet((condition, &params.response.given), known, own)
         .map_err(|error| Failure::permanent(format!("{condition}: {error}")))?;
-    Ok((!holds).then(|| {
-        let condition = quorate_expression::with_values(condition, RESPONSE, known);
-        format!("the query result does not meet the condition: {condition}")
-    }))
+    Ok(unmet.map(|condition| format!("the query result does not meet the condition: {condition}")))
 }
 
 /// Returns the only value of a result, if it is zero, false or null.

@@ -3,7 +3,7 @@
 //! Otherwise a server would drop an offset, compare two spellings of a time, or read text as a number,
 //! and so delete other rows than the copy loads.
 
-use quorate_spec::sql::{Dialect, Scanner, Statement};
+use quorate_spec::sql::{Comparison, Dialect, RowFilter, Scanner, Statement};
 use serde_json::Value;
 
 use super::batch::Form;
@@ -13,8 +13,8 @@ use super::source::Source;
 use super::table::{Column, Field, Table, quoted};
 use super::zones::Zone;
 use crate::task::child::Failure;
-use crate::task::sql::Params;
 use crate::task::sql::session::{Session, Values};
+use crate::task::sql::{Params, Task};
 
 /// SQLite's functions that read a time in any spelling.
 const TIME_FUNCTIONS: [&str; 4] = ["datetime", "julianday", "unixepoch", "strftime"];
@@ -28,9 +28,6 @@ pub(super) async fn parameters<S: Session>(
     let (dialect, mut values) = (session.dialect(), params.params.clone());
     let read = Scanner { dialect, bound: &[] }.script(condition).unwrap_or_default();
     let statement = read.statements.into_iter().next().unwrap_or_default();
-    if dialect.is_mysql() {
-        numbers_as_text(&statement, table, &mut values);
-    }
     let is_sqlite = dialect == Dialect::Sqlite;
     let has_times = |(column, field): &(&Column, &Field)| {
         let is_named = statement.has(&[&column.name.to_ascii_lowercase()])
@@ -55,25 +52,45 @@ pub(super) async fn parameters<S: Session>(
     Ok(Params { params: values, facts: params.facts, ..Params::default() })
 }
 
-/// MySQL would read the column's text as numbers, so that 7 equals `007` and `7b`.
-fn numbers_as_text(statement: &Statement, table: &Table, values: &mut Values) {
-    for (before, name) in statement.pieces.iter().step_by(2).zip(statement.names()) {
-        let before = before.to_lowercase().replace(['`', '('], " ").replace('=', " = ");
-        let [.., operand, "=" | "in"] = before.split_whitespace().collect::<Vec<_>>()[..] else {
-            continue;
-        };
-        let is_text =
-            |it: &Column| it.name.to_lowercase() == operand && matches!(it.kind, Type::Text { .. });
-        let Some(value) = values.get_mut(name).filter(|_| table.columns.iter().any(is_text)) else {
-            continue;
-        };
-        let items = if let Value::Array(items) = value {
-            &mut items[..]
-        } else {
-            std::slice::from_mut(value)
-        };
-        items.iter_mut().filter(|it| it.is_number()).for_each(|it| *it = it.to_string().into());
+/// Keeps the server from converting a column in the condition, which starts at byte `start`.
+pub(super) fn check_types(task: &mut Task<'_>, start: usize, table: &Table) -> Result<(), Failure> {
+    let (dialect, [statement]) = (task.dialect, &mut task.statements[..]) else { return Ok(()) };
+    let Some(filter) = RowFilter::parse(statement, start, dialect) else { return Ok(()) };
+    let find = |name: &str| {
+        let similar =
+            || table.columns.iter().find(|it| it.name.to_lowercase() == name.to_lowercase());
+        table.columns.iter().find(|column| column.name == name).or_else(similar)
+    };
+    let mut bare = filter.bare_columns.iter().filter_map(|name| find(name));
+    if let Some(column) = bare.find(|column| !is_boolean(column)) {
+        return Err(Failure::permanent(format!(
+            "`replace` must be a condition, but column {} is not boolean, so nearly every row could \
+             be deleted; to update rows by their key, write `upsert: [{name}]`, or else compare the \
+             column, as in `{name} = :{name}`",
+            column.label(),
+            name = column.name
+        )));
     }
+    // MySQL would read the column's text as numbers, so that 7 equals `007` and `7b`. It does read a
+    // string as a number beside a numeric column, so text is also safe for an unknown column.
+    let is_text =
+        |it: &Column| matches!(it.kind, Type::Text { .. } | Type::Choice | Type::Bytes(_));
+    for Comparison { piece, column } in filter.comparisons.iter().filter(|_| dialect.is_mysql()) {
+        let name = &mut statement.pieces[*piece];
+        let number = task.values.get(name).filter(|value| value.is_number()).map(Value::to_string);
+        if let Some(text) = number.filter(|_| column.as_deref().and_then(find).is_none_or(is_text))
+        {
+            name.push_str("@text");
+            task.values.insert(name.clone(), text.into());
+        }
+    }
+    Ok(())
+}
+
+/// MySQL stores `BOOLEAN` as `tinyint(1)`.
+fn is_boolean(column: &Column) -> bool {
+    column.kind == Type::Bool
+        || matches!(column.declared.split(' ').next(), Some("tinyint(1)" | "bit(1)"))
 }
 
 /// Returns whether one of the `used` values is a time.

@@ -15,7 +15,7 @@ use crate::task::sql::session::{Session, Values};
 /// A query with its parameters.
 pub(in super::super) type Query<'q> = (&'q Statement, &'q Values);
 
-pub(in super::super) trait Driver: Session {
+pub(in super::super) trait Driver: Catalog {
     /// Sets the session up for reading, and returns the columns of a query.
     async fn describe_query(&mut self, query: Query<'_>) -> Result<Vec<Field>, Fault>;
 

@@ -27,6 +27,7 @@ mod source;
 pub(super) mod spool;
 pub(super) mod table;
 mod transfer;
+mod upsert;
 pub(super) mod verify;
 pub(super) mod zones;
 
@@ -94,6 +95,8 @@ struct Load {
     columns: Option<Vec<String>>,
     /// The condition for the rows to delete.
     replace: Option<String>,
+    /// The columns that identify the rows to update.
+    upsert: Option<Vec<String>>,
     #[serde(default)]
     cascade: bool,
     allow_rounding: Option<Rounding>,

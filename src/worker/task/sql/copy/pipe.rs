@@ -88,6 +88,9 @@ impl Inlet<'_> {
     pub(in super::super) fn push(&mut self, form: Form, text: &str) -> Result<(), Fault> {
         let column = self.columns.get(self.at).ok_or_else(changed)?;
         if form == Form::Null {
+            if column.is_key {
+                return Err(self.fault(super::upsert::NULL_KEY));
+            }
             if column.rejects_null {
                 return Err(self.fault("the value is NULL, but the column is NOT NULL"));
             }

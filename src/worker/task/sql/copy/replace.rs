@@ -23,7 +23,7 @@ const QUIET_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(super) async fn take_turn<S: Driver>(session: &mut S, name: &TableName) -> Result<bool, Fault> {
     let tell = async {
         tokio::time::sleep(QUIET_WAIT_MAX).await;
-        log_line("waiting for another copy that replaces rows of this table");
+        log_line("waiting for another copy that replaces or updates rows of this table");
         std::future::pending().await
     };
     tokio::select! {
@@ -61,8 +61,7 @@ pub(super) async fn delete<S: Session>(
     condition: &str,
     params: &Params,
 ) -> Result<u64, Failure> {
-    let sql = format!("DELETE FROM {} WHERE {condition}", table.name);
-    let deleted = run(session, sql, params).await?.affected;
+    let deleted = run(session, ("DELETE", table, condition), params).await?.affected;
     log_line(format_args!("replacing {deleted} rows of {}", table.name));
     Ok(deleted)
 }
@@ -78,8 +77,7 @@ pub(super) async fn check<S: Session>(
     if is_alone && condition == ALL_ROWS {
         return Ok(());
     }
-    let sql = format!("SELECT COUNT(*) FROM {} WHERE {condition}", table.name);
-    let rows = run(session, sql, params).await?.rows;
+    let rows = run(session, ("SELECT COUNT(*)", table, condition), params).await?.rows;
     let found = rows.iter().flat_map(|row| row.values()).find_map(Value::as_u64).unwrap_or(sent);
     if found > sent && !is_alone {
         return Err(Failure::transient(format!(
@@ -96,18 +94,21 @@ pub(super) async fn check<S: Session>(
     Ok(())
 }
 
+/// Runs a statement on the rows that meet the condition. The table must have all its columns.
 async fn run<S: Session>(
     session: &mut S,
-    sql: String,
+    (verb, table, condition): (&str, &Table, &str),
     params: &Params,
 ) -> Result<StatementResult, Failure> {
+    let head = format!("{verb} FROM {} WHERE ", table.name);
     let params = Params {
-        query: Some(Query::Script(sql)),
+        query: Some(Query::Script(format!("{head}{condition}"))),
         params: params.params.clone(),
         facts: params.facts,
         ..Params::default()
     };
     let mut task = Task::new(&params, session.dialect(), session.abilities())?;
+    super::condition::check_types(&mut task, head.len(), table)?;
     offsets::adapt(session, &mut task).await?;
     let [statement] = &task.statements[..] else {
         return Err(Failure::permanent("`replace` must be one condition, without a semicolon"));

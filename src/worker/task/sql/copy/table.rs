@@ -46,6 +46,8 @@ pub(in super::super) struct Column {
     /// Whether the source's column has the same type.
     pub(in super::super) is_same: bool,
     pub(in super::super) may_round: bool,
+    /// Whether `upsert` lists the column.
+    pub(in super::super) is_key: bool,
 }
 
 /// How a copy knows that a column keeps a value.
@@ -62,7 +64,17 @@ pub(in super::super) enum Proof {
 impl Column {
     pub(in super::super) fn new(name: String, declared: String, kind: Type) -> Self {
         let (proof, is_same, may_round) = (Proof::Rules, false, false);
-        Self { name, declared, kind, rejects_null: false, wire: None, proof, is_same, may_round }
+        Self {
+            name,
+            declared,
+            kind,
+            rejects_null: false,
+            wire: None,
+            proof,
+            is_same,
+            may_round,
+            is_key: false,
+        }
     }
 
     pub(in super::super) fn is_unproven(&self) -> bool {
@@ -157,7 +169,7 @@ impl Table {
         Ok(Self { columns, is_binary, ..self })
     }
 
-    fn find(&self, name: &str) -> Result<&Column, String> {
+    pub(super) fn find(&self, name: &str) -> Result<&Column, String> {
         if let Some(exact) = self.columns.iter().find(|column| column.name == name) {
             return Ok(exact);
         }

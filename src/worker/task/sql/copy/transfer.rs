@@ -3,10 +3,10 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use quorate_expression::{Context, evaluate_condition, with_values};
+use quorate_expression::Context;
 use quorate_model::plan::RESPONSE;
 use quorate_spec::sql::Dialect;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::csv_target::Export;
 use super::driver::Driver;
@@ -14,8 +14,10 @@ use super::fit::Type;
 use super::pipe::{Fault, Outlet, pipe};
 use super::source::Source;
 use super::table::{Column, Table, TableName};
+use super::upsert::{self, Upsert};
 use super::{Job, Origin, Reading, replace};
 use crate::task::child::{AttemptIdentity, Failure, Outputs, evaluate, log_line};
+use crate::task::expectation;
 use crate::task::sql::Params;
 use crate::task::sql::session::Session;
 
@@ -45,23 +47,23 @@ impl<S: Driver> Loader for S {
             loaded = Box::pin(load(self, job, params, identity)) => loaded,
             never = report(&job.reading) => match never {},
         };
-        let (count, deleted) = loaded.map_err(|fault| job.reading.explain(fault))?;
-        judge(count, deleted, params)
+        judge(&loaded.map_err(|fault| job.reading.explain(fault))?, params)
     }
 }
 
-/// Returns the numbers of copied and deleted rows.
+/// Returns the counts for `response`.
 async fn load<S: Driver>(
     session: &mut S,
     Job { reading, load, names_zone }: &Job,
     params: &Params,
     identity: &AttemptIdentity,
-) -> Result<(u64, u64), Fault> {
+) -> Result<Value, Fault> {
     let (name, listed) = (TableName::parse(&load.table)?, load.columns.as_deref());
     let from_csv = matches!(reading.from, Origin::File(_));
     session.command(S::BEGIN).await?;
     // The source is opened later, so the last copy to commit has the newest rows.
-    let is_alone = load.replace.is_some() && replace::take_turn(session, &name).await?;
+    let changes_rows = load.replace.is_some() || load.upsert.is_some();
+    let is_alone = changes_rows && replace::take_turn(session, &name).await?;
     let source = reading.open(listed, identity).await?;
     let mut table = session.describe_table(&name, from_csv).await?;
     if let Some(condition) = load.replace.as_deref().filter(|_| !load.cascade) {
@@ -73,10 +75,16 @@ async fn load<S: Driver>(
     }
     (table.zones.source, table.zones.target) = (source.clock.clone(), session.clock().await?);
     table.zones.target.is_stated |= names_zone;
-    let table = table.select(&source.fields, listed).map_err(|problem| {
+    let all = Table::new(table.name.clone(), table.columns.clone());
+    let mut table = table.select(&source.fields, listed).map_err(|problem| {
         let help = ". To leave out a column or a title, set `skip_columns` or `skip_lines`";
         Failure::permanent(problem + if from_csv { help } else { "" })
     })?;
+    upsert::mark_key(&mut table, &all, load.upsert.as_deref().unwrap_or_default())?;
+    let upsert = match load.upsert {
+        Some(_) => Some(Upsert::prepare(session, &table, &name).await?),
+        None => None,
+    };
     // In one SQLite file, a reader and a large transaction would wait for each other.
     let needs_spool = source.is_sqlite && session.dialect() == Dialect::Sqlite;
     let condition = load.replace.as_deref();
@@ -87,12 +95,15 @@ async fn load<S: Driver>(
             outlet.spool().await?;
         }
         let deleted = match condition {
-            Some(condition) => replace::delete(session, &table, condition, params).await?,
+            Some(condition) => replace::delete(session, &all, condition, params).await?,
             None => 0,
         };
-        session.write_rows(&table, outlet).await?;
+        match &upsert {
+            Some(upsert) => upsert.stage(session, outlet).await?,
+            None => session.write_rows(&table, outlet).await?,
+        }
         if let Some(condition) = condition {
-            replace::check(session, (&table, reading.count.get(), is_alone), condition, params)
+            replace::check(session, (&all, reading.count.get(), is_alone), condition, params)
                 .await?;
         }
         if let Some(sent) = &mut outlet.sent {
@@ -100,7 +111,14 @@ async fn load<S: Driver>(
         }
         Ok(deleted)
     };
-    transfer(source, &table, write).await
+    let (count, deleted) = transfer(source, &table, write).await?;
+    let mut counts = json!({"count": count, "deleted": deleted});
+    if let Some(upsert) = upsert {
+        let updated = upsert.merge(session, count).await?;
+        counts["updated"] = updated.into();
+        counts["inserted"] = count.saturating_sub(updated).into();
+    }
+    Ok(counts)
 }
 
 /// Copies the rows of a query to a file.
@@ -116,7 +134,7 @@ pub(super) async fn export(
     let table = Table::new(export.csv.clone(), columns.collect());
     let write = async |outlet: &mut Outlet<'_>| export.write(&table.columns, outlet).await;
     let (count, file) = transfer(source, &table, write).await.map_err(|it| reading.explain(it))?;
-    let outputs = judge(count, 0, params)?;
+    let outputs = judge(&json!({"count": count, "deleted": 0}), params)?;
     export.publish(file).map(|()| outputs)
 }
 
@@ -152,18 +170,22 @@ pub(super) async fn report(Reading { count, .. }: &Reading) -> Infallible {
 }
 
 /// Checks `expect` and returns the outputs.
-fn judge(count: u64, deleted: u64, params: &Params) -> Result<Outputs, Failure> {
-    let mut known = crate::task::child::in_run_zone(Context::default());
-    known.set(RESPONSE, &json!({"count": count, "deleted": deleted}));
-    if let Some(condition) = &params.response.condition {
-        let holds = evaluate_condition(condition, &known)
+fn judge(counts: &Value, params: &Params) -> Result<Outputs, Failure> {
+    crate::task::sql::preview::of_copy(counts["count"].as_u64());
+    let (expected, mut known) =
+        (&params.response, crate::task::child::in_run_zone(Context::default()));
+    known.set(RESPONSE, counts);
+    let outputs =
+        || expected.outputs.as_ref().map_or_else(|| Ok(Outputs::new()), |it| evaluate(it, &known));
+    if let Some(condition) = &expected.condition {
+        let own = || outputs().unwrap_or_default();
+        let unmet = expectation::unmet((condition, &expected.given), &known, own)
             .map_err(|error| Failure::permanent(format!("{condition}: {error}")))?;
-        if !holds {
-            let condition = with_values(condition, RESPONSE, &known);
+        if let Some(condition) = unmet {
             return Err(Failure::permanent(format!(
                 "the copy does not meet the condition: {condition}"
             )));
         }
     }
-    params.response.outputs.as_ref().map_or_else(|| Ok(Outputs::new()), |it| evaluate(it, &known))
+    Ok(expectation::with_compared(outputs()?, &expected.given, &known))
 }

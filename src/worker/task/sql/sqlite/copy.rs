@@ -17,7 +17,7 @@ use super::Sqlite;
 use crate::task::child::Failure;
 use crate::task::sql::copy::batch::{Batch, Form, bytes_of, hex_text};
 use crate::task::sql::copy::driver::{
-    Dependent, Driver, Query, Shape, compare_counts, insert_batches,
+    Catalog, Dependent, Driver, Query, Shape, compare_counts, insert_batches,
 };
 use crate::task::sql::copy::fit::Type;
 use crate::task::sql::copy::number::{float_text, is_machine_number};
@@ -35,7 +35,7 @@ const DEPENDENTS: &str = "SELECT name, name = ?1 COLLATE NOCASE \
 
 impl Driver for Sqlite {
     async fn describe_query(&mut self, (statement, _): Query<'_>) -> Result<Vec<Field>, Fault> {
-        let query = AssertSqlSafe(text(statement, |_, _| "?".to_owned())).into_sql_str();
+        let query = AssertSqlSafe(self.checked_text(statement).await?).into_sql_str();
         let prepared = self.0.prepare(query).await?;
         Ok(prepared.columns().iter().map(|it| Field::new(it.name(), Form::Text)).collect())
     }
@@ -109,6 +109,19 @@ impl Driver for Sqlite {
 
     async fn dependents(&mut self, name: &TableName) -> Result<Vec<Dependent>, Fault> {
         Ok(sqlx::query_as(DEPENDENTS).bind(name.split().1).fetch_all(&mut self.0).await?)
+    }
+}
+
+impl Catalog for Sqlite {
+    async fn list(&mut self, sql: &str) -> Result<Vec<Vec<String>>, Fault> {
+        let rows = self.0.fetch_all(AssertSqlSafe(sql)).await?;
+        let text = |row: &sqlite::SqliteRow, at: usize| {
+            row.try_get_raw(at)
+                .ok()
+                .and_then(|raw| Some(cell(raw).ok()?.1.into_owned()))
+                .unwrap_or_default()
+        };
+        Ok(rows.iter().map(|row| (0..row.len()).map(|at| text(row, at)).collect()).collect())
     }
 }
 

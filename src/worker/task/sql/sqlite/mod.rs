@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_runtime::protocol::sql::Facts;
-use quorate_spec::sql::{Dialect, Statement};
+use quorate_spec::sql::{Dialect, Statement, with_strict_names};
 use serde_json::{Number, Value};
 use sqlx::sqlite::{self, SqliteConnectOptions, SqliteConnection, SqliteValueRef};
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, Connection as _, Decode, Error, Executor as _,
-    TypeInfo as _, ValueRef as _,
+    SqlSafeStr as _, TypeInfo as _, ValueRef as _,
 };
 
 use super::super::child::{AttemptIdentity, Failure};
@@ -107,10 +107,9 @@ impl Session for Sqlite {
         _in_transaction: bool,
         max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
-        let before = self.changes().await?;
+        let (before, sql) = (self.changes().await?, self.checked_text(statement).await?);
         // After DDL, the same text can have other columns, so the statement is not cached.
-        let sql = AssertSqlSafe(text(statement, |_, _| "?".to_owned()));
-        let query = sqlx::query::<sqlite::Sqlite>(sql).persistent(false);
+        let query = sqlx::query::<sqlite::Sqlite>(AssertSqlSafe(sql)).persistent(false);
         let found = self.0.fetch_many(bind(query, statement, values, Number::is_f64));
         let answer =
             collect_rows::<sqlite::Sqlite>(found, Rows::new(self.1, max_rows), |_| 0, read).await?;
@@ -124,6 +123,27 @@ impl Session for Sqlite {
 }
 
 impl Sqlite {
+    /// Returns the SQL of a statement, unless SQLite would read a misspelled name as a string.
+    ///
+    /// SQLite has a setting for this, but it would also break the views that a database has.
+    async fn checked_text(&mut self, statement: &Statement) -> Result<String, Failure> {
+        let sql = text(statement, |_, _| "?".to_owned());
+        let Some(strict) = with_strict_names(&sql, self.1.has_strict_names) else { return Ok(sql) };
+        // A cached statement would not see a change of the schema.
+        self.0.clear_cached_statements().await.map_err(|error| failure(&error))?;
+        let mut prepare = async |sql: &str| {
+            self.0.prepare(AssertSqlSafe(sql.to_owned()).into_sql_str()).await.map(drop)
+        };
+        match prepare(&strict).await {
+            Err(error) if prepare(&sql).await.is_ok() => Err(Failure::invalid(format!(
+                "{}; double quotes are for names, so correct the name, or put a string in single \
+                 quotes",
+                failure(&error).message()
+            ))),
+            Ok(()) | Err(_) => Ok(sql),
+        }
+    }
+
     async fn changes(&mut self) -> Result<u64, Failure> {
         let changes = sqlx::query_scalar::<_, i64>(CHANGES).fetch_one(&mut self.0).await;
         changes.map(i64::unsigned_abs).map_err(|error| failure(&error))

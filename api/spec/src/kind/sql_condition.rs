@@ -1,0 +1,223 @@
+//! Parses the condition of a copy's `replace`, to find out how it uses columns and parameters.
+
+use sqlparser::ast::{
+    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, Query, SetExpr,
+};
+use sqlparser::parser::Parser;
+
+use super::sql_token::Dialect;
+use super::statement::Statement;
+
+/// The start of the name that stands for a bind parameter. Its position follows.
+const PARAMETER: &str = "quorate_parameter_";
+
+/// The functions whose result has the type of their first argument.
+const WRAPPERS: [&str; 8] =
+    ["lower", "upper", "lcase", "ucase", "ltrim", "rtrim", "coalesce", "ifnull"];
+
+/// A parameter that is tested for equality with a column.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The position of the parameter's name in [`Statement::pieces`].
+    pub piece: usize,
+    /// The column, unless it is in a subquery and so may belong to another table.
+    pub column: Option<String>,
+}
+
+/// The facts about a condition on the rows of a table.
+#[derive(Debug, Default)]
+pub struct RowFilter {
+    /// The columns that select a row by their truth value alone, as in `id` or `a = 1 OR id`.
+    pub bare_columns: Vec<String>,
+    /// Every test of a column and a parameter with `=`, `<>`, `<=>` or `IN`.
+    pub comparisons: Vec<Comparison>,
+}
+
+impl RowFilter {
+    /// Parses a statement from byte `start` of its first piece. Returns `None` for syntax that the
+    /// parser does not know, which the server may still accept.
+    #[must_use]
+    pub fn parse(statement: &Statement, start: usize, dialect: Dialect) -> Option<Self> {
+        let piece = |(at, piece): (usize, &String)| {
+            if at % 2 == 0 { piece.clone() } else { format!(" {PARAMETER}{at} ") }
+        };
+        let text: String = statement.pieces.iter().enumerate().map(piece).collect();
+        let parser = Parser::new(dialect.profile().base).try_with_sql(text.get(start..)?);
+        let condition = parser.ok()?.parse_expr().ok()?;
+        let mut filter = Self { bare_columns: bare_columns(&condition), ..Self::default() };
+        // A chain of `OR` is as deep as it is long, so this walk does not recurse.
+        let mut open = vec![(&condition, false)];
+        while let Some((next, is_nested)) = open.pop() {
+            filter.visit(next, is_nested, &mut open);
+        }
+        Some(filter)
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others hold no test of equality")]
+    fn visit<'e>(&mut self, expr: &'e Expr, is_nested: bool, open: &mut Vec<(&'e Expr, bool)>) {
+        use BinaryOperator::{Eq, NotEq, Spaceship};
+        let mut inner: Vec<&Expr> = Vec::new();
+        match expr {
+            Expr::BinaryOp { left, op, right } => {
+                if matches!(op, Eq | NotEq | Spaceship) {
+                    self.compare(left, right, is_nested);
+                }
+                inner.extend([&**left, &**right]);
+            }
+            Expr::In { expr, target: InTarget::List(items), .. } => {
+                for item in items {
+                    self.compare(expr, item, is_nested);
+                }
+            }
+            Expr::In { target: InTarget::Subquery(query), .. }
+            | Expr::Exists { subquery: query, .. }
+            | Expr::Subquery(query) => open.extend(selection(query).map(|it| (it, true))),
+            Expr::Nested(expr)
+            | Expr::UnaryOp { expr, .. }
+            | Expr::IsTrue(expr)
+            | Expr::IsNotTrue(expr)
+            | Expr::IsFalse(expr)
+            | Expr::IsNotFalse(expr) => inner.push(expr),
+            Expr::Case { operand, conditions, else_result, .. } => {
+                for arm in conditions {
+                    if let Some(operand) = operand {
+                        self.compare(operand, &arm.condition, is_nested);
+                    }
+                    inner.extend([&arm.condition, &arm.result]);
+                }
+                inner.extend(else_result.as_deref());
+            }
+            other => inner.extend(arguments(other)),
+        }
+        open.extend(inner.into_iter().map(|expr| (expr, is_nested)));
+    }
+
+    fn compare(&mut self, left: &Expr, right: &Expr, is_nested: bool) {
+        let (left, right) = (unwrapped(left), unwrapped(right));
+        if let (Expr::Tuple(left), Expr::Tuple(right)) = (left, right) {
+            for (left, right) in left.iter().zip(right) {
+                self.compare(left, right, is_nested);
+            }
+        }
+        for (one, other) in [(left, right), (right, left)] {
+            if let Some((name, piece)) = column(one).zip(parameter(other)) {
+                let column = (!is_nested).then(|| name.to_owned());
+                self.comparisons.push(Comparison { piece, column });
+            }
+        }
+    }
+}
+
+fn selection(query: &Query) -> Option<&Expr> {
+    if let SetExpr::Select(select) = &*query.body { select.selection.as_ref() } else { None }
+}
+
+/// Returns the positional arguments, if the expression is a call.
+fn arguments(expr: &Expr) -> Vec<&Expr> {
+    let Expr::Function(call) = expr else { return Vec::new() };
+    let FunctionArguments::List(list) = &call.args else { return Vec::new() };
+    let plain = list.args.iter().filter_map(|argument| {
+        if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = argument {
+            Some(expr)
+        } else {
+            None
+        }
+    });
+    plain.collect()
+}
+
+/// Removes the parentheses and the calls that keep a value's type.
+fn unwrapped(expr: &Expr) -> &Expr {
+    if let Expr::Nested(expr) | Expr::Collate { expr, .. } | Expr::Trim { expr, .. } = expr {
+        return unwrapped(expr);
+    }
+    let is_wrapper = matches!(expr, Expr::Function(call)
+        if WRAPPERS.contains(&call.name.to_string().to_lowercase().as_str()));
+    arguments(expr).first().filter(|_| is_wrapper).map_or(expr, |first| unwrapped(first))
+}
+
+fn parameter(expr: &Expr) -> Option<usize> {
+    let Expr::Identifier(name) = expr else { return None };
+    name.value.strip_prefix(PARAMETER)?.parse().ok()
+}
+
+fn column(expr: &Expr) -> Option<&str> {
+    if let Expr::CompoundIdentifier(parts) = expr {
+        return Some(&parts.last()?.value);
+    }
+    let Expr::Identifier(name) = expr else { return None };
+    parameter(expr).is_none().then_some(&name.value)
+}
+
+/// Lists the operands of a chain of one operator, without their parentheses.
+fn operands<'e>(expr: &'e Expr, operator: &BinaryOperator) -> Vec<&'e Expr> {
+    let (mut open, mut found) = (vec![expr], Vec::new());
+    while let Some(next) = open.pop() {
+        if let Expr::Nested(inner) = next {
+            open.push(inner);
+        } else if let Expr::BinaryOp { left, op, right } = next
+            && op == operator
+        {
+            open.extend([&**right, &**left]);
+        } else {
+            found.push(next);
+        }
+    }
+    found
+}
+
+/// A flag that only narrows a real test, as in `day = :day AND active`, does not count.
+fn bare_columns(condition: &Expr) -> Vec<String> {
+    let alternatives = operands(condition, &BinaryOperator::Or).into_iter();
+    let names = alternatives.filter_map(|alternative| {
+        let factors = operands(alternative, &BinaryOperator::And).into_iter();
+        factors.map(|factor| column(factor).map(str::to_owned)).collect::<Option<Vec<_>>>()
+    });
+    names.flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::statement::Scanner;
+    use super::*;
+
+    fn parse(text: &str) -> (Statement, RowFilter) {
+        let dialect = Dialect::MySql;
+        let statement = Scanner { dialect, bound: &[] }.script(text).unwrap().statements.remove(0);
+        let filter = RowFilter::parse(&statement, 0, dialect).unwrap();
+        (statement, filter)
+    }
+
+    #[test]
+    fn finds_the_column_of_each_parameter() {
+        for (text, expected) in [
+            ("t.code = :a", "code:a"),
+            (":a <=> `my code` /* x = :b */", "my code:a"),
+            ("(day, code) in ((:a, :b))", "day:a code:b"),
+            ("not (trim(lower(code)) <> :a)", "code:a"),
+            ("id in (select id from other where code = :a)", "?:a"),
+            ("substr(day, 6, 2) = :a or code > :b", ""),
+        ] {
+            let (statement, filter) = parse(text);
+            let pair = |it: &Comparison| {
+                format!("{}:{}", it.column.as_deref().unwrap_or("?"), statement.pieces[it.piece])
+            };
+            let pairs: Vec<String> = filter.comparisons.iter().map(pair).collect();
+            assert_eq!(pairs.join(" "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn finds_the_columns_that_select_rows_alone() {
+        for (text, expected) in [
+            ("id", "id"),
+            ("(t.id) and day", "id day"),
+            ("id, day", "id"),
+            ("day = :a or id", "id"),
+            ("day = :a and active", ""),
+            (":all or not kept", ""),
+        ] {
+            assert_eq!(parse(text).1.bare_columns.join(" "), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Evaluates `expect` on a response, with the values that the leader has sent along.
+
+use std::sync::Arc;
+
+use quorate_expression::{
+    Context, ExpressionError, Type, Types, evaluate, evaluate_condition, with_values_of,
+};
+use quorate_model::plan::RESPONSE;
+use quorate_model::plan::expectation::{BASELINES, EARLIER, Given, LAST, USUAL};
+use quorate_runtime::protocol::sql::TYPES_VARIABLE;
+use serde_json::{Value, json};
+
+use super::child::{Outputs, log_line};
+
+/// The parameters that are declared as text. Every other value has the type of its JSON.
+#[derive(Debug)]
+struct TextParams(Vec<String>);
+
+impl Types for TextParams {
+    fn entry(&self, root: &str, key: Option<&str>) -> Type {
+        let is_text = root == "params" && self.0.iter().any(|name| Some(name.as_str()) == key);
+        if is_text { Type::Text } else { Type::Json }
+    }
+}
+
+/// Returns the condition with the values that it has read, unless it holds. `known` has the
+/// response, and `outputs` computes the task's outputs from it.
+///
+/// A value that no earlier date has is undefined, so that the condition can test for it. If the
+/// condition does not, the result is its own baseline. Otherwise no date could become the first.
+pub(super) fn unmet(
+    (condition, given): (&str, &Given),
+    known: &Context,
+    outputs: impl FnOnce() -> Outputs,
+) -> Result<Option<String>, ExpressionError> {
+    let mut context = with_given(known, given, &Outputs::new());
+    let mut holds = evaluate_condition(condition, &context);
+    let lacking = given.earlier.iter().filter(|(_, values)| values.is_empty());
+    let lacking: Vec<&str> = lacking.map(|(name, _)| name.as_str()).collect();
+    if holds.is_err() && !lacking.is_empty() {
+        log_line(format_args!(
+            "note: no earlier green date has `{}`, so `expect` compares this result with itself",
+            lacking.join("` or `")
+        ));
+        context = with_given(known, given, &with_compared(outputs(), given, known));
+        holds = evaluate_condition(condition, &context);
+    }
+    let roots = given.values.keys().map(String::as_str).chain(BASELINES).chain([RESPONSE]);
+    Ok((!holds?).then(|| with_values_of(condition, &roots.collect::<Vec<_>>(), &context)))
+}
+
+/// Adds the counts of the response that `expect` compares, so that later dates find them.
+pub(super) fn with_compared(mut outputs: Outputs, given: &Given, known: &Context) -> Outputs {
+    for name in given.earlier.keys() {
+        let field = || evaluate(&format!("${{{{ {RESPONSE}[{}] }}}}", json!(name)), known);
+        if !outputs.contains_key(name) {
+            outputs.extend(field().ok().filter(Value::is_number).map(|it| (name.clone(), it)));
+        }
+    }
+    outputs
+}
+
+fn with_given(known: &Context, given: &Given, own: &Outputs) -> Context {
+    let mut context = known.clone().in_zone(given.timezone.as_deref());
+    if std::env::var_os(TYPES_VARIABLE).is_some() {
+        context = context.with_types(Some(Arc::new(TextParams(given.texts.clone()))));
+    }
+    let (mut usual, mut last) = (Outputs::new(), Outputs::new());
+    for (name, earlier) in &given.earlier {
+        let stand_in = own.get(name).filter(|_| earlier.is_empty());
+        let values = stand_in.map_or(earlier.as_slice(), std::slice::from_ref);
+        usual.extend(median(values).map(|it| (name.clone(), it)));
+        last.extend(values.first().map(|it| (name.clone(), it.clone())));
+    }
+    context.set(USUAL, &usual.into());
+    context.set(LAST, &last.into());
+    context.set(EARLIER, &json!(given.earlier));
+    for (name, value) in &given.values {
+        context.set(name.clone(), value);
+    }
+    context
+}
+
+/// Returns the median of the numbers. A decimal with many digits is a string.
+fn median(values: &[Value]) -> Option<Value> {
+    let number = |value: &Value| value.as_f64().or_else(|| value.as_str()?.parse().ok());
+    let mut sorted: Vec<_> = values.iter().filter_map(|it| Some((number(it)?, it))).collect();
+    sorted.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let (lower, upper) = (sorted.get(sorted.len().checked_sub(1)? / 2)?, sorted[sorted.len() / 2]);
+    Some(if lower.1 == upper.1 { upper.1.clone() } else { json!(lower.0.midpoint(upper.0)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judged(condition: &str, count: u64, earlier: &Value) -> Option<String> {
+        let given = serde_json::from_value(json!({"earlier": {"count": earlier}})).unwrap();
+        let mut known = Context::default();
+        known.set(RESPONSE, &json!({"count": count}));
+        unmet((condition, &given), &known, Outputs::new).unwrap()
+    }
+
+    #[test]
+    fn one_outlier_does_not_move_the_usual_value() {
+        let half = "response.count >= usual.count / 2";
+        assert_eq!(judged(half, 50, &json!([9000, 100, 90])), None);
+        let values = "(response.count is 47, usual.count is 95.0)";
+        assert_eq!(judged(half, 47, &json!([9000, 100, 90, 1])), Some(format!("{half} {values}")));
+    }
+
+    #[test]
+    fn the_first_date_passes_comparisons_but_not_other_checks() {
+        for (condition, holds) in [
+            ("response.count >= usual.count / 2 and response.count <= previous.count * 2", true),
+            ("response.count == previous.count", true),
+            ("response.count > previous.count | default(0)", true),
+            ("response.count >= usual.count | default(10)", false),
+            ("response.count >= usual.count / 2 and response.count > 5", false),
+            ("earlier.count | length == 0", true),
+        ] {
+            assert_eq!(judged(condition, 5, &json!([])).is_none(), holds, "{condition}");
+        }
+    }
+}

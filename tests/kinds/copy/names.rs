@@ -1,0 +1,94 @@
+//! Columns in `replace`, names in parameters and names in double quotes select only the right rows.
+
+use quorate_test_support::skip::skipped;
+use serde_json::json;
+
+use super::attempt;
+use super::clients::Store;
+use crate::database::MySql;
+use crate::sql_client::Tasks;
+use crate::user::User;
+
+fn stores() -> Option<[Store; 3]> {
+    Some([Store::postgres(false)?, Store::mysql(MySql::start_mariadb()?, false)?, Store::sqlite()?])
+}
+
+#[test]
+fn replace_converts_no_column() {
+    let Some(stores) = stores() else { return skipped() };
+    for store in &stores {
+        store.run("create table t (id int, code varchar(9), old boolean);");
+        let replace = |condition: &str, value| {
+            store.run("delete from t;\ninsert into t values (1, '7', true), (2, '007', false);");
+            let from = json!({"connection": "sqlite::memory:", "query": "select 3 as id"});
+            let to = json!({"connection": store.url, "table": "t", "replace": condition});
+            let ran =
+                attempt(&User::new(), &json!({"from": from, "to": to, "params": {"n": value}}));
+            (ran, store.run("select id from t order by id;"))
+        };
+        for (condition, value) in [
+            ("t.code = :n", json!(7)),
+            (":n = code", json!(7)),
+            ("not (code <> :n)", json!(7)),
+            ("(id, code) in (:n)", json!([[1, 7], [2, 7]])),
+            ("code in (:n)", json!("[7, 8]")),
+            ("old", json!(0)),
+        ] {
+            let (ran, ids) = replace(condition, value);
+            ran.exits(0);
+            assert_eq!(ids, "2\n3", "{}: {condition}", store.name);
+        }
+        for condition in ["id", "t.ID", "code = :n or (id)"] {
+            let (ran, ids) = replace(condition, json!("7"));
+            ran.exits(1).prints_stderr("write `upsert: [id]`");
+            assert_eq!(ids, "1\n2");
+        }
+    }
+}
+
+#[test]
+fn a_parameter_names_a_table_and_cannot_carry_sql() {
+    let Some(stores) = stores() else { return skipped() };
+    for store in &stores {
+        let quote = if store.name == "my" { "`" } else { "\"" };
+        let (tasks, script) = (
+            Tasks::on(&store.url),
+            "create table identifier(:t) (n int); insert into IDENTIFIER(:t) values (:n)",
+        );
+        let run = |name| tasks.run(&json!({"query": script, "params": {"t": name, "n": 5}}));
+        for (name, stored) in
+            [("order", "order"), ("订单", "订单"), ("[a :n; 'b' --]", "a :n; 'b' --")]
+        {
+            run(json!(name)).exits(0);
+            assert_eq!(store.run(&format!("select n from {quote}{stored}{quote};")), "5");
+        }
+        for name in [json!("x (n int); drop table 订单; --"), json!(""), json!(5), json!(["a"])] {
+            run(name).exits(1).prints_stderr("no statement was run");
+        }
+        let from = json!({"connection": store.url, "query": "select n from identifier(:t)"});
+        let to = json!({"connection": store.url, "table": "订单"});
+        attempt(&User::new(), &json!({"from": from, "to": to, "params": {"t": "order"}})).exits(0);
+        assert_eq!(store.run("select sum(n) from 订单;"), "10");
+    }
+}
+
+#[test]
+fn sqlite_reads_no_misspelled_column_as_a_string() {
+    let Some(store) = Store::sqlite() else { return skipped() };
+    store.run(
+        "create table t (status text);\ninsert into t values ('keep'), ('old');
+         create view kept as select * from t where status = \"keep\";",
+    );
+    let user = User::new();
+    let run = |edition: u32, query: &str| {
+        let task = json!({"id": "a", "sql": {"connection": store.url, "query": query}});
+        let file = user.file("a.json", &json!({"edition": edition, "tasks": [task]}).to_string());
+        user.run(&format!("quorate run {file}"))
+    };
+    run(2, r#"delete from t where "statsu" <> 'keep'"#).exits(3).prints("no such column: statsu");
+    run(3, r#"update t set status = "statsu""#).exits(3).prints("no such column: statsu");
+    run(3, r#"select "status" from "kept""#).exits(0);
+    assert_eq!(store.run("select status from t order by 1;"), "keep\nold");
+    run(2, r#"delete from t where "status" = "old""#).exits(0);
+    assert_eq!(store.run("select status from t;"), "keep");
+}
