@@ -33,6 +33,7 @@ SCALARS = {"string": "str", "integer": "int", "number": "float", "boolean": "boo
 
 # The places that take more in Python than in YAML, such as the result of a task for its id.
 WIDER = {
+    "#/$defs/assets": "str | Sequence[Any] | Mapping[str, Any]",
     "#/$defs/duration": "Duration",
     "#/$defs/scalar": "str | float | bool | date | Path",
     "#/$defs/env": "Mapping[str, object]",

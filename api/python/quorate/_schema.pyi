@@ -52,6 +52,7 @@ Catchup = TypedDict("Catchup", {
     "mode": Required[Literal['none', 'last', 'all']],
     "window": Duration,
     "limit": int,
+    "skip_paused": bool,
     "paced": bool,
     "from_start": bool,
     "first_window": Duration,
@@ -117,7 +118,7 @@ DeclaredParam = TypedDict("DeclaredParam", {
 
 Defaults = TypedDict("Defaults", {
     "trigger_rule": Literal['all_success', 'all_done', 'one_success', 'one_failed', 'all_failed', 'none_failed', 'none_failed_min_one_success', 'always', 'one_done', 'none_skipped', 'all_skipped', 'all_done_min_one_success'],
-    "depends_on_past": bool,
+    "depends_on_past": bool | Literal['last_run'],
     "retry": int | Retry,
     "on_lost": Literal['retry', 'fail', 'hold'],
     "preemptible": bool,
@@ -158,7 +159,7 @@ Expect = TypedDict("Expect", {
 }, total=False)
 
 FlowTaskKeys = TypedDict("FlowTaskKeys", {
-    "depends_on_past": bool,
+    "depends_on_past": bool | Literal['last_run'],
     "shell": str | Sequence[str],
     "exit_codes": ExitCodes,
     "preload": str | Sequence[str],
@@ -241,8 +242,9 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "teardown_of": object,
     "may_skip": object,
     "links": Sequence[Link],
+    "outlets": str | Sequence[str],
     "when": str | int,
-    "depends_on_past": bool,
+    "depends_on_past": bool | Literal['last_run'],
     "disabled": bool,
     "inputs": object,
     "shell": str | Sequence[str],
@@ -440,6 +442,7 @@ Schedule = TypedDict("Schedule", {
     "cron": str,
     "every": Duration,
     "at": str | Sequence[str],
+    "assets": str | Sequence[Any] | Mapping[str, Any],
     "timezone": str,
     "dialect": Literal['posix', 'vixie', 'quartz'],
     "dst": Literal['shift', 'skip', 'first', 'last', 'both'] | Sequence[Literal['shift', 'skip', 'first', 'last', 'both']],
@@ -504,8 +507,9 @@ StepKeys = TypedDict("StepKeys", {
     "teardown_of": object,
     "may_skip": object,
     "links": Sequence[Link],
+    "outlets": str | Sequence[str],
     "when": str | int,
-    "depends_on_past": bool,
+    "depends_on_past": bool | Literal['last_run'],
     "disabled": bool,
     "inputs": object,
     "run": str,

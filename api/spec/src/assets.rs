@@ -16,9 +16,10 @@ pub(crate) static GROUP: Schema = Schema {
         {
             "oneOf": [{"required": ["all"]}, {"required": ["any"]}],
             "$defs": {
+                "asset": {"type": "string", "minLength": 1, "maxLength": 1500},
                 "assets": {
                     "anyOf": [
-                        {"type": "string", "minLength": 1, "maxLength": 1500},
+                        {"$ref": "#/$defs/asset"},
                         {"type": "array", "minItems": 1, "items": {"$ref": "#/$defs/assets"}},
                         {"$ref": "#/$defs/asset_group"},
                     ],

@@ -38,6 +38,7 @@ mod changed_expression;
 mod concurrency;
 mod condition;
 // For the server, which stores and expands connections. Not a stable interface.
+mod assets;
 #[doc(hidden)]
 pub mod connection;
 mod conventions;

@@ -51,7 +51,10 @@ pub(crate) static TASK: Schema = Schema {
         "links": {"type": "array", "maxItems": 100, "items": {"$ref": "#/$defs/link"}},
         /// Assets that each success of the task updates. A schedule with `assets` starts runs for them.
         "outlets": {
-            "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}, "maxItems": 1000}],
+            "anyOf": [
+                {"$ref": "#/$defs/asset"},
+                {"type": "array", "items": {"$ref": "#/$defs/asset"}, "maxItems": 1000},
+            ],
             "examples": [["orders"]],
         },
         /// Condition for running the task; if it is false, the task is skipped. With `failure()` or

@@ -425,8 +425,16 @@ catalog! {
         AirflowTriggeredInterval = "airflow-triggered-interval", Warning;
         /// A sensor waits for a task that does not exist.
         AirflowMissingTask = "airflow-missing-task", Warning;
-        /// A schedule waits for asset events, which are not sent.
+        /// A schedule waits for an asset that no task updates.
         AirflowAssetEvent = "airflow-asset-event", Warning;
+        /// A new DAG reads earlier runs, which Quorate lacks until they are imported.
+        AirflowMissingPast = "airflow-missing-past", Note;
+        /// A DAG waits for one that is left out, or starts it.
+        AirflowLeftOutUpstream = "airflow-left-out-upstream", Warning;
+        /// Tasks see the folder's files at a path that the code names.
+        AirflowMount = "airflow-mount", Note;
+        /// An absolute path seems to name a file of the folder, and is not mounted.
+        AirflowFixedPath = "airflow-fixed-path", Warning;
         /// A sensor waits for a DAG that the namespace lacks.
         AirflowMissingDag = "airflow-missing-dag", Warning;
         /// A file reads a variable of your shell, which tasks do not inherit.

@@ -33,6 +33,7 @@ export const TASK_KEYS = [
   "teardown_of",
   "may_skip",
   "links",
+  "outlets",
   "when",
   "depends_on_past",
   "disabled",

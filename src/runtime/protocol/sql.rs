@@ -24,7 +24,8 @@ pub struct Facts {
     pub keeps_types: bool,
     /// For an item of a `for_each`, its share of the outputs that the loop can collect.
     pub share_bytes: Option<usize>,
-    /// Whether a word in double quotes is always a name in SQLite, and never a string.
+    /// Whether a word in double quotes is always a name in SQLite, and never a string, and
+    /// `IDENTIFIER(:name)` is one everywhere.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_strict_names: bool,
 }

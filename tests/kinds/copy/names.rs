@@ -1,13 +1,18 @@
 //! Columns in `replace`, names in parameters and names in double quotes select only the right rows.
 
 use quorate_test_support::skip::skipped;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::attempt;
 use super::clients::Store;
 use crate::database::MySql;
-use crate::sql_client::Tasks;
-use crate::user::User;
+use crate::user::{Ran, User};
+
+fn in_edition(edition: u32, task: &Value) -> Ran {
+    let user = User::new();
+    let file = user.file("a.json", &json!({"edition": edition, "tasks": [task]}).to_string());
+    user.run(&format!("quorate run {file}"))
+}
 
 fn stores() -> Option<[Store; 3]> {
     Some([Store::postgres(false)?, Store::mysql(MySql::start_mariadb()?, false)?, Store::sqlite()?])
@@ -51,11 +56,13 @@ fn a_parameter_names_a_table_and_cannot_carry_sql() {
     let Some(stores) = stores() else { return skipped() };
     for store in &stores {
         let quote = if store.name == "my" { "`" } else { "\"" };
-        let (tasks, script) = (
-            Tasks::on(&store.url),
-            "create table identifier(:t) (n int); insert into IDENTIFIER(:t) values (:n)",
-        );
-        let run = |name| tasks.run(&json!({"query": script, "params": {"t": name, "n": 5}}));
+        let script = "create table identifier(:t) (n int); insert into IDENTIFIER(:t) values (:n)";
+        let sql = |name| {
+            let params = json!({"t": name, "n": 5});
+            json!({"id": "a", "sql": {"connection": store.url, "query": script, "params": params}})
+        };
+        let run = |name| in_edition(3, &sql(name));
+        in_edition(2, &sql(json!("order"))).exits(3);
         for (name, stored) in
             [("order", "order"), ("订单", "订单"), ("[a :n; 'b' --]", "a :n; 'b' --")]
         {
@@ -63,11 +70,12 @@ fn a_parameter_names_a_table_and_cannot_carry_sql() {
             assert_eq!(store.run(&format!("select n from {quote}{stored}{quote};")), "5");
         }
         for name in [json!("x (n int); drop table 订单; --"), json!(""), json!(5), json!(["a"])] {
-            run(name).exits(1).prints_stderr("no statement was run");
+            run(name).exits(3).prints("no statement was run");
         }
         let from = json!({"connection": store.url, "query": "select n from identifier(:t)"});
         let to = json!({"connection": store.url, "table": "订单"});
-        attempt(&User::new(), &json!({"from": from, "to": to, "params": {"t": "order"}})).exits(0);
+        let copy = json!({"from": from, "to": to, "params": {"t": "order"}});
+        in_edition(3, &json!({"id": "a", "copy": copy})).exits(0);
         assert_eq!(store.run("select sum(n) from 订单;"), "10");
     }
 }
@@ -79,11 +87,8 @@ fn sqlite_reads_no_misspelled_column_as_a_string() {
         "create table t (status text);\ninsert into t values ('keep'), ('old');
          create view kept as select * from t where status = \"keep\";",
     );
-    let user = User::new();
     let run = |edition: u32, query: &str| {
-        let task = json!({"id": "a", "sql": {"connection": store.url, "query": query}});
-        let file = user.file("a.json", &json!({"edition": edition, "tasks": [task]}).to_string());
-        user.run(&format!("quorate run {file}"))
+        in_edition(edition, &json!({"id": "a", "sql": {"connection": store.url, "query": query}}))
     };
     run(2, r#"delete from t where "statsu" <> 'keep'"#).exits(3).prints("no such column: statsu");
     run(3, r#"update t set status = "statsu""#).exits(3).prints("no such column: statsu");

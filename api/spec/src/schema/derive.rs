@@ -34,6 +34,7 @@ static WORKFLOW: &[&Schema] = &[
     &nested::EACH,
     &crate::rules::PREREQUISITE,
     &crate::links::LINK,
+    &crate::assets::GROUP,
     &wait::WAIT,
     &wait::TERM,
     &sensor::ARRIVAL,

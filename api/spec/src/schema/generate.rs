@@ -41,8 +41,11 @@ fn value(root: &Value, node: &Value) -> BoxedStrategy<Value> {
             "#/$defs/warning" => select(crate::Warning::ALL).prop_map(|it| json!(it)).boxed(),
             // The schema does not express which keys go with which kind of path.
             "#/$defs/arrival" => arrivals(),
-            // Terms are recursive, so use a fixed value.
+            // Terms and assets are recursive, so use fixed values.
             "#/$defs/terms" => Just(json!(["10m", {"any": [{"workflow": "a"}, "06:00"]}])).boxed(),
+            "#/$defs/assets" => Just(json!(["a", {"any": ["b", ["c", "s3://d"]]}])).boxed(),
+            // The schema cannot exclude templates.
+            "#/$defs/asset" => select(vec![json!("orders"), json!("s3://lake/é")]).boxed(),
             path if node["not"]["pattern"].is_string() => {
                 let mut narrowed = resolve(root, path).clone();
                 narrowed["not"] = node["not"].clone();

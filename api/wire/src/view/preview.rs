@@ -21,7 +21,11 @@ pub struct PreviewsView {
 
 /// The start of one result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ResultPreviewView"))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "ResultPreviewView")
+)]
 #[non_exhaustive]
 pub struct PreviewView {
     /// Path of the artifact, or the place in the task's value, such as `result[0]`.

@@ -58,14 +58,14 @@ pub use connection::{
     CONNECTION, ConnectionPlace, Service, connection_for, connection_names, connection_places,
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
+#[doc(hidden)]
+pub use dates::Baselines;
 pub use dates::{
     DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PREVIOUS_RUN,
     PlannedDates, Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, is_previous, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
-#[doc(hidden)]
-pub use dates::Baselines;
 pub use decision::{DECISIONS_MAX, decisions};
 #[doc(hidden)]
 pub use declarations::Declarations;

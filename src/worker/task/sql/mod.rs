@@ -192,7 +192,10 @@ impl<'p> Task<'p> {
         let (mut values, mut list_values) = (params.params.clone(), 0);
         for statement in &mut statements {
             resolve_dynamic(statement, dialect, &values).map_err(refuse)?;
-            identifier::insert(statement, dialect, &values).map_err(refuse)?;
+            // An older file may call a function of the database that has this name.
+            if params.facts.has_strict_names {
+                identifier::insert(statement, dialect, &values).map_err(refuse)?;
+            }
             statement.expand_lists(dialect, &mut values).map_err(refuse)?;
             list_values += statement.names().filter(|name| is_list_item(name)).count();
             if list_values > LIST_VALUES_MAX {

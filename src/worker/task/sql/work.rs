@@ -60,6 +60,7 @@ pub(super) async fn work<S: Loader>(
         (session.load(job, params, identity).await?, true)
     } else {
         let (answer, is_open) = run_statements(session, &task, progress).await?;
+        super::preview::of_query(&answer);
         (judge(&answer, params)?, is_open)
     };
     if !(task.is_transaction() || params.once || is_open && transaction::wraps_last(&task)) {
