@@ -7,7 +7,7 @@ use quorate_model::FormatVersion;
 
 use crate::harness::{Sandbox, for_each_release};
 
-/// The examples that use a shipped template whose script was corrected in 0.4.0. A
+/// The examples that use a shipped template whose script was corrected in 0.5.0. A
 /// definition contains that script, so these must get a new version to receive the correction.
 const CORRECTED: [&str; 1] = ["examples/templates/warehouse.quorate.yaml"];
 
@@ -35,7 +35,7 @@ fn released_examples_keep_their_definition_ids() {
             let mut versions = state.workflows().values().flat_map(|it| it.versions.values());
             let is_kept = versions.any(|it| format!("{:032x}", it.definition.0) == *released);
             let is_corrected =
-                release.format < FormatVersion::V4 && CORRECTED.contains(&path.as_str());
+                release.format < FormatVersion::V5 && CORRECTED.contains(&path.as_str());
             assert_eq!(is_kept, !is_corrected, "{path}");
         }
     });

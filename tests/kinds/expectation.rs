@@ -65,11 +65,10 @@ tasks:
 #[test]
 fn a_copy_of_too_few_rows_commits_nothing() {
     let Some(shop) = Shop::with(COPY) else { return skipped() };
-    shop.run(2, "").exits(0).prints("no earlier green date has `count`");
-    shop.run(3, "-p rows=110").exits(0);
+    shop.run(2, "").exits(0).prints("no earlier date has `count`");
+    // The task's success counts although its run fails. A later date does not count.
+    shop.run(3, "-p rows=110 -p fails=true").exits(3);
     shop.run(4, "-p rows=9000").exits(0);
-    // Neither a red date nor a later one is a baseline.
-    shop.run(5, "-p rows=8000 -p fails=true").exits(3);
     shop.run(20, "-p rows=7000").exits(0);
     shop.run(6, "-p rows=54").exits(3).prints("(response.count is 54, usual.count is 110)");
     assert_eq!(shop.rows(6), "0");
@@ -79,6 +78,18 @@ fn a_copy_of_too_few_rows_commits_nothing() {
     std::thread::sleep(std::time::Duration::from_secs(12));
     shop.run(7, "-p rows=3").exits(3).prints("usual.count is 110");
     assert_eq!(shop.rows(7), "55");
+}
+
+#[test]
+fn a_tenant_is_compared_with_the_runs_that_have_its_parameters() {
+    let Some(shop) = Shop::with(&COPY.replace("fails: false", "fails: false, tenant: a")) else {
+        return skipped();
+    };
+    shop.run(2, "-p tenant=large -p rows=6000").exits(0);
+    shop.run(2, "-p tenant=small -p rows=60").exits(0);
+    shop.run(3, "-p tenant=large -p rows=2000").exits(3).prints("usual.count is 6000");
+    shop.run(3, "-p tenant=small -p rows=61").exits(0);
+    shop.run(3, "-p tenant=new -p rows=1").exits(0).prints("no earlier date has `count`");
 }
 
 const LOOP: &str = r#"
@@ -102,6 +113,14 @@ fn an_item_is_compared_with_the_same_item() {
     shop.run(2, r#"-p sizes={"cn":1,"eu":50,"us":6}"#).exits(0);
     shop.run(3, r#"-p sizes={"us":5}"#).exits(3).prints("previous.affected is 6");
     assert_eq!([shop.rows(2), shop.rows(3)], ["57", "0"]);
+}
+
+#[test]
+fn deleted_rows_cannot_pass_for_loaded_ones() {
+    let reload = LOOP.replace("insert into", "delete from sales where day = :day; insert into");
+    let Some(shop) = Shop::with(&reload) else { return skipped() };
+    shop.run(1, r#"-p sizes={"eu":50}"#).exits(3).prints("set `result_from`");
+    assert_eq!(shop.rows(1), "0");
 }
 
 const VALUES: &str = r#"

@@ -27,6 +27,8 @@ pub struct Instance {
     pub ended: u64,
     /// Whether it succeeded. `None` while it is queued, running or paused.
     pub succeeded: Option<bool>,
+    /// The values that the global parameters had, if it failed.
+    pub params: BTreeMap<String, String>,
 }
 
 /// The tasks of an instance.
@@ -37,6 +39,17 @@ pub struct Tasks {
     pub results: BTreeMap<u64, bool>,
     /// The instances of its sub-workflows, which the list of instances leaves out.
     pub children: Vec<Instance>,
+}
+
+/// Leaves out the values that only a task completes.
+fn params(instance: &Value) -> BTreeMap<String, String> {
+    let listed = instance["globalParams"].as_str().unwrap_or_default();
+    let listed: Vec<Value> = serde_json::from_str(listed).unwrap_or_default();
+    let pair = |one: &Value| {
+        let value = one["value"].as_str().filter(|it| !it.contains("${") && !it.contains("$["))?;
+        Some((one["prop"].as_str()?.to_owned(), value.to_owned()))
+    };
+    listed.iter().filter_map(pair).collect()
 }
 
 /// The instances and schedules of a server.
@@ -158,6 +171,7 @@ impl<A: Api> History<A> {
             at: at.ok_or_else(|| Error::Failed(format!("instance {id} has no readable time")))?,
             ended: self.time(&one["endTime"]).unwrap_or(0),
             succeeded: outcome(one),
+            params: if outcome(one) == Some(false) { params(one) } else { BTreeMap::new() },
         })
     }
 

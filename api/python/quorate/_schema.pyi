@@ -95,6 +95,7 @@ CopyTarget = TypedDict("CopyTarget", {
     "table": str,
     "columns": Sequence[str],
     "replace": str | bool,
+    "upsert": Sequence[str],
     "cascade": bool,
     "allow_rounding": Sequence[str] | bool,
     "csv": str,
@@ -132,6 +133,7 @@ Defaults = TypedDict("Defaults", {
     "pool": str | Pool,
     "priority": int,
     "dispatch_timeout": Duration,
+    "previews": bool,
     "shell": str | Sequence[str],
 }, total=False)
 
@@ -279,6 +281,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "priority": int,
     "max_active": int,
     "dispatch_timeout": Duration,
+    "previews": bool,
     "artifacts": str | Sequence[str],
 }, total=False)
 
@@ -320,6 +323,7 @@ Hook = TypedDict("Hook", {
     "limits": Limits,
     "pool": str | Pool,
     "dispatch_timeout": Duration,
+    "previews": bool,
     "artifacts": str | Sequence[str],
 }, total=False)
 
@@ -563,6 +567,7 @@ StepKeys = TypedDict("StepKeys", {
     "priority": int,
     "max_active": int,
     "dispatch_timeout": Duration,
+    "previews": bool,
     "artifacts": str | Sequence[str],
 }, total=False)
 

@@ -20,7 +20,15 @@ pub(crate) static GROUP: Schema = Schema {
                 "assets": {
                     "anyOf": [
                         {"$ref": "#/$defs/asset"},
-                        {"type": "array", "minItems": 1, "items": {"$ref": "#/$defs/assets"}},
+                        {
+                            "type": "array", "minItems": 1,
+                            "items": {
+                                "anyOf": [
+                                    {"$ref": "#/$defs/asset"}, {"$ref": "#/$defs/asset_group"},
+                                    {"type": "array"},
+                                ],
+                            },
+                        },
                         {"$ref": "#/$defs/asset_group"},
                     ],
                 },

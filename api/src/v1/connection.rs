@@ -315,7 +315,11 @@ fn test_definition(
     request: &TestConnectionRequest,
 ) -> Result<Definition, ApiError> {
     let service = connection::service(&endpoint.url).ok_or_else(|| {
-        let detail = format!("only scripts can use connection {name}, so test it with a script");
+        let detail = if endpoint.url.starts_with("smtp") {
+            format!("test connection {name} with a task that has `uses: email`")
+        } else {
+            format!("only scripts can use connection {name}, so test it with a script")
+        };
         ApiError::new(Code::Validation, detail)
     })?;
     let mut task = match service {

@@ -89,6 +89,7 @@ export const TASK_KEYS = [
   "priority",
   "max_active",
   "dispatch_timeout",
+  "previews",
   "artifacts",
 ]
 
@@ -114,6 +115,7 @@ export const SINGLE_TASK_KEYS = [
   "limits",
   "pool",
   "dispatch_timeout",
+  "previews",
   "artifacts",
 ]
 

@@ -1,12 +1,13 @@
 //! Evaluates `expect` on a response, with the values that the leader has sent along.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use quorate_expression::{
     Context, ExpressionError, Type, Types, evaluate, evaluate_condition, with_values_of,
 };
-use quorate_model::plan::RESPONSE;
 use quorate_model::plan::expectation::{BASELINES, EARLIER, Given, LAST, USUAL};
+use quorate_model::plan::{RESPONSE, Reads};
 use quorate_runtime::protocol::sql::TYPES_VARIABLE;
 use serde_json::{Value, json};
 
@@ -27,23 +28,40 @@ impl Types for TextParams {
 /// response, and `outputs` computes the task's outputs from it.
 ///
 /// A value that no earlier date has is undefined, so that the condition can test for it. If the
-/// condition does not, the result is its own baseline. Otherwise no date could become the first.
+/// condition does not, it passes if an equal, a smaller or a larger value would let it. Otherwise
+/// no date could become the first.
 pub(super) fn unmet(
     (condition, given): (&str, &Given),
     known: &Context,
     outputs: impl FnOnce() -> Outputs,
 ) -> Result<Option<String>, ExpressionError> {
+    let outputs = LazyCell::new(outputs);
+    let reads = Reads::of_condition(condition);
+    for name in given.earlier.keys().filter(|name| reads.has(RESPONSE, name)) {
+        if outputs.get(name).zip(count(name, known)).is_some_and(|(own, other)| *own != other) {
+            let reason = format!(
+                "the task's output `{name}` is not `{RESPONSE}.{name}`, so they cannot be compared; \
+                 for a column, write `{RESPONSE}.rows[0].{name}`"
+            );
+            return Err(ExpressionError::Failed { reason });
+        }
+    }
     let mut context = with_given(known, given, &Outputs::new());
     let mut holds = evaluate_condition(condition, &context);
     let lacking = given.earlier.iter().filter(|(_, values)| values.is_empty());
     let lacking: Vec<&str> = lacking.map(|(name, _)| name.as_str()).collect();
     if holds.is_err() && !lacking.is_empty() {
         log_line(format_args!(
-            "note: no earlier green date has `{}`, so `expect` compares this result with itself",
+            "note: no earlier date has `{}`, so `expect` cannot compare it yet",
             lacking.join("` or `")
         ));
-        context = with_given(known, given, &with_compared(outputs(), given, known));
-        holds = evaluate_condition(condition, &context);
+        let own = with_compared(outputs.clone(), given, known);
+        let passes = |sign: f64| {
+            let other = own.iter().map(|(name, it)| (name.clone(), moved(it, sign))).collect();
+            evaluate_condition(condition, &with_given(known, given, &other)) == Ok(true)
+        };
+        context = with_given(known, given, &own);
+        holds = evaluate_condition(condition, &context).map(|it| it || passes(-1.0) || passes(1.0));
     }
     let roots = given.values.keys().map(String::as_str).chain(BASELINES).chain([RESPONSE]);
     Ok((!holds?).then(|| with_values_of(condition, &roots.collect::<Vec<_>>(), &context)))
@@ -52,12 +70,25 @@ pub(super) fn unmet(
 /// Adds the counts of the response that `expect` compares, so that later dates find them.
 pub(super) fn with_compared(mut outputs: Outputs, given: &Given, known: &Context) -> Outputs {
     for name in given.earlier.keys() {
-        let field = || evaluate(&format!("${{{{ {RESPONSE}[{}] }}}}", json!(name)), known);
         if !outputs.contains_key(name) {
-            outputs.extend(field().ok().filter(Value::is_number).map(|it| (name.clone(), it)));
+            outputs.extend(count(name, known).map(|it| (name.clone(), it)));
         }
     }
     outputs
+}
+
+fn count(name: &str, known: &Context) -> Option<Value> {
+    let field = evaluate(&format!("${{{{ {RESPONSE}[{}] }}}}", json!(name)), known);
+    field.ok().filter(Value::is_number)
+}
+
+/// Returns a smaller or a larger value. A text may be a date or a long decimal.
+fn moved(value: &Value, sign: f64) -> Value {
+    match value.as_f64().or_else(|| value.as_str()?.parse().ok()) {
+        Some(number) => json!(number + sign * (number.abs() + 1.0)),
+        None if value.is_string() => json!(if sign < 0.0 { "" } else { "\u{10ffff}" }),
+        None => value.clone(),
+    }
 }
 
 fn with_given(known: &Context, given: &Given, own: &Outputs) -> Context {
@@ -110,10 +141,22 @@ mod tests {
     }
 
     #[test]
+    fn column_named_count_is_not_compared_with_the_number_of_rows() {
+        let given = serde_json::from_value(json!({"earlier": {"count": [10]}})).unwrap();
+        let mut known = Context::default();
+        known.set(RESPONSE, &json!({"count": 1}));
+        let outputs = || Outputs::from_iter([("count".to_owned(), json!(500))]);
+        let error = unmet(("response.count <= usual.count", &given), &known, outputs).unwrap_err();
+        assert!(error.to_string().contains("`response.rows[0].count`"), "{error}");
+    }
+
+    #[test]
     fn the_first_date_passes_comparisons_but_not_other_checks() {
         for (condition, holds) in [
             ("response.count >= usual.count / 2 and response.count <= previous.count * 2", true),
             ("response.count == previous.count", true),
+            ("response.count > previous.count", true),
+            ("response.count < previous.count", true),
             ("response.count > previous.count | default(0)", true),
             ("response.count >= usual.count | default(10)", false),
             ("response.count >= usual.count / 2 and response.count > 5", false),

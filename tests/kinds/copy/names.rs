@@ -43,6 +43,11 @@ fn replace_converts_no_column() {
             ran.exits(0);
             assert_eq!(ids, "2\n3", "{}: {condition}", store.name);
         }
+        if store.name == "my" {
+            let (ran, ids) = replace("id >= :n", json!("1-05"));
+            ran.exits(1).prints_stderr("a text that is no number");
+            assert_eq!(ids, "1\n2");
+        }
         for condition in ["id", "t.ID", "code = :n or (id)"] {
             let (ran, ids) = replace(condition, json!("7"));
             ran.exits(1).prints_stderr("write `upsert: [id]`");

@@ -79,3 +79,17 @@ fn imported_failure_starts_nothing_and_is_repaired_with_its_values() {
     assert_eq!(rig.ledger(), "rows=7\n");
     rig.sh(&copy()).exits(0).prints("0 results copied").prints("the result here stays");
 }
+
+#[test]
+fn repair_takes_the_parameters_of_the_failed_instance() {
+    let globals = |value: &str| json!(json!([{"prop": "dt", "value": value}]).to_string());
+    let mut daily = workflow(SALES, 11, "daily", vec![writes("${dt}")]);
+    daily["processDefinition"]["globalParams"] = globals("$[yyyyMMdd-1]");
+    let rig = Rig::new(&[scheduled(NIGHTLY, daily)]);
+    rig.dolphin.state().add_instance(11, "2025-02-01 02:00:00", "FAILURE")["globalParams"] =
+        globals("20241215");
+    rig.sh(IMPORT).exits(0);
+    rig.sh(&copy()).exits(0);
+    rig.sh("quorate repair sales::daily --from 2025-02-01 --to 2025-02-01 --yes --wait").exits(0);
+    assert_eq!(rig.ledger(), "20241215\n");
+}

@@ -15,13 +15,15 @@ const PARAMETER: &str = "quorate_parameter_";
 const WRAPPERS: [&str; 8] =
     ["lower", "upper", "lcase", "ucase", "ltrim", "rtrim", "coalesce", "ifnull"];
 
-/// A parameter that is tested for equality with a column.
+/// A parameter that is compared with a column.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// The position of the parameter's name in [`Statement::pieces`].
     pub piece: usize,
     /// The column, unless it is in a subquery and so may belong to another table.
     pub column: Option<String>,
+    /// Whether the test is `=`, `<>`, `<=>` or `IN`, and not one of order.
+    pub is_equality: bool,
 }
 
 /// The facts about a condition on the rows of a table.
@@ -29,7 +31,7 @@ pub struct Comparison {
 pub struct RowFilter {
     /// The columns that select a row by their truth value alone, as in `id` or `a = 1 OR id`.
     pub bare_columns: Vec<String>,
-    /// Every test of a column and a parameter with `=`, `<>`, `<=>` or `IN`.
+    /// Every comparison of a column and a parameter.
     pub comparisons: Vec<Comparison>,
 }
 
@@ -53,16 +55,22 @@ impl RowFilter {
         Some(filter)
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others hold no test of equality")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others hold no comparison")]
     fn visit<'e>(&mut self, expr: &'e Expr, is_nested: bool, open: &mut Vec<(&'e Expr, bool)>) {
-        use BinaryOperator::{Eq, NotEq, Spaceship};
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
         let mut inner: Vec<&Expr> = Vec::new();
         match expr {
             Expr::BinaryOp { left, op, right } => {
                 if matches!(op, Eq | NotEq | Spaceship) {
                     self.compare(left, right, is_nested);
+                } else if matches!(op, Gt | GtEq | Lt | LtEq) {
+                    self.order(left, right, is_nested);
                 }
                 inner.extend([&**left, &**right]);
+            }
+            Expr::Between { expr, low, high, .. } => {
+                self.order(expr, low, is_nested);
+                self.order(expr, high, is_nested);
             }
             Expr::In { expr, target: InTarget::List(items), .. } => {
                 for item in items {
@@ -92,6 +100,12 @@ impl RowFilter {
         open.extend(inner.into_iter().map(|expr| (expr, is_nested)));
     }
 
+    fn order(&mut self, left: &Expr, right: &Expr, is_nested: bool) {
+        let known = self.comparisons.len();
+        self.compare(left, right, is_nested);
+        self.comparisons[known..].iter_mut().for_each(|it| it.is_equality = false);
+    }
+
     fn compare(&mut self, left: &Expr, right: &Expr, is_nested: bool) {
         let (left, right) = (unwrapped(left), unwrapped(right));
         if let (Expr::Tuple(left), Expr::Tuple(right)) = (left, right) {
@@ -102,7 +116,7 @@ impl RowFilter {
         for (one, other) in [(left, right), (right, left)] {
             if let Some((name, piece)) = column(one).zip(parameter(other)) {
                 let column = (!is_nested).then(|| name.to_owned());
-                self.comparisons.push(Comparison { piece, column });
+                self.comparisons.push(Comparison { piece, column, is_equality: true });
             }
         }
     }

@@ -37,6 +37,8 @@ pub(super) struct Selection<'a> {
     date: &'a Date,
     /// The runs that hold the results, with the tasks of `definition`.
     runs: BTreeMap<RunId, ArchivedRun>,
+    /// The imported runs whose record holds what their tasks have passed on.
+    recorded: BTreeSet<RunId>,
     priors: Vec<Prior>,
     /// The tasks that would get another value than before, each with the name of that value.
     changed: BTreeMap<usize, String>,
@@ -56,9 +58,14 @@ impl<'a> Selection<'a> {
         let source = BackendDates(&*app.backend);
         let values = NewValues::of(start, definition, &source);
         let (mut runs, mut compared) = (BTreeMap::new(), BTreeMap::new());
+        let mut recorded = BTreeSet::new();
         for id in date.tasks().filter_map(|(_, task)| task.run).collect::<BTreeSet<_>>() {
+            let Some(found) = app.run(id)? else { continue };
             // An imported result has no outputs, like one whose run has expired.
-            let Some(found) = app.run(id)?.filter(|it| !it.run.is_imported()) else { continue };
+            if found.run.is_imported() {
+                recorded.extend(found.run.imported_record().map(|_| id));
+                continue;
+            }
             runs.insert(id, carry_over(&found, definition));
             compared.insert(id, values.against(found));
         }
@@ -67,8 +74,8 @@ impl<'a> Selection<'a> {
             Some((at, compared.get(&(*holders.get(&spec.id)?)?)?.of_task(&spec.id)?))
         });
         let (graph, priors, chosen) = (Graph::new(&definition.tasks), Vec::new(), BTreeMap::new());
-        let mut new =
-            Self { definition, graph, date, runs, priors, changed: changed.collect(), chosen };
+        let changed = changed.collect();
+        let mut new = Self { definition, graph, date, runs, recorded, priors, changed, chosen };
         new.priors = (0..definition.tasks.len()).map(|at| new.prior(at)).collect();
         if new.priors.iter().any(|prior| matches!(prior, Prior::Broken(_, Some(_)))) {
             // The finished items of a failed task may have read data that has changed since.
@@ -200,7 +207,8 @@ impl<'a> Selection<'a> {
             // Through the API, a task may read the artifacts of any upstream task.
             let readers =
                 self.chosen.keys().copied().filter(|&at| *definition.tasks[at].api_access);
-            let readable = self.upstream_of(readers).into_iter();
+            let readable =
+                self.upstream_of(readers).into_iter().filter(|&at| !self.is_recorded(at));
             inputs.extend(readable.filter(|&at| !definition.tasks[at].artifacts.is_empty()));
             let undone = self.undone_setups();
             let reads = LazyCell::new(|| {
@@ -261,9 +269,18 @@ impl<'a> Selection<'a> {
         after.any(|&next| {
             let rules = self.definition.tasks[next as usize].rules();
             let reads_items = rules.count_items || !rules.paired_with.is_empty();
+            // A task that has failed was not skipped.
+            let has_started = self.date.task(self.definition.tasks[next as usize].id.as_str());
+            let has_started = has_started.is_some_and(|it| it.end == Some(TaskEnd::Failed));
             self.chosen.contains_key(&(next as usize))
+                && !(has_started && self.is_recorded(at))
                 && (steers_all || spec.for_each.is_some() && reads_items)
         })
+    }
+
+    fn is_recorded(&self, at: usize) -> bool {
+        let task = self.date.task(self.definition.tasks[at].id.as_str());
+        task.and_then(|task| task.run).is_some_and(|run| self.recorded.contains(&run))
     }
 
     fn has_succeeded(&self, at: usize) -> bool {

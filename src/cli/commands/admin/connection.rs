@@ -184,8 +184,9 @@ fn set(global: &Global, args: SetArgs) -> anyhow::Result<Exit> {
         let access = ConnectionAccess { password, extra, workflows };
         let put = connect::client(global).await?.put_connection(name, &given, &access).await?;
         let url = given.url.trim().to_ascii_lowercase();
-        if service(&url).is_none() && !given.options.contains_key("principal") {
-            let scheme = Parts::of(&url).scheme;
+        let scheme = Parts::of(&url).scheme;
+        let is_mail = matches!(scheme, "smtp" | "smtps");
+        if service(&url).is_none() && !is_mail && !given.options.contains_key("principal") {
             eprint_warning(
                 Warning::ScriptOnlyConnection,
                 format_args!("no task kind takes a {scheme}: URL, so only scripts can use it"),

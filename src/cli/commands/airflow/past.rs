@@ -12,6 +12,7 @@ use quorate_model::{Name, ScheduleId};
 use quorate_runtime::text_file;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::{ImportAssetEventsRequest, ImportDateRequest};
+use quorate_wire::time::Time;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -78,6 +79,28 @@ struct Past {
     notes: Vec<String>,
     /// The reasons why Airflow may still produce results.
     pending: Vec<String>,
+    next: Option<NextRun>,
+}
+
+/// The `problem` exists unless the schedule's first time `after` another lies within the bounds.
+#[derive(Deserialize)]
+struct NextRun {
+    problem: String,
+    after: Option<Time>,
+    earliest: Option<Time>,
+    latest: Option<Time>,
+}
+
+impl NextRun {
+    async fn is_met(&self, client: &Client, name: &str) -> anyhow::Result<bool> {
+        let Some(after) = self.after else { return Ok(false) };
+        let id = client.schedule(&name.parse()?).await?.id;
+        let first = client.next_instants(&id, Some(after), 1).await?.items;
+        Ok(first.first().is_none_or(|first| {
+            self.earliest.is_none_or(|it| it.0 <= first.at.0)
+                && self.latest.is_none_or(|it| first.at.0 <= it.0)
+        }))
+    }
 }
 
 /// Airflow's variables, compared with the cluster's.
@@ -111,7 +134,7 @@ pub(super) async fn copy(
     }
     names.retain(|name| args.dags.is_empty() || args.dags.iter().any(|id| id == name));
     let site: Site = ask(interpreter, &json!({"url": args.from_url, "token": token}))?;
-    let (mut lines, mut pending) = (Vec::new(), Vec::new());
+    let (mut lines, mut pending, mut misfits) = (Vec::new(), Vec::new(), Vec::new());
     let (mut dags, mut copied, mut unchanged) = (0, 0, 0);
     let bar = transfer::items("copying", names.len());
     for name in names {
@@ -126,25 +149,8 @@ pub(super) async fn copy(
             "runs": args.runs, "known": known(client, name).await?, "is_final": args.is_final,
         });
         let past: Past = ask(interpreter, &request)?;
-        for run in &past.runs {
-            let stored =
-                if dry_run { Ok(()) } else { client.import_date(name, run).await.map(drop) };
-            match stored {
-                Ok(()) => copied += 1,
-                Err(error) if error.status() == Some(409) => lines.push(format!(
-                    "{name}: {} ran on both systems; the result here stays",
-                    run.logical_time
-                )),
-                Err(error) => {
-                    return Err(error).with_context(|| {
-                        format!(
-                            "could not store the run {} in {name}; fix the cause and repeat",
-                            run.note
-                        )
-                    });
-                }
-            }
-        }
+        copied +=
+            if dry_run { past.runs.len() } else { store(client, name, &past, &mut lines).await? };
         for (schedule, events) in past.events.iter().filter(|_| !dry_run && past.pending.is_empty())
         {
             let id = ScheduleId { workflow: workflow.name.clone(), name: schedule.clone() };
@@ -157,13 +163,18 @@ pub(super) async fn copy(
                 );
             }
         }
+        if let Some(next) = &past.next
+            && !next.is_met(client, name).await?
+        {
+            misfits.push(format!("{name}: {}", next.problem));
+        }
         (dags, unchanged) = (dags + 1, unchanged + past.unchanged);
         lines.extend(past.notes.iter().map(|it| format!("{name}: {it}")));
         pending.extend(past.pending.iter().map(|it| format!("{name}: {it}")));
     }
     bar.finish_and_clear();
     let (dags, copied) = (counted(dags, "DAG"), counted(copied, "run"));
-    lines.extend_from_slice(&pending);
+    lines.extend(pending.iter().chain(&misfits).cloned());
     print(&lines, &format!("{dags}: {copied} copied, {unchanged} unchanged"), dry_run)?;
     if args.is_final && !pending.is_empty() {
         let failure = Failure::new(Exit::Conflict, "Airflow may still run these DAGs");
@@ -174,7 +185,35 @@ pub(super) async fn copy(
         let request = json!({"session": site.session, "snapshot": snapshot, "kept": args.kept});
         settle(client, &ask(interpreter, &request)?, dry_run, overwrite).await?;
     }
+    if !misfits.is_empty() {
+        let failure = Failure::new(Exit::Conflict, "some schedules do not continue Airflow's");
+        return Err(failure.hint("all is copied, so resume them if you meant the change").into());
+    }
     Ok(Exit::Done)
+}
+
+/// Returns the number of stored runs.
+async fn store(
+    client: &Client,
+    name: &str,
+    past: &Past,
+    lines: &mut Vec<String>,
+) -> anyhow::Result<usize> {
+    let mut stored = 0;
+    for run in &past.runs {
+        match client.import_date(name, run).await {
+            Ok(_) => stored += 1,
+            Err(error) if error.status() == Some(409) => lines.push(format!(
+                "{name}: {} ran on both systems; the result here stays",
+                run.logical_time
+            )),
+            Err(error) => {
+                let what = format!("could not store the run {} in {name}", run.note);
+                return Err(error).context(what + "; fix the cause and repeat");
+            }
+        }
+    }
+    Ok(stored)
 }
 
 /// Only the user knows which side has the newer value, because DAGs may move one at a time.

@@ -57,16 +57,22 @@ impl Inputs {
 
     /// Reads the result, if the task has one.
     fn table(&self) -> Result<Option<Table>, String> {
-        let columns = self.list("columns");
+        let (columns, mut decimal) = (self.list("columns"), self.text("decimal").chars().next());
         let mut table = match (self.lists.get("rows"), self.texts.get("csv")) {
-            (Some(rows), _) => Table::of_json(rows, &columns)?,
+            (Some(rows), _) => {
+                decimal = Some('.');
+                Table::of_json(rows, &columns)?
+            }
             (None, Some(path)) => {
-                let read = csv_file::read(&read_file(path)?, self).and_then(Table::of_csv);
+                let read = csv_file::read(&read_file(path)?, self).and_then(|file| {
+                    decimal = decimal.or_else(|| (file.delimiter != b';').then_some('.'));
+                    Table::of_csv(file)
+                });
                 read.map_err(|reason| format!("cannot read {path}: {reason}"))?
             }
             (None, None) => return Ok(None),
         };
-        table.declare_numbers(&self.list("numbers"))?;
+        table.declare_numbers(&self.list("numbers"), decimal)?;
         table.select(&columns).map(Some)
     }
 }

@@ -23,6 +23,16 @@ pub(super) fn is_number(text: &str) -> bool {
     text.parse().is_ok_and(f64::is_finite)
 }
 
+/// Rewrites a number such as `1.234,5`. Points that do not group by three leave it invalid.
+fn with_point(cell: &str) -> String {
+    let (whole, _) = cell.split_once(',').unwrap_or((cell, ""));
+    if whole.split('.').skip(1).all(|group| group.len() == 3) {
+        cell.replace('.', "").replace(',', ".")
+    } else {
+        format!("{cell}?")
+    }
+}
+
 impl Table {
     /// Reads a list of maps, or a list of lists whose columns have the `listed` names.
     pub(super) fn of_json(rows: &Value, listed: &[String]) -> Result<Self, String> {
@@ -100,11 +110,27 @@ impl Table {
         })
     }
 
-    pub(super) fn declare_numbers(&mut self, names: &[String]) -> Result<(), String> {
+    /// `decimal` is the decimal mark, or `None` if the file could have either.
+    pub(super) fn declare_numbers(
+        &mut self,
+        names: &[String],
+        decimal: Option<char>,
+    ) -> Result<(), String> {
         // An empty list of rows has no columns to look up.
         let has_rows = !self.rows.is_empty();
         for name in names.iter().filter(|_| has_rows) {
             let at = self.position("numbers", name)?;
+            if decimal.is_none() && self.rows.iter().any(|row| row[at].contains(['.', ','])) {
+                return Err(format!(
+                    "the file has semicolons, so 1.234 in the column {name:?} could mean two \
+                     numbers; set `decimal` to \".\" or \",\""
+                ));
+            }
+            for row in self.rows.iter_mut().filter(|_| decimal == Some(',')) {
+                let plain = with_point(&row[at]);
+                let cell = |(place, cell)| if place == at { plain.as_str() } else { cell };
+                *row = row.iter().enumerate().map(cell).collect();
+            }
             let is_other = |row: &StringRecord| !row[at].is_empty() && !is_number(&row[at]);
             if let Some(row) = self.rows.iter().position(is_other) {
                 return Err(format!(
@@ -130,5 +156,24 @@ impl Table {
             columns: kept.iter().map(|&at| self.columns[at].clone()).collect(),
             rows: self.rows.into_iter().map(pick).collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decimal_mark_is_never_guessed() {
+        let read = |cell: &str, decimal| {
+            let records = vec![StringRecord::from(vec!["n"]), StringRecord::from(vec![cell])];
+            let mut table = Table::of_csv(CsvFile { delimiter: b';', records }).unwrap();
+            table.declare_numbers(&["n".to_owned()], decimal).map(|()| table.rows[0][0].to_owned())
+        };
+        assert!(read("1.234", None).unwrap_err().contains("set `decimal`"));
+        assert_eq!(read("1234", None).unwrap(), "1234");
+        assert_eq!(read("1.234", Some('.')).unwrap(), "1.234");
+        assert_eq!(read("-1.234,5", Some(',')).unwrap(), "-1234.5");
+        assert!(read("1.5", Some(',')).is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use rust_xlsxwriter::{Format, Workbook, Worksheet, XlsxError};
 
-use super::table::Table;
+use super::table::{Column, Table};
 
 /// Excel rounds a number with more significant digits.
 const DIGITS_MAX: usize = 15;
@@ -49,9 +49,15 @@ fn fill(sheet: &mut Worksheet, table: &Table) -> Result<(), XlsxError> {
         sheet.write_string_with_format(0, at, &column.name, &bold)?;
     }
     sheet.set_freeze_panes(1, 0)?;
+    // A sum would skip the text in a mixed column.
+    let is_number = |(at, column): (usize, &Column)| {
+        let mut cells = table.rows.iter().map(|row| &row[at]);
+        column.is_number && cells.all(|cell| cell.is_empty() || exact(cell).is_some())
+    };
+    let numeric: Vec<bool> = table.columns.iter().enumerate().map(is_number).collect();
     for (line, row) in (1..).zip(&table.rows) {
-        for ((at, column), cell) in (0..).zip(&table.columns).zip(row) {
-            if let Some((number, scale)) = exact(cell).filter(|_| column.is_number) {
+        for ((at, is_number), cell) in (0..).zip(&numeric).zip(row) {
+            if let Some((number, scale)) = exact(cell).filter(|_| *is_number) {
                 let format = scale.and_then(|scale| fixed.get(scale)).unwrap_or(&general);
                 sheet.write_number_with_format(line, at, number, format)?;
             } else {
@@ -68,9 +74,19 @@ fn exact(cell: &str) -> Option<(f64, Option<usize>)> {
     let mantissa = cell.split(['e', 'E']).next()?;
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = [whole.trim_start_matches(['+', '-']), fraction.trim_end_matches('0')].concat();
-    // A long integer is an id, whose last digits matter. A long fraction comes from floating point.
-    let is_float = !fraction.is_empty() && number.to_string() == cell;
-    (is_float || digits.trim_start_matches('0').len() <= DIGITS_MAX).then(|| {
+    // A long integer is an id, whose last digits matter. A long fraction may be rounded.
+    (!fraction.is_empty() || digits.trim_start_matches('0').len() <= DIGITS_MAX).then(|| {
         (number, (mantissa == cell && digits.len() <= DIGITS_MAX).then_some(fraction.len()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_fraction_is_a_number_and_long_integer_is_not() {
+        assert_eq!(exact("0.5000000000000000001"), Some((0.5, None)));
+        assert_eq!(exact("12345678901234567"), None);
+    }
 }

@@ -178,6 +178,16 @@ impl<'p> Task<'p> {
                 statements.len()
             )));
         }
+        if params.result_from.is_none()
+            && params.response.given.earlier.contains_key("affected")
+            && preview::replaces_rows(&statements)
+        {
+            return Err(refuse(
+                "`affected` would add the deleted rows to the new ones; set `result_from` to the \
+                 number of the statement whose rows `expect` compares"
+                    .to_owned(),
+            ));
+        }
         let is_list =
             |name: &&str| params.params.get(*name).is_some_and(serde_json::Value::is_array);
         if params.facts.keeps_types

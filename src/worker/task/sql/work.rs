@@ -10,7 +10,7 @@ use super::once::{self, CompletionRecord};
 use super::progress::{Progress, Stage};
 use super::session::{Pending, Reach, Session, StatementResult, failure};
 use super::transaction::{self, Effect};
-use super::{Params, Task, judge, offsets, shown, storage_engine, zone};
+use super::{Params, Task, judge, offsets, preview, shown, storage_engine, zone};
 
 /// How many times to try to terminate the session of an earlier attempt.
 const CLAIMS_MAX: u32 = 100;
@@ -60,7 +60,6 @@ pub(super) async fn work<S: Loader>(
         (session.load(job, params, identity).await?, true)
     } else {
         let (answer, is_open) = run_statements(session, &task, progress).await?;
-        super::preview::of_query(&answer);
         (judge(&answer, params)?, is_open)
     };
     if !(task.is_transaction() || params.once || is_open && transaction::wraps_last(&task)) {
@@ -120,7 +119,7 @@ async fn run_statements<S: Session>(
     task: &Task<'_>,
     progress: &Progress,
 ) -> Result<(StatementResult, bool), Failure> {
-    let (mut total, mut is_open) = (StatementResult::default(), false);
+    let (mut total, mut is_open, mut deleted) = (StatementResult::default(), false, 0);
     for (at, (statement, effect)) in task.effects().enumerate() {
         progress.check_stop()?;
         if task.is_transaction() && !is_open && effect.needs_transaction(task.dialect) {
@@ -159,12 +158,15 @@ async fn run_statements<S: Session>(
         let (rows, changed) = (answer.count(), answer.affected);
         let (shown, ms) = (shown(statement), began.elapsed().as_millis());
         log_line(format_args!("{shown}: {rows} rows returned, {changed} affected in {ms} ms"));
+        deleted += if preview::deletes(statement) { changed } else { 0 };
         total = combine(task.params, at, total, answer);
         let has_ended =
             matches!(effect, Effect::Commit | Effect::Rollback | Effect::ImplicitCommit)
                 && !transaction::is_chained(statement);
         is_open = effect == Effect::Begin || is_open && !has_ended;
     }
+    let is_summed = task.params.result_from.is_none() && preview::replaces_rows(&task.statements);
+    preview::of_query(&total, if is_summed { deleted } else { 0 });
     Ok((total, is_open))
 }
 

@@ -394,7 +394,7 @@ class Api:
         return self.runs.select(request.text("dag_id"), request.all("run_ids"), days)
 
     def _describe(self, run: DagRun) -> Json:
-        times = self.runs.record(run) or run.view
+        times = run.view.get("imported") and self.runs.record(run) or run.view
         fields = {
             **run.dates,
             "dag_id": run.dag_id,

@@ -155,8 +155,8 @@ class Runs:
         """Return a task's instances by map index. Like Airflow, count an empty mapping as one."""
         if task is None or task.get("hook"):
             return []
-        if record := self.record(run):
-            return [(it["position"], it) for it in record["tasks"].get(stored_id(task["id"]), [])]
+        if (recorded := self.recorded(run, task["id"])) is not None:
+            return [(it["position"], it) for it in recorded]
         may_have_items = task.get("runs") or task.get("done_by")
         items = self.cluster.items(run.id, task["id"]) if may_have_items else []
         return list(enumerate(items)) or [(-1, task)]
@@ -164,11 +164,35 @@ class Runs:
     def instances_of(self, run: DagRun, task_id: str) -> list[tuple[int, Json]]:
         return self.instances(run, self.cluster.task(run.id, task_id))
 
+    def recorded(self, run: DagRun, task_id: str) -> list[Json] | None:
+        """Return Airflow's own record of a task's instances, if their result comes from there.
+
+        It does in an imported run, and for a task that a repair of such a run has left out.
+        """
+        if not (record := self.record(run)):
+            return None
+        if not run.view.get("imported"):
+            task = self.cluster.task(run.id, task_id) or {}
+            if task.get("note_code", {}).get("code") != "not_selected":
+                return None
+        return list(record["tasks"].get(stored_id(task_id), []))
+
     def record(self, run: DagRun) -> Json:
-        """Return Airflow's own record of a run that was imported, or nothing."""
-        if run.view.get("imported") and run.id not in self._records:
-            self._records[run.id] = (self.cluster.run(run.id) or {}).get("record") or {}
-        return self._records.get(run.id, {})
+        """Return Airflow's own record of a run, or of the one that it repairs, or nothing."""
+        if run.id not in self._records:
+            self._records[run.id] = self._read_record(run)
+        return self._records[run.id]
+
+    def _read_record(self, run: DagRun) -> Json:
+        views = [run.view]
+        if run.view["trigger"] in ("retry", "backfill"):
+            views = self._views_at(run.dag_id, parse_time(run.view["logical_time"]))
+        imported = [it for it in views if it.get("imported")]
+        own = [it for it in imported if it.get("labels", {}).get(dates.RUN_ID_LABEL) == run.run_id]
+        if not own:
+            return {}
+        newest = max(own, key=lambda it: it["created_index"])
+        return (self.cluster.run(newest["id"]) or {}).get("record") or {}
 
     def executions(self, dag_id: str, after: datetime | None) -> Iterator[DagRun]:
         """Yield the runs and reruns that were active after a time, latest date first."""

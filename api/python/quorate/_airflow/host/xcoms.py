@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .contract import ARTIFACTS, Json, stored_id
+from .contract import ARTIFACTS, Json
 from .instance import Refused
 from .runs import DagRun, Runs
 
@@ -62,11 +62,10 @@ class XComs:
     def values(self, run: DagRun, task_id: str, index: int) -> Json:
         if self.is_own(run, task_id, index):
             return self.own
-        if record := self.runs.record(run):
-            views = record["tasks"].get(stored_id(task_id), [])
+        if (views := self.runs.recorded(run, task_id)) is not None:
             view: Json = next((it for it in views if it["position"] == index), {})
             omitted = {key: _Omitted(why) for key, why in view.get("omitted", {}).items()}
-            return {**view.get("xcoms", {}), **omitted}
+            return {key: json.loads(it) for key, it in view.get("xcoms", {}).items()} | omitted
         place = (run.id, task_id, index)
         data = self._cache.get(place)
         if data is None:

@@ -18,8 +18,8 @@ from typing import Any
 from ..dates.cron import INSTANT, UTC, Cron
 from ..dates.runs import RUN_ID_LABEL, RunDates, imported_labels, interval_of, parse_time
 from ..host.contract import ASSET_EVENTS, ASSET_FACTS, stored_id
-from . import printed
-from .site import Failed, Json, Site, path
+from . import next_run, printed
+from .site import MASK, Failed, Json, Site, path
 
 # The state and the end of an imported run. It is copied again if they change.
 STATE_LABEL = "airflow-ended"
@@ -73,6 +73,9 @@ class Past:
             },
             "notes": sorted(set(self.notes)),
             "pending": self.pending,
+            "next": next_run.expected(self.site, self.dag, self.workflow)
+            if self.is_final
+            else None,
         }
 
     def _choose(self) -> list[Json]:
@@ -193,7 +196,9 @@ class Past:
             if events := sent.get((run_id, *place)):
                 view["outputs"] = {ASSET_EVENTS: events}
             views[place] = view
-        values = [(len(json.dumps(it[2])), *it) for it in self._xcoms(base) if it[0] in views]
+        values = [
+            (len(json.dumps(json.dumps(it[2]))), *it) for it in self._xcoms(base) if it[0] in views
+        ]
         room = min(XCOMS_BYTES_MAX, INSTANCES_BYTES_MAX - len(json.dumps(list(views.values()))) * 2)
         for size, place, key, value in sorted(values, key=lambda it: it[0]):
             room -= size + len(key) + 16
@@ -201,7 +206,8 @@ class Past:
             try:
                 if room >= 0:
                     value = printed.restored(value) if self.site.is_old else value
-                    views[place].setdefault("xcoms", {})[key] = value
+                    # As text, because the server would sort the keys of an object.
+                    views[place].setdefault("xcoms", {})[key] = json.dumps(value)
                     continue
             except printed.Unreadable:
                 why = "Airflow 2 gives its objects only as text"
@@ -242,6 +248,8 @@ class Past:
                 events += takewhile(
                     lambda it: not since or parse_time(it["timestamp"]) > since, found
                 )
+        if any(MASK in json.dumps(it.get("extra")) for it in events):
+            self.notes.append(f"Airflow's API has replaced a value in a pending event with {MASK}")
         events.sort(key=lambda it: parse_time(it["timestamp"]))
         return {"events": [{**_event(it), "time": it["timestamp"]} for it in events]}
 

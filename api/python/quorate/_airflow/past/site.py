@@ -16,6 +16,9 @@ from urllib.parse import quote, urlencode, urlsplit
 
 Json = dict[str, Any]
 
+# What the API puts in place of a sensitive value, or of such a part of JSON.
+MASK = "***"
+
 PAGE_ITEMS = 100
 TIMEOUT_SECONDS = 120
 # The pauses before a request is sent again.

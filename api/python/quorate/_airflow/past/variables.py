@@ -5,16 +5,13 @@ from __future__ import annotations
 import json
 
 from .. import exports, settings
-from .site import Failed, Json, Site
-
-# What Airflow's API puts in place of a sensitive value, or of such a part of JSON.
-_MASK = "***"
+from .site import MASK, Failed, Json, Site
 
 
 def _parsed(text: str) -> object:
-    """An export changes the layout of JSON."""
+    """An export changes the spacing of JSON. It also sorts the keys, which tasks can notice."""
     try:
-        return json.dumps(json.loads(text), sort_keys=True)
+        return json.dumps(json.loads(text))
     except (ValueError, RecursionError):
         return text
 
@@ -32,7 +29,7 @@ def compare(site: Site, snapshot: Json, kept: list[str]) -> Json:
         key, text = entry["key"], entry.get("value")
         try:
             stored = own.variable(key)
-            if text is None or _MASK in text and text != stored:
+            if text is None or MASK in text and text != stored:
                 unknown.append(key)
             elif stored is None or _parsed(stored) != _parsed(text):
                 exports.add_variable(plan, key, text)

@@ -12,6 +12,7 @@ inputs:
   csv: {type: string, required: false, description: The result as a CSV file with a header.}
   columns: {type: list, required: false, description: The columns to send and their order.}
   numbers: {type: list, required: false, description: Text columns to send as numbers.}
+  decimal: {type: string, enum: [".", ","], required: false, description: Decimal mark of those columns in `csv`.}
   format:
     type: string
     default: table

@@ -1,4 +1,4 @@
-//! Reads the outputs that a task had on earlier green dates, for `expect`.
+//! Reads the outputs that a task had on earlier dates, for `expect`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,7 +17,7 @@ use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
 use crate::types::run::ArchivedRun;
 use crate::types::task::TaskEnd;
 
-/// The number of green dates that `expect` compares with.
+/// The number of dates that `expect` compares with.
 const BASELINE_DATES: usize = 7;
 
 /// The pages of dates in which they are sought. The first is enough unless many dates have failed.
@@ -30,6 +30,7 @@ struct Subject {
     at: UnixMs,
     item: Option<Json>,
     schedule: Option<Name>,
+    params: Value,
     params_hash: u64,
     vars_hash: Option<u64>,
 }
@@ -44,23 +45,10 @@ impl Subject {
             at: scope.run.logical_time,
             item: scope.item_value().cloned(),
             schedule: scope.definition.schedule_with(&scope.run.params).cloned(),
+            params: scope.run.params.value(),
             params_hash: xxh3_64(scope.run.params.as_str().as_bytes()),
             vars_hash: scope.run.vars_hash(),
         })
-    }
-
-    /// Returns the run with the task's result, if the date is green.
-    fn holder(&self, date: Date) -> Option<RunId> {
-        let date = date.seen_by(self.vars_hash);
-        // Runs with different parameters can share a date, as for two regions.
-        let twin = date.runs.iter().rfind(|run| run.params_hash == self.params_hash);
-        let date = match (&self.schedule, twin) {
-            (Some(schedule), _) => date.of_schedule(schedule),
-            (None, Some(twin)) => date.like(twin.run),
-            (None, None) => date,
-        };
-        let cell = date.task(self.task.as_str())?;
-        cell.run.filter(|_| date.is_green() && cell.end == Some(TaskEnd::Succeeded))
     }
 }
 
@@ -112,18 +100,56 @@ impl<'a> Baselines<'a> {
         Ok(())
     }
 
-    /// Returns the outputs on each of the last green dates, newest first.
+    /// Returns the outputs on each of the last dates on which the task succeeded, newest first.
     fn earlier_outputs(&mut self, subject: &Subject) -> Result<Vec<Value>, String> {
         let (mut holders, mut end) = (Vec::new(), subject.at);
         for size in PAGES {
             let page = self.dates.with_runs(&subject.workflow, UnixMs(0)..end, size)?;
             let next = page.get(size - 1).map(|last| last.at);
-            holders.extend(page.into_iter().filter_map(|date| subject.holder(date)));
+            for date in page {
+                if holders.len() < BASELINE_DATES {
+                    holders.extend(self.holder(date, subject)?);
+                }
+            }
             let Some(next) = next.filter(|_| holders.len() < BASELINE_DATES) else { break };
             end = next;
         }
-        let newest = holders.into_iter().take(BASELINE_DATES);
-        newest.filter_map(|run| self.outputs(run, subject).transpose()).collect()
+        holders.into_iter().filter_map(|run| self.outputs(run, subject).transpose()).collect()
+    }
+
+    /// Returns the run in which the task succeeded, whatever became of the other tasks.
+    fn holder(&mut self, date: Date, subject: &Subject) -> Result<Option<RunId>, String> {
+        let date = date.seen_by(subject.vars_hash);
+        let date = match &subject.schedule {
+            Some(schedule) => Some(date.of_schedule(schedule)),
+            None => self.closest(&date, subject)?.map(|run| date.like(run)),
+        };
+        let cell = date.as_ref().and_then(|date| date.task(subject.task.as_str()));
+        Ok(cell.and_then(|cell| cell.run.filter(|_| cell.end == Some(TaskEnd::Succeeded))))
+    }
+
+    /// Runs with different parameters can share a date, as for two regions. Returns the one that
+    /// has the most values in common with the subject, or `None` after a tie.
+    fn closest(&mut self, date: &Date, subject: &Subject) -> Result<Option<RunId>, String> {
+        let newest: BTreeMap<_, _> = date.runs.iter().map(|it| (it.params_hash, it.run)).collect();
+        let only = newest.values().next().filter(|_| newest.len() == 1);
+        if let Some(run) = newest.get(&subject.params_hash).or(only) {
+            return Ok(Some(*run));
+        }
+        let mut ranked = Vec::new();
+        for id in newest.into_values() {
+            let Some(found) = self.run(id)? else { continue };
+            let (theirs, own) = (found.run.params.value(), subject.params.as_object());
+            let same = own.into_iter().flatten().filter(|(name, it)| theirs.get(name) == Some(it));
+            ranked.push((same.count(), id));
+        }
+        ranked.sort_unstable();
+        let Some((most, best)) = ranked.pop() else { return Ok(None) };
+        let alike = date.like(best);
+        let is_rival = |(count, run): &(usize, RunId)| {
+            *count == most && alike.runs.iter().all(|it| it.run != *run)
+        };
+        Ok((!ranked.iter().any(is_rival)).then_some(best))
     }
 
     /// An item is found by its value, because its position can differ between dates.

@@ -7,6 +7,7 @@ use quorate_client::{self as client, Client, DateQuery};
 use quorate_expression::Zone;
 use quorate_import::history::{History, Instance};
 use quorate_import::rest;
+use quorate_model::workflow::ParamKind;
 use quorate_model::{DateState, Name, UnixMs};
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::ImportDateRequest;
@@ -41,6 +42,8 @@ struct Moved {
     project: u64,
     /// Task ids by code.
     tasks: BTreeMap<u64, Name>,
+    /// The parameters that take any text.
+    params: BTreeSet<String>,
     /// The dates that have runs in the cluster.
     dates: BTreeMap<u64, DateView>,
 }
@@ -261,6 +264,9 @@ impl Transfer {
             let mut request =
                 ImportDateRequest::new(Time(UnixMs(at)), last.succeeded == Some(true));
             request.note = format!("of DolphinScheduler instance {}", last.id);
+            // A repair takes its parameters from this result.
+            let params = last.params.iter().filter(|(name, _)| moved.params.contains(*name));
+            request.params = params.map(|(name, it)| (name.clone(), it.as_str().into())).collect();
             // A later instance may have run only some tasks.
             let results: BTreeMap<_, _> =
                 instances.iter().flat_map(|(_, it)| &tasks[&it.id]).collect();
@@ -328,7 +334,11 @@ async fn find_moved(
             let tasks = origin.tasks.into_iter().filter(|(id, _)| ids.contains(id));
             let tasks = tasks.map(|(id, code)| (code, id)).collect();
             let dates = dates_with_runs(&client, &name, since).await?;
-            moved.insert(code, Moved { name, project: *project, tasks, dates });
+            let texts = view.params.iter().filter(|(_, it)| {
+                it.kind == ParamKind::String && it.choices.is_empty() && it.pattern.is_none()
+            });
+            let params = texts.map(|(name, _)| name.to_string()).collect();
+            moved.insert(code, Moved { name, project: *project, tasks, params, dates });
         }
         token = page.next_page_token;
         if token.is_none() {

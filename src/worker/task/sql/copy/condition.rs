@@ -75,11 +75,22 @@ pub(super) fn check_types(task: &mut Task<'_>, start: usize, table: &Table) -> R
     // string as a number beside a numeric column, so text is also safe for an unknown column.
     let is_text =
         |it: &Column| matches!(it.kind, Type::Text { .. } | Type::Choice | Type::Bytes(_));
-    for Comparison { piece, column } in filter.comparisons.iter().filter(|_| dialect.is_mysql()) {
-        let name = &mut statement.pieces[*piece];
-        let number = task.values.get(name).filter(|value| value.is_number()).map(Value::to_string);
-        if let Some(text) = number.filter(|_| column.as_deref().and_then(find).is_none_or(is_text))
-        {
+    let is_numeric =
+        |it: &&Column| matches!(it.kind, Type::Integer(..) | Type::Decimal(_) | Type::Float { .. });
+    let comparisons = filter.comparisons.iter().filter(|_| dialect.is_mysql());
+    for Comparison { piece, column, is_equality } in comparisons {
+        let (name, column) = (&mut statement.pieces[*piece], column.as_deref().and_then(find));
+        let value = task.values.get(name).unwrap_or(&Value::Null);
+        let is_word = value.as_str().is_some_and(|it| !it.trim().parse().is_ok_and(f64::is_finite));
+        if let Some(column) = column.filter(is_numeric).filter(|_| is_word) {
+            return Err(Failure::permanent(format!(
+                "`replace` compares the numeric column {} with a text that is no number, of which \
+                 the server would read only the first digits; pass a number",
+                column.label()
+            )));
+        }
+        if value.is_number() && *is_equality && column.is_none_or(is_text) {
+            let text = value.to_string();
             name.push_str("@text");
             task.values.insert(name.clone(), text.into());
         }

@@ -160,8 +160,10 @@ impl<'t> Upsert<'t> {
             if changes.is_empty() { "NOTHING".to_owned() } else { format!("UPDATE SET {changes}") };
         // As `COPY` does, this keeps the values for an identity column.
         let option = if self.dialect == Dialect::Postgres { "OVERRIDING SYSTEM VALUE" } else { "" };
+        // A table of SQLite may declare that a collision deletes or drops a row.
+        let verb = if self.dialect == Dialect::Sqlite { "INSERT OR ABORT" } else { "INSERT" };
         let sql = format!(
-            "INSERT INTO {} {option} SELECT * FROM {STAGING} WHERE true ON CONFLICT ({}) DO {action}",
+            "{verb} INTO {} {option} SELECT * FROM {STAGING} WHERE true ON CONFLICT ({}) DO {action}",
             self.table.with_columns("\""),
             self.join(|it| it.is_key, ", ", str::to_owned)
         );
