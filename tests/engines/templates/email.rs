@@ -72,7 +72,7 @@ fn result_of_a_query_arrives_as_text_in_every_form() {
     assert_eq!(mail["headers"]["to"], "张三 <zhang@example.com>, \"Doe, Ann\" <ann@example.com>");
     assert_eq!(mail["table"], json!([columns, ["=1+1", "-2.5", "007", long], [odd, "3", "", "1"]]));
     assert_eq!(mail["tags"], json!(["body", "br", "html", "p", "table", "td", "th", "tr"]));
-    let sheet = json!([columns, ["=1+1", -2.5, "007", long], [odd, 3, null, 1]]);
+    let sheet = json!([columns, ["=1+1", -2.5, "007", long], [odd, 3, null, "1"]]);
     assert_eq!(mail["files"], json!({name: sheet}));
     let file = json!([columns, ["'=1+1", "-2.5", "007", long], [odd, "3", "", "1"]]);
     assert_eq!(mailbox.mail("csv")["files"], json!({"表.csv": file}));

@@ -210,11 +210,13 @@ mod tests {
             ("(day, code) in ((:a, :b))", "day:a code:b"),
             ("not (trim(lower(code)) <> :a)", "code:a"),
             ("id in (select id from other where code = :a)", "?:a"),
-            ("substr(day, 6, 2) = :a or code > :b", ""),
+            ("substr(day, 6, 2) = :a or code > :b", "code~b"),
+            ("day between :a and :b", "day~a day~b"),
         ] {
             let (statement, filter) = parse(text);
             let pair = |it: &Comparison| {
-                format!("{}:{}", it.column.as_deref().unwrap_or("?"), statement.pieces[it.piece])
+                let (column, sign) = (it.column.as_deref(), if it.is_equality { ':' } else { '~' });
+                format!("{}{sign}{}", column.unwrap_or("?"), statement.pieces[it.piece])
             };
             let pairs: Vec<String> = filter.comparisons.iter().map(pair).collect();
             assert_eq!(pairs.join(" "), expected, "{text}");
