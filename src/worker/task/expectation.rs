@@ -86,8 +86,11 @@ fn count(name: &str, known: &Context) -> Option<Value> {
 fn moved(value: &Value, sign: f64) -> Value {
     match value.as_f64().or_else(|| value.as_str()?.parse().ok()) {
         Some(number) => json!(number + sign * (number.abs() + 1.0)),
-        None if value.is_string() => json!(if sign < 0.0 { "" } else { "\u{10ffff}" }),
-        None => value.clone(),
+        // Both are leap years.
+        None => match value.as_str().and_then(|text| text.get(4..)) {
+            Some(rest) => json!(format!("{}{rest}", if sign < 0.0 { 1972 } else { 2400 })),
+            None => value.clone(),
+        },
     }
 }
 
@@ -96,16 +99,17 @@ fn with_given(known: &Context, given: &Given, own: &Outputs) -> Context {
     if std::env::var_os(TYPES_VARIABLE).is_some() {
         context = context.with_types(Some(Arc::new(TextParams(given.texts.clone()))));
     }
-    let (mut usual, mut last) = (Outputs::new(), Outputs::new());
+    let (mut usual, mut last, mut all) = (Outputs::new(), Outputs::new(), Outputs::new());
     for (name, earlier) in &given.earlier {
         let stand_in = own.get(name).filter(|_| earlier.is_empty());
         let values = stand_in.map_or(earlier.as_slice(), std::slice::from_ref);
         usual.extend(median(values).map(|it| (name.clone(), it)));
         last.extend(values.first().map(|it| (name.clone(), it.clone())));
+        all.insert(name.clone(), values.into());
     }
     context.set(USUAL, &usual.into());
     context.set(LAST, &last.into());
-    context.set(EARLIER, &json!(given.earlier));
+    context.set(EARLIER, &all.into());
     for (name, value) in &given.values {
         context.set(name.clone(), value);
     }
@@ -151,12 +155,23 @@ mod tests {
     }
 
     #[test]
+    fn the_first_date_can_be_later_than_the_one_before() {
+        let given = serde_json::from_value(json!({"earlier": {"day": []}})).unwrap();
+        let (mut known, row) = (Context::default(), json!({"day": "2026-12-01"}));
+        known.set(RESPONSE, &json!({"rows": [row]}));
+        let outputs = || row.as_object().unwrap().clone();
+        let condition = "response.rows[0].day > previous.day";
+        assert_eq!(unmet((condition, &given), &known, outputs), Ok(None));
+    }
+
+    #[test]
     fn the_first_date_passes_comparisons_but_not_other_checks() {
         for (condition, holds) in [
             ("response.count >= usual.count / 2 and response.count <= previous.count * 2", true),
             ("response.count == previous.count", true),
             ("response.count > previous.count", true),
             ("response.count < previous.count", true),
+            ("response.count >= earlier.count | min", true),
             ("response.count > previous.count | default(0)", true),
             ("response.count >= usual.count | default(10)", false),
             ("response.count >= usual.count / 2 and response.count > 5", false),

@@ -102,3 +102,18 @@ fn sqlite_reads_no_misspelled_column_as_a_string() {
     run(2, r#"delete from t where "status" = "old""#).exits(0);
     assert_eq!(store.run("select status from t;"), "keep");
 }
+
+#[test]
+fn replace_in_sqlite_keeps_the_rows_of_the_next_interval() {
+    let Some(store) = Store::sqlite() else { return skipped() };
+    store.run(
+        "create table t (ts timestamp, v int);
+         insert into t values ('2026-12-01 00:00:00', 1), ('2026-12-02 00:00:00', 2);",
+    );
+    let query = "select '2026-12-01 12:00:00' as ts, 3 as v";
+    let from = json!({"connection": "sqlite::memory:", "query": query});
+    let to = json!({"connection": store.url, "table": "t", "replace": "ts >= :a and ts < :b"});
+    let params = json!({"a": "2026-12-01T00:00:00Z", "b": "2026-12-02T00:00:00Z"});
+    attempt(&User::new(), &json!({"from": from, "to": to, "params": params})).exits(0);
+    assert_eq!(store.run("select v from t order by v;"), "2\n3");
+}

@@ -56,7 +56,8 @@ pub(super) fn record(call: &Call, center: &Center, entry: &Entry) -> Value {
     if call.options.since(2) {
         record["pfullName"] = full_name(call, entry.folder(), true).into();
     } else {
-        record["pid"] = center.entries.get(entry.folder()).map_or(json!(-1), |it| it.id.into());
+        record["pid"] =
+            center.entries.get(entry.folder()).map_or_else(|| json!(-1), |it| it.id.into());
         record["description"] = entry.description.as_str().into();
     }
     record
@@ -107,7 +108,7 @@ fn nodes(
         let known = record(call, center, entry);
         (fits(entry) || !children.is_empty()).then(|| {
             json!({
-                "id": entry.id, "pid": known.get("pid").unwrap_or(&known["pfullName"]),
+                "id": entry.id, "pid": known.get("pid").unwrap_or_else(|| &known["pfullName"]),
                 "name": entry.name(), "fullName": known["fullName"], "type": "FILE",
                 "description": entry.description, "dirctory": is_folder, "children": children,
                 "idValue": format!("{}_{}", entry.id, u8::from(is_folder)),

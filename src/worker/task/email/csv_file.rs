@@ -98,7 +98,11 @@ fn empty_lines(text: &str, start: usize) -> usize {
 
 /// Puts an apostrophe in front of a text that a spreadsheet would evaluate.
 fn inert(cell: &str) -> Cow<'_, [u8]> {
-    if cell.trim_start().starts_with(FORMULA_STARTS) && !is_number(cell.trim()) {
+    // After its sign, an amount such as `-1.234,5` has nothing that a formula could run.
+    let amount = cell.trim().strip_prefix(['-', '+']).unwrap_or("=");
+    let is_amount = amount.starts_with(|it: char| it.is_ascii_digit())
+        && amount.bytes().all(|it| it.is_ascii_digit() || b".,%".contains(&it));
+    if cell.trim_start().starts_with(FORMULA_STARTS) && !is_number(cell.trim()) && !is_amount {
         format!("'{cell}").into_bytes().into()
     } else {
         cell.as_bytes().into()
@@ -127,6 +131,12 @@ mod tests {
         let inputs = Inputs { texts: [].into(), lists: [].into() };
         let lines = read(bytes, &inputs)?.records.into_iter();
         Ok(Vec::from_iter(lines.map(|it| Vec::from_iter(&it).join("+"))).join("/"))
+    }
+
+    #[test]
+    fn amounts_stay_numbers_and_formulas_do_not_run() {
+        let cells = ["-3,5", "-1,234.50", "-5%", "-1+1", "=1", "-"].map(inert);
+        assert_eq!(cells.join(&b' '), b"-3,5 -1,234.50 -5% '-1+1 '=1 '-");
     }
 
     #[test]

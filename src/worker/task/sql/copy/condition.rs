@@ -3,6 +3,8 @@
 //! Otherwise a server would drop an offset, compare two spellings of a time, or read text as a number,
 //! and so delete other rows than the copy loads.
 
+use std::collections::BTreeMap;
+
 use quorate_spec::sql::{Comparison, Dialect, RowFilter, Scanner, Statement};
 use serde_json::Value;
 
@@ -42,14 +44,51 @@ pub(super) async fn parameters<S: Session>(
                 && !statement.has(&TIME_FUNCTIONS);
         is_named && (is_spelled || is_converted)
     };
+    let mut used: Vec<&str> = statement.names().collect();
+    if is_sqlite && !statement.has(&TIME_FUNCTIONS) {
+        let plain = compared_with_plain_times(session, table, &statement).await?;
+        respell_times(&plain, table, (true, Zone::Dropped), &mut values);
+        used.retain(|name| !plain.contains(name));
+    }
     if let Some((column, _)) = table.columns.iter().zip(&source.fields).find(has_times) {
-        let used: Vec<&str> = statement.names().collect();
-        let has_changed = respell_times(&used, table, is_sqlite, &mut values);
+        let zone = if is_sqlite { Zone::Either } else { Zone::Dropped };
+        let has_changed = respell_times(&used, table, (is_sqlite, zone), &mut values);
         if has_changed && is_sqlite {
             refuse_other_spelling(session, table, column).await?;
         }
     }
     Ok(Params { params: values, facts: params.facts, ..Params::default() })
+}
+
+/// Returns the parameters that are compared with a column of SQLite whose times have a space and no
+/// offset. SQLite compares them as text, so any other spelling would move the bounds.
+async fn compared_with_plain_times<'s, S: Session>(
+    session: &mut S,
+    table: &Table,
+    statement: &'s Statement,
+) -> Result<Vec<&'s str>, Failure> {
+    let (mut names, mut known) = (Vec::new(), BTreeMap::new());
+    let filter = RowFilter::parse(statement, 0, Dialect::Sqlite).unwrap_or_default();
+    for Comparison { piece, column, .. } in &filter.comparisons {
+        let Some(column) = column.as_deref().and_then(|name| table.find(name).ok()) else {
+            continue;
+        };
+        if !known.contains_key(&column.name) {
+            let name = quoted(&column.name, "`");
+            let query = format!(
+                "SELECT CAST({name} AS TEXT) FROM {} WHERE typeof({name}) = 'text' LIMIT 1",
+                table.name
+            );
+            let rows = session.run(&Statement::of(&[&query]), &Values::new(), true).await?.rows;
+            let stored = rows.iter().flat_map(|row| row.values()).find_map(Value::as_str);
+            let moment = stored.filter(|it| it.get(10..11) == Some(" ")).and_then(Moment::parse);
+            known.insert(&column.name, moment.is_some_and(|it| it.offset.is_none()));
+        }
+        if known[&column.name] {
+            names.push(statement.pieces[*piece].as_str());
+        }
+    }
+    Ok(names)
 }
 
 /// Keeps the server from converting a column in the condition, which starts at byte `start`.
@@ -105,14 +144,16 @@ fn is_boolean(column: &Column) -> bool {
 }
 
 /// Returns whether one of the `used` values is a time.
-fn respell_times(used: &[&str], table: &Table, is_sqlite: bool, values: &mut Values) -> bool {
+fn respell_times(
+    used: &[&str],
+    table: &Table,
+    (is_sqlite, zone): (bool, Zone),
+    values: &mut Values,
+) -> bool {
     let stored = |value: &Value| {
         let moment = Moment::parse(value.as_str().filter(|text| text.contains(':'))?)?;
         let moment = Some(moment).filter(|moment| is_sqlite || moment.offset.is_some())?;
-        let moment = table
-            .zones
-            .convert(moment, if is_sqlite { Zone::Either } else { Zone::Dropped })
-            .ok()?;
+        let moment = table.zones.convert(moment, zone).ok()?;
         Some(moment.text()? + if moment.offset.is_some() { "+00:00" } else { "" })
     };
     let times = used
