@@ -1,5 +1,7 @@
 //! Help layout, accepted command forms, error output, and how times and workers are displayed.
 
+use quorate_test_support::environment::binary;
+
 use crate::user::{Ran, Running, Server, User, until};
 
 fn in_zone(user: &User, zone: &str, line: &str) -> Ran {
@@ -23,7 +25,7 @@ fn short_help_fits_on_a_screen_and_points_to_the_rest() {
     let help = user.run("quorate -h").exits(0).prints("\n  submit ").prints("`quorate --help`");
     assert_eq!(help.out.lines().filter(|line| line.starts_with("  ")).count(), 16, "{help:#?}");
     assert!(help.out.lines().count() <= 24, "{help:#?}");
-    user.run("quorate").exits(2).prints_stderr(help.out.trim_end());
+    Running::of(&mut user.program(binary())).ends().exits(2).prints_stderr(help.out.trim_end());
 }
 
 #[test]

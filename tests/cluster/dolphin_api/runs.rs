@@ -127,7 +127,7 @@ fn start_options_take_effect_or_are_refused_before_anything_runs() {
             name,
         );
     }
-    api.refuses("GET", "/resources", &Value::Null, 10001, "not supported");
+    api.refuses("GET", "/k8s-namespace", &Value::Null, 10001, "not supported");
     assert_eq!(api.send("GET", "workflow-instances/1", &Value::Null).status, 404);
     api.refuses(
         "GET",
