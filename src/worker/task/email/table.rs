@@ -14,13 +14,23 @@ pub(super) struct Table {
 #[derive(Clone)]
 pub(super) struct Column {
     pub(super) name: String,
-    /// Whether JSON or the task declares it numeric. The look of a text never decides that.
+    /// Whether JSON or the task declares it numeric.
     pub(super) is_number: bool,
 }
 
 /// Whether a text is a decimal number, such as `-1.50` or `2e9`.
 pub(super) fn is_number(text: &str) -> bool {
     text.parse().is_ok_and(f64::is_finite)
+}
+
+/// A query returns a decimal as a string if it has more digits than a float keeps.
+fn is_numeric(value: &Value) -> bool {
+    let is_long = |text: &str| {
+        text.contains('.') && text.bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize
+    };
+    value.is_number()
+        || value.is_null()
+        || value.as_str().is_some_and(|text| is_long(text) && is_number(text))
 }
 
 /// Rewrites a number such as `1.234,5`. Points that do not group by three leave it invalid.
@@ -66,7 +76,7 @@ impl Table {
         }
         let column = |(at, name): (usize, &String)| Column {
             name: name.clone(),
-            is_number: cells.iter().all(|row| row[at].is_number() || row[at].is_null()),
+            is_number: cells.iter().all(|row| is_numeric(row[at])),
         };
         let text = |value: &&Value| match value {
             Value::Null => String::new(),
@@ -162,6 +172,16 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_decimal_of_a_query_is_a_number_and_other_text_is_not() {
+        let rows = serde_json::json!([
+            {"avg": "1.5000000000000000", "id": "12345678901234567", "version": "1.10"},
+            {"avg": 2.5, "id": "1", "version": "2.0"},
+        ]);
+        let columns = Table::of_json(&rows, &[]).unwrap().columns;
+        assert_eq!(Vec::from_iter(columns.iter().map(|it| it.is_number)), [true, false, false]);
+    }
 
     #[test]
     fn decimal_mark_is_never_guessed() {
