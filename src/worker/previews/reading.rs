@@ -39,7 +39,7 @@ pub(super) fn head(file: impl Read, masks: &Masks) -> io::Result<(String, bool)>
     Ok((mask(&encoding_rs::UTF_8.decode(&bytes).0, is_cut, masks), is_cut))
 }
 
-/// Masks a text. One that was cut also loses an ending that may be the start of a secret.
+/// Masks secrets. Truncated text also loses any suffix that may be the start of a secret.
 pub(super) fn mask(text: &str, is_cut: bool, masks: &Masks) -> String {
     String::from_utf8_lossy(&Masked::new(masks.clone()).pass(text.as_bytes(), !is_cut)).into_owned()
 }

@@ -82,7 +82,7 @@ fn count(name: &str, known: &Context) -> Option<Value> {
     field.ok().filter(Value::is_number)
 }
 
-/// Returns a smaller or a larger value. A text may be a date or a long decimal.
+/// Returns a smaller or a larger value. A string may be a date or a long decimal.
 fn moved(value: &Value, sign: f64) -> Value {
     match value.as_f64().or_else(|| value.as_str()?.parse().ok()) {
         Some(number) => json!(number + sign * (number.abs() + 1.0)),

@@ -45,7 +45,7 @@ fn replace_converts_no_column() {
         }
         if store.name == "my" {
             let (ran, ids) = replace("id >= :n", json!("1-05"));
-            ran.exits(1).prints_stderr("a text that is no number");
+            ran.exits(1).prints_stderr("with a non-numeric string");
             assert_eq!(ids, "1\n2");
         }
         for condition in ["id", "t.ID", "code = :n or (id)"] {

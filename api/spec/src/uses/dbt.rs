@@ -16,7 +16,7 @@ const INDENT: usize = 2;
 
 pub(super) const TEXT: &str = match str::from_utf8(&BYTES) {
     Ok(text) => text,
-    Err(_) => panic!("spaces keep a text valid"),
+    Err(_) => panic!("indenting keeps UTF-8 valid"),
 };
 
 const BYTES: [u8; join(&mut [])] = {

@@ -124,7 +124,7 @@ fn restyle(event: Event<'_>) -> Event<'_> {
     }
 }
 
-/// Adds a text, and makes links of the bare addresses in it.
+/// Adds text, and turns the bare URLs in it into links.
 fn link_addresses(text: &str, events: &mut Vec<Event<'_>>) {
     let (mut done, mut is_in_word) = (0, false);
     for (at, letter) in text.char_indices() {

@@ -11,7 +11,7 @@ impl State {
         self.asset_queues.get(id).map(|queue| &**queue)
     }
 
-    /// Whether a schedule's events start a run now. At the concurrency limit they go on collecting.
+    /// Whether a schedule's events start a run now. At the concurrency limit they stay queued.
     pub(crate) fn has_due_assets(&self, id: &ScheduleId, queue: &AssetQueue) -> bool {
         queue.is_met
             && self.schedule(id).is_some_and(|it| it.rests_since.is_none())

@@ -96,7 +96,7 @@ fn empty_lines(text: &str, start: usize) -> usize {
     breaks.len() - breaks.matches("\r\n").count()
 }
 
-/// Puts an apostrophe in front of a text that a spreadsheet would evaluate.
+/// Puts an apostrophe in front of a cell that a spreadsheet would evaluate.
 fn inert(cell: &str) -> Cow<'_, [u8]> {
     // After its sign, an amount such as `-1.234,5` has nothing that a formula could run.
     let amount = cell.trim().strip_prefix(['-', '+']).unwrap_or("=");

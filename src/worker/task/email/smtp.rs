@@ -130,7 +130,7 @@ impl Server {
         Ok(connection)
     }
 
-    /// Sends the mail to all recipients or to none, so that a retry gives nobody a second copy.
+    /// Sends the mail to all recipients or to none, so that a retry never sends a duplicate.
     pub(super) fn send(&self, mail: &Message) -> Result<(), Failure> {
         let (bytes, mut connection) = (mail.formatted(), self.connect()?);
         let sent = self.transact(&mut connection, mail, &bytes);

@@ -18,7 +18,7 @@ pub(super) struct Column {
     pub(super) is_number: bool,
 }
 
-/// Whether a text is a decimal number, such as `-1.50` or `2e9`.
+/// Whether a string is a decimal number, such as `-1.50` or `2e9`.
 pub(super) fn is_number(text: &str) -> bool {
     text.parse().is_ok_and(f64::is_finite)
 }

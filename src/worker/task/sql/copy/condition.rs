@@ -123,8 +123,8 @@ pub(super) fn check_types(task: &mut Task<'_>, start: usize, table: &Table) -> R
         let is_word = value.as_str().is_some_and(|it| !it.trim().parse().is_ok_and(f64::is_finite));
         if let Some(column) = column.filter(is_numeric).filter(|_| is_word) {
             return Err(Failure::permanent(format!(
-                "`replace` compares the numeric column {} with a text that is no number, of which \
-                 the server would read only the first digits; pass a number",
+                "`replace` compares the numeric column {} with a non-numeric string, so \
+                 the server would read only its first digits; pass a number",
                 column.label()
             )));
         }
