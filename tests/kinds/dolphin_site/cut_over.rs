@@ -115,3 +115,28 @@ fn catch_up_repeats_no_trial_run_and_loses_no_time_to_a_concurrency_limit() {
     until("the time after the trial runs", || (count(trial + 1) > 0).then_some(()));
     assert_eq!([trial - 1, trial, trial + 1].map(count), [1, 1, 1]);
 }
+
+#[test]
+fn times_before_the_apply_run_only_with_catch_up() {
+    let tick = |project, code: u64| {
+        let task = writes(&format!("{code} ${{system.datetime}}"));
+        scheduled(EVERY_SECOND, workflow(project, code, "tick", vec![task]))
+    };
+    let rig = Rig::new(&[tick(SALES, 11), tick(FINANCE, 21)]);
+    rig.sh(step("Import")).exits(0);
+    until("DolphinScheduler runs", || (rig.dolphin.state().ledger.len() > 1).then_some(()));
+    rig.sh(step("Stop the old schedules")).exits(0);
+    let last = rig.dolphin.state().ledger.iter().map(|it| it.1).max().unwrap();
+    until("two times pass", || (now() > last + 2).then_some(()));
+    rig.sh(step("Apply")).exits(0);
+    let done = format!("{} --final", super::RESULTS);
+    until("the instances end", || (rig.sh(&done).code == Some(0)).then_some(()));
+    rig.sh(
+        "quorate schedule resume sales::tick --catch-up; quorate schedule resume 财务-报表::tick",
+    )
+    .exits(0);
+    let (count, resumed) = (|code, at| rig.ledger().matches(&line(code, at)).count(), now());
+    until("both run", || (count(11, resumed + 1) * count(21, resumed + 1) > 0).then_some(()));
+    assert_eq!([0, 1, 2].map(|later| count(11, last + later)), [0, 1, 1]);
+    assert_eq!([0, 1, 2].map(|later| count(21, last + later)), [0, 0, 0]);
+}

@@ -1,6 +1,7 @@
 //! Workflows and results that come from another scheduler.
 
 use crate::apply::output::Output;
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::{Name, RunId};
@@ -41,7 +42,8 @@ pub(crate) fn finish(run: &mut Run, definition: &Definition) {
     (run.tasks_open, run.pause) = (0, None);
 }
 
-/// Files an imported run. A paused schedule moves past its time, so that no catch-up repeats it.
+/// Files an imported run. A paused schedule continues after its time, so that a catch-up neither
+/// repeats that time nor misses one between it and the creation of the schedule.
 pub(crate) fn register(state: &mut State, output: &mut Output, id: RunId) {
     let Some(run) = state.runs.get(&id) else { return };
     let (at, mark, schedule) = (run.logical_time, run.created, run.schedule());
@@ -50,11 +52,18 @@ pub(crate) fn register(state: &mut State, output: &mut Output, id: RunId) {
     }
     output.events.push(Event::Run(id));
     let Some(schedule) = schedule.filter(|_| at <= mark.at) else { return };
+    let may_go_back = state.has(Feature::ImportedPosition);
     state.change_schedule(&schedule, |found| {
-        if found.rests_since.is_some() && found.cursor < at {
-            let (end, reason_code) = (TickEnd::Fired { run: id }, ReasonCode::default());
-            found.record(Tick { first: at, last: at, count: 1, end, mark, reason_code });
-            found.next = Next::Unknown;
+        let Some(paused_at) = found.rests_since else { return };
+        if found.cursor >= at {
+            if !may_go_back || !found.ticks.is_empty() {
+                return;
+            }
+            // The earlier times are no outage, which a plain resume could make up for.
+            found.record_pause(at, paused_at);
         }
+        let (end, reason_code) = (TickEnd::Fired { run: id }, ReasonCode::default());
+        found.record(Tick { first: at, last: at, count: 1, end, mark, reason_code });
+        found.next = Next::Unknown;
     });
 }

@@ -130,5 +130,6 @@ features! {
         TokenTerms: "Tokens for CI jobs, and tokens that read only metrics",
         Assets: "Schedules on assets, and the records of imported runs",
         OutageCatchUp: "`skip_paused`, with which DolphinScheduler's API catches up an outage",
+        ImportedPosition: "A new schedule continues after its last imported result",
     }
 }
