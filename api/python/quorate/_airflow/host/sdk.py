@@ -36,6 +36,13 @@ def deferral_codec() -> Any:
 def fill_caches() -> None:
     comms.TypeAdapter = cache(comms.TypeAdapter)
     comms.TypeAdapter(comms.ToTask)
+    if hasattr(task_runner, "TypeAdapter"):
+        task_runner.TypeAdapter = comms.TypeAdapter
+        comms.TypeAdapter(pydantic.JsonValue)
     # Looking up a decorator reads the metadata of every installed provider.
     hasattr(import_module("airflow.sdk").task, "python")
     deferral_codec()
+    # The first request compiles patterns and imports modules. This one does not leave the process.
+    transport = httpx.MockTransport(lambda _: httpx.Response(200))
+    with httpx.Client(transport=transport, trust_env=False) as http:
+        http.put("http://quorate.invalid/", json={})
