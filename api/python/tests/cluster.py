@@ -47,8 +47,10 @@ def started(data: Path, role: str, *flags: str, isolation: str = "none") -> Iter
     log = data.with_suffix(".log")
     command = [str(BINARY), role, f"--data={data}", f"--isolation={isolation}", "--slots=4", *flags]
     command += [f"--listen={address}"] if role == "server" else []
+    env = {"PATH": os.defpath, "HOME": str(data.with_suffix(".home"))}
+    Path(env["HOME"]).mkdir(parents=True, exist_ok=True)
     with log.open("wb") as out:
-        process = subprocess.Popen(command, stdout=out, stderr=out, env={"PATH": os.defpath})
+        process = subprocess.Popen(command, stdout=out, stderr=out, env=env)
     try:
         if role == "server":
             until(lambda: "listening on" in log.read_text() or process.poll() is not None)

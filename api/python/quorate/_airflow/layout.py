@@ -13,6 +13,9 @@ NO_DATABASE = "sqlite:////dev/null/quorate-has-no-airflow-database"
 DAGS_FOLDER = "AIRFLOW__QUORATE__DAGS_FOLDER"
 PLUGINS_FOLDER = "AIRFLOW__QUORATE__PLUGINS_FOLDER"
 
+# Among the mounts, this stands for the `AIRFLOW_HOME` that a worker keeps for each namespace.
+LASTING_HOME = "~"
+
 
 def dags_folder(root: Path) -> Path:
     if named := os.environ.get(DAGS_FOLDER):

@@ -175,7 +175,7 @@ def test_a_task_says_what_has_changed_since_apply(
         hour = Variable.get("hour", "3")
         with DAG("drifts", schedule=f"0 {hour} * * *", params={"at": hour, "fixed": 1}):
             @task
-            def fetch(): open(os.environ["AIRFLOW_HOME"] + "/orders.csv", "w").close()
+            def fetch(): open(os.path.dirname(__file__) + "/orders.csv", "w").close()
             fetch() >> task(note)()
     """
     user.dag("drifts", source)
@@ -186,7 +186,7 @@ def test_a_task_says_what_has_changed_since_apply(
         return user.cli("logs", "@last", "fetch")
 
     first = log()
-    assert "AIRFLOW_HOME: orders.csv." in first and "schedule '" not in first
+    assert "the DAG folder: dags/orders.csv." in first and "schedule '" not in first
     assert "the param" not in first
     user.cli("variable", "set", "hour", "9")
     second = log()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from cluster import started
@@ -33,6 +35,29 @@ echo made > out; mkdir -p data; echo more > data/b
 """
 
 
+STATE = """
+import os
+from airflow.settings import AIRFLOW_HOME
+home = os.environ.get("AIRFLOW_HOME", "/opt/airflow")
+with DAG("counts"):
+    @task
+    def count():
+        os.makedirs(f"{home}/include/state", exist_ok=True)
+        with open(f"{home}/include/state/n", "a+") as file, open(f"{home}/include/step", "a+") as step:
+            step.seek(0)
+            file.write(step.read())
+            step.write("changed")
+    count() >> task(lambda: note(open(f"{AIRFLOW_HOME}/include/state/n").read()), task_id="read")()
+"""
+
+
+@pytest.fixture
+def data() -> Iterator[Path]:
+    """A worker does not use Landlock if its data is under /tmp."""
+    with TemporaryDirectory(dir="/var/tmp") as folder:
+        yield Path(folder, "node")
+
+
 def repository(folder: Path, airflow: Airflow, quorate: Quorate, old: Path) -> User:
     def placed(text: str) -> str:
         return text.replace("OLD", str(old)).replace("LEDGER", str(folder / "ledger"))
@@ -48,9 +73,9 @@ def repository(folder: Path, airflow: Airflow, quorate: Quorate, old: Path) -> U
 
 @pytest.mark.parametrize("isolation", ["none", "namespace", "landlock"])
 def test_applied_files_cover_the_old_checkout(
-    tmp_path: Path, newest_airflow: Airflow, isolation: str
+    tmp_path: Path, data: Path, newest_airflow: Airflow, isolation: str
 ) -> None:
-    with started(tmp_path / "node", "server", "--no-tokens", isolation=isolation) as node:
+    with started(data, "server", "--no-tokens", isolation=isolation) as node:
         quorate, old = Quorate(node.address, "default", tmp_path), tmp_path / "home/airflow/dags"
         user = repository(tmp_path, newest_airflow, quorate, old)
         user.env["TMPDIR"] = str(tmp_path / "home")
@@ -64,6 +89,27 @@ def test_applied_files_cover_the_old_checkout(
         assert user.notes() == ["applied made kept more", "new load.sh", "refused"]
         assert (old / "scripts/load.sh").read_text() == "echo old"
         assert sorted(it.name for it in old.iterdir()) == ["data", "kept", "out", "scripts"]
+
+
+@pytest.mark.parametrize("isolation", ["none", "namespace", "landlock"])
+def test_new_files_in_airflow_home_reach_later_tasks_and_runs(
+    tmp_path: Path, data: Path, newest_airflow: Airflow, isolation: str
+) -> None:
+    with started(data, "server", "--no-tokens", isolation=isolation) as node:
+        user = User(tmp_path, newest_airflow, Quorate(node.address, "default", tmp_path))
+        user.dag("counts", STATE)
+        for step in "12":
+            user.add("repo/include/step", step)
+            user.apply()
+            user.cli("submit", "counts", "--wait", code=3 if isolation == "landlock" else 0)
+            log = user.cli("logs", "@last", "count")
+            if isolation == "landlock":
+                assert "include/state/n, include/step. That copy is also AIRFLOW_HOME" in log
+                return
+            assert "the DAG folder: include/step. Pass" in log
+        assert user.notes() == ["1", "12"]
+        home = data.with_suffix(".home") / ".local/state/quorate/airflow/default"
+        assert [it.name for it in home.rglob("*") if it.is_file()] == ["n"]
 
 
 def test_parallel_tasks_share_the_workers_folder(

@@ -130,7 +130,7 @@ class Attempt:
         reason = reasons.get(runs.own.view.get("ending", ""), "task_failure")
         reason = "started" if me.callback == "start" else reason
         me.saved.update(reason=reason, state=task_state(view))
-        if listeners.may_exist(Path(os.environ["AIRFLOW_HOME"])):
+        if listeners.may_exist(Path.cwd()):
             me.saved["run"] = listened_run.read(runs)
         notes = self.supervisor.run()
         cause = None if notes.get("called") and "cause" not in notes else self._cause(notes)

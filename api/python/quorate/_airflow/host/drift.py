@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,18 +31,24 @@ def since_apply(instance: Instance, dag: Any) -> Iterator[str]:
                 )
 
 
-def files(root: Path) -> set[str]:
-    """List the task's copy of the DAG folder, without caches."""
-    found: set[str] = set()
+def files(root: Path) -> dict[str, int]:
+    """List the task's copy of the DAG folder with the time of each change, without caches."""
+    found: dict[str, int] = {}
     for folder, folders, names in os.walk(root):
         folders[:] = [it for it in folders if not it.startswith((".", "_"))]
-        found.update(os.path.join(folder, it)[len(str(root)) + 1 :] for it in names)
+        for path in (os.path.join(folder, it) for it in names):
+            with suppress(OSError):
+                found[path[len(str(root)) + 1 :]] = os.lstat(path).st_mtime_ns
     return found
 
 
-def left_behind(paths: set[str]) -> str:
+def left_behind(paths: set[str], lacks_home: bool) -> str:
     names = ", ".join(sorted(paths)[:NAMES_SHOWN]) + (", ..." if len(paths) > NAMES_SHOWN else "")
-    return (
-        f"Later tasks will not find the files that this task left under AIRFLOW_HOME: {names}. "
-        "Each task has its own copy of that folder. Pass data through XComs or shared storage."
-    )
+    advice = "Pass data through XComs, shared storage, or a new file under $AIRFLOW_HOME."
+    if lacks_home:
+        advice = (
+            "That copy is also AIRFLOW_HOME, because this worker cannot mount a lasting one. Pass "
+            "data through XComs or shared storage, or use a worker with `namespace` isolation."
+        )
+    lost = "Later tasks will not see what this task wrote to its copy of the DAG folder"
+    return f"{lost}: {names}. {advice}"

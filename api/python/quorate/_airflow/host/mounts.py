@@ -3,6 +3,8 @@
 Each applied file is mounted read-only in the worker's own folder. The rest of that folder is not
 copied, so tasks and other programs share it as they did under Airflow. Where the worker lacks an
 applied file, an empty placeholder carries the mount until no task needs it.
+
+`AIRFLOW_HOME` is such a folder too. Its applied files are those of the task's copy, and stay writable.
 """
 
 from __future__ import annotations
@@ -18,17 +20,20 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from .. import namespace
-from .contract import ARTIFACTS
+from .. import layout, namespace
+from .contract import ARTIFACTS, Json
 from .instance import Refused
 
 _OWN = {".airflow", "_quorate", "__pycache__", ARTIFACTS}
+# These modules have read the variable before the attempt.
+_KNOW_HOME = ("airflow.configuration", "airflow.settings")
 
 
 @contextmanager
 def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
     """`DAG_MOUNTS` maps each path to its source, and to whether a task fails without it."""
-    wanted = json.loads(os.environ.get("DAG_MOUNTS") or "{}")
+    wanted, home = _wanted(), Home(root)
+    has_home = wanted.pop(layout.LASTING_HOME, None) is not None
     prefix = Path(sys.prefix).resolve()
     # A virtual environment may live in Airflow's old home.
     taken = {prefix, *prefix.parents, prefix / "bin", prefix / "lib"}
@@ -37,10 +42,10 @@ def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
         for at, (target, (source, is_needed)) in enumerate(sorted(wanted.items()))
         if (root / source).exists() and Path(target).resolve() not in taken
     ]
-    if not mounts:
+    if not mounts and not has_home:
         yield
         return
-    with _tidied([mount for mount, _ in mounts]):
+    with _tidied([mount for mount, _ in mounts] + [home] * has_home):
         done: list[str] = []
         is_entered = False
         try:
@@ -54,9 +59,21 @@ def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
                 mount.check(is_needed, error)
         if done:
             log(f"INFO The applied files are read-only at {', '.join(done)}")
+        if is_entered and has_home:
+            with suppress(OSError):
+                home.show()
         if is_entered:
             namespace.drop_capabilities()
         yield
+
+
+def lacks_lasting_home(root: Path) -> bool:
+    """Whether the DAGs use `AIRFLOW_HOME`, but this worker could only give them the task's copy."""
+    return layout.LASTING_HOME in _wanted() and Path(os.environ["AIRFLOW_HOME"]) == root
+
+
+def _wanted() -> Json:
+    return dict(json.loads(os.environ.get("DAG_MOUNTS") or "{}"))
 
 
 @contextmanager
@@ -138,9 +155,12 @@ class Mount:
             namespace.conjure(self.target, is_folder)
             namespace.bind(applied, self.target)
             return
+        self._share(_entries(applied) if is_folder else {self.target.name: applied})
+
+    def _share(self, applied: dict[str, Path]) -> None:
         self._lock = os.open(self._folder, os.O_RDONLY)
         fcntl.flock(self._lock, fcntl.LOCK_SH)
-        _lay(_entries(applied) if is_folder else {self.target.name: applied}, self._folder)
+        _lay(applied, self._folder)
 
     def release(self) -> None:
         if self._lock is not None:
@@ -169,3 +189,16 @@ class Mount:
                     f"({error}); use a worker with `namespace` isolation, write $AIRFLOW_HOME "
                     "instead of that path, or apply with `--mount none`"
                 )
+
+
+class Home(Mount):
+    def __init__(self, root: Path) -> None:
+        folder = os.path.expanduser("~/.local/state/quorate/airflow")
+        super().__init__(root, Path(folder, os.environ["QUORATE_NAMESPACE"]), root)
+
+    def show(self) -> None:
+        self.target.mkdir(parents=True, exist_ok=True)
+        self._share(_entries(self.source))
+        os.environ["AIRFLOW_HOME"] = str(self.target)
+        for module in filter(None, map(sys.modules.get, _KNOW_HOME)):
+            vars(module)["AIRFLOW_HOME"] = str(self.target)

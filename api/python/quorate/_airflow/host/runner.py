@@ -26,7 +26,7 @@ from typing import IO, Any
 from urllib.parse import quote
 
 from .. import listeners
-from . import assets, contract, deferral, drift, logs, sdk
+from . import assets, contract, deferral, drift, logs, mounts, sdk
 from .contract import Json
 from .instance import Instance, now
 from .listened_run import ListenedRun
@@ -37,6 +37,7 @@ class Runner:
         self._instance = instance
         self._notes = notes
         self._failure = failure
+        self._root = Path.cwd()
         self._airflow = dict(vars(sdk.task_runner))
 
     def main(self) -> None:
@@ -87,11 +88,13 @@ class Runner:
                 sys.exit(0)
         for warning in drift.since_apply(me, ti.task.dag):
             log.warning(warning)
-        children, root = sorted(ti.task.downstream_task_ids), Path(os.environ["AIRFLOW_HOME"])
-        known = drift.files(root)
+        children, root = sorted(ti.task.downstream_task_ids), self._root
+        known, lacks_home = drift.files(root), mounts.lacks_lasting_home(root)
         state, message, error = self._airflow["run"](ti, context, log)
-        if children and (left := drift.files(root) - known):
-            log.warning(drift.left_behind(left))
+        changed = {path for path, _ in drift.files(root).items() - known.items()}
+        # A last task may leave temporary files, which no other task misses.
+        if left := (changed if children or lacks_home else changed & known.keys()):
+            log.warning(drift.left_behind(left, lacks_home))
         if any(base.__name__ == "SkipMixin" for base in type(ti.task).__mro__):
             self._note(children=children)
         if error is not None:
@@ -124,7 +127,7 @@ class Runner:
         ti.state = me.saved["state"] and sdk.models.TaskInstanceState(me.saved["state"])
         ti.hostname = ti.hostname or sdk.client.get_hostname()
         callbacks = callbacks if isinstance(callbacks, list) else [callbacks]
-        calls, root = [partial(it, context) for it in callbacks], Path(os.environ["AIRFLOW_HOME"])
+        calls, root = [partial(it, context) for it in callbacks], self._root
         if "run" in me.saved:
             run = ListenedRun(context["dag_run"], ti.task.dag, me.saved["run"])
             given = {"dag_run": run, "msg": me.saved["reason"]}
