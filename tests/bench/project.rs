@@ -11,7 +11,7 @@ use quorate_client::{Client, InlineOptions, Start, WorkflowRef};
 use quorate_model::BundleId;
 use quorate_wire::bundle::Writer;
 
-use crate::report::{Figure, median};
+use crate::report::{Figure, Goal, median};
 use crate::servers::Servers;
 use crate::works::{RUN_WITHIN, Result, Scale, now, run, stamp, starts, text};
 
@@ -50,6 +50,7 @@ pub(crate) async fn bundle_start(scale: Scale) -> Result<Vec<Figure>> {
     Ok(vec![
         Figure::new("W11", 1, measure, median(&mut with_files), "ms")
             .against("cp -r plus a start without files", Some(copy + without))
+            .aiming(Goal::TimesYardstick(1.0))
             .within((COPY_FACTOR_MAX * copy + without) * scale.limit_factor),
     ])
 }

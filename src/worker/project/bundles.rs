@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Seek as _, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, SystemTime};
 
 use quorate_model::BundleId;
@@ -34,6 +36,10 @@ const VERIFIED_FOR: Duration = Duration::from_secs(3_600);
 
 /// How often one attempt tries to get an intact bundle.
 const TRIES_MAX: usize = 3;
+
+/// How many files make another thread worthwhile, and how many threads one copy may have.
+const FILES_PER_THREAD: usize = 64;
+const THREADS_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 struct Limits {
@@ -307,8 +313,36 @@ fn copy_verified(
     fs::create_dir(root).map(|()| false)
 }
 
-/// Unlike [`bundle::unpack`], this uses the index and so parses no headers.
+/// Unlike [`bundle::unpack`], this uses the index and so parses no headers. Most of the time is the
+/// kernel's work to create files, which several threads can share.
 fn extract(
+    archive: &File,
+    files: &[BundleFile],
+    root: &Path,
+    cancel: &CancellationToken,
+) -> io::Result<()> {
+    let threads = match files.len() / FILES_PER_THREAD {
+        0 | 1 => 1,
+        wanted => thread::available_parallelism().map_or(1, usize::from).min(wanted),
+    };
+    // Neighbours are in one folder, whose lock the threads would otherwise compete for.
+    let mut shares = files.chunks(files.len().div_ceil(threads.min(THREADS_MAX)).max(1));
+    let own = shares.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let mut others = Vec::new();
+        for share in shares {
+            let work = move || extract_share(archive, share, root, cancel);
+            match thread::Builder::new().spawn_scoped(scope, work) {
+                Ok(other) => others.push(other),
+                Err(_) => work()?,
+            }
+        }
+        extract_share(archive, own, root, cancel)?;
+        others.into_iter().try_for_each(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
+}
+
+fn extract_share(
     archive: &File,
     files: &[BundleFile],
     root: &Path,
@@ -364,6 +398,27 @@ mod tests {
         shared.trim();
         assert_eq!(left(), [3, 4]);
         assert_eq!(shared.lock().by_id.len(), 2);
+    }
+
+    #[test]
+    fn every_share_of_a_large_copy_is_written_or_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, root) = (dir.path().join("archive"), dir.path().join("root"));
+        let names = Vec::from_iter((0..301).map(|at| format!("a/{}/{at:03}", at / 100)));
+        let mut writer = bundle::Writer::new(File::create(&path).unwrap());
+        for name in &names {
+            writer.add(name, false, name.len() as u64, name.as_bytes()).unwrap();
+        }
+        let (id, cancel) = (writer.finish().unwrap().0.id, CancellationToken::new());
+        let (archive, verified) = verify(id, &path, &cancel).unwrap().unwrap();
+        extract(&archive, &verified.files, &root, &cancel).unwrap();
+        for name in &names {
+            assert_eq!(&fs::read_to_string(root.join(name)).unwrap(), name);
+        }
+        // Only the last file is left to be in the way.
+        (0..3).for_each(|at| fs::remove_dir_all(root.join(format!("a/{at}"))).unwrap());
+        let error = extract(&archive, &verified.files, &root, &cancel).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
     }
 
     #[test]
