@@ -124,6 +124,24 @@ def test_parallel_tasks_share_the_workers_folder(
     assert [it.name for it in old.rglob("*") if it.is_file()] == ["rows"]
 
 
+def test_a_task_that_overwrites_an_applied_file_is_told_the_fix(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
+    user, path = User(tmp_path, newest_airflow, quorate), tmp_path / "home/airflow/dags/files/rows"
+    user.add("repo/dags/files/rows", "applied")
+    source = f"""
+        with DAG("writes"):
+            task(lambda: open("{path}", "w").write("new"), task_id="write")()
+    """
+    user.dag("writes", source)
+    user.apply()
+    assert "list it in .quorateignore" in user.cli("submit", "writes", "--wait", code=3)
+    user.add("repo/.quorateignore", "dags/files/rows")
+    user.apply()
+    user.cli("submit", "writes", "--wait")
+    assert path.read_text() == "new"
+
+
 def test_other_paths_are_named_and_mounted_on_request(
     tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
 ) -> None:

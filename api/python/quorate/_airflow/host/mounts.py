@@ -9,6 +9,7 @@ applied file, an empty placeholder carries the mount until no task needs it.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import filecmp
 import json
@@ -70,6 +71,17 @@ def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
 def lacks_lasting_home(root: Path) -> bool:
     """Whether the DAGs use `AIRFLOW_HOME`, but this worker could only give them the task's copy."""
     return layout.LASTING_HOME in _wanted() and Path(os.environ["AIRFLOW_HOME"]) == root
+
+
+def advice(error: BaseException) -> str:
+    """Say what to do if a task failed because it changed an applied file at a fixed path."""
+    if not isinstance(error, OSError) or error.errno not in (errno.EROFS, errno.EBUSY):
+        return ""
+    names = (it for it in (error.filename, error.filename2) if isinstance(it, (str, os.PathLike)))
+    folders = [*_wanted(), os.environ["AIRFLOW_HOME"]]
+    if not any(Path(name).absolute().is_relative_to(it) for name in names for it in folders):
+        return ""
+    return "; tasks cannot replace an applied file, so list it in .quorateignore and apply again"
 
 
 def _wanted() -> Json:

@@ -98,7 +98,7 @@ class Runner:
         if any(base.__name__ == "SkipMixin" for base in type(ti.task).__mro__):
             self._note(children=children)
         if error is not None:
-            self._note(cause=f"{type(error).__name__}: {error}")
+            self._note(cause=f"{type(error).__name__}: {error}{mounts.advice(error)}")
         return state, message, error
 
     def _prepare(self, ti: Any, *args: Any) -> Any:
