@@ -34,7 +34,7 @@ fn changed_resource_reaches_the_definition_that_uses_it() {
     upload("one");
     assert_eq!(
         column(&api.list("/resources", "type=FILE&fullName="), "fullName"),
-        [folder.clone()]
+        [folder.as_str()]
     );
     assert_eq!(api.get("/resources/list?type=FILE")[0]["children"][0]["fullName"], name);
     assert_eq!(column(&api.list("/projects", ""), "name"), ["default", "sales"]);
