@@ -60,7 +60,7 @@ pub(crate) async fn against_airflow(scale: Scale) -> Result<Vec<Figure>> {
     let times = runs.zip(ours.seconds).zip(theirs.seconds).map(|(((dag, run), ours), theirs)| {
         Figure::new("A1", 1, &format!("{} of {}, {run}", dag.name, dag.tasks), ours, "s")
             .against("Airflow", Some(theirs))
-            .aiming(Goal::TimesYardstick(1.0))
+            .aiming(Goal::TimesYardstick(if dag.name == "fan" { 0.33 } else { 1.0 }))
     });
     let memory = Figure::new("A1", 1, "idle memory (PSS)", ours.idle_mib, "MiB")
         .against("Airflow", Some(theirs.idle_mib))

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use crate::diagnostic::{Code, Diagnostic};
 use crate::report::Path;
 use crate::section::{Fields, Reader};
@@ -12,7 +14,7 @@ use crate::workflow_keys::FILE;
 use crate::{document, name};
 
 /// A set of warnings and notes that are not reported.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcceptedWarnings(BTreeSet<Warning>);
 
 impl AcceptedWarnings {

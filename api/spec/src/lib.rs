@@ -149,7 +149,7 @@ pub use schema::JSON_SCHEMA;
 pub use warning::Warning;
 
 /// A valid workflow file, ready to be stored and run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Parsed {
     /// The workflow's name.
     pub name: Name,

@@ -20,10 +20,11 @@ use crate::render::stdio::{IS_ACCEPTED, eprint_unfiltered};
 
 /// The files of this invocation. It is global because any code may print a warning.
 static SCOPE: Mutex<Scope> =
-    Mutex::new(Scope { workflows: Vec::new(), dirs: Vec::new(), projects: BTreeMap::new() });
+    Mutex::new(Scope { workflows: BTreeMap::new(), dirs: Vec::new(), projects: BTreeMap::new() });
 
 struct Scope {
-    workflows: Vec<(Name, AcceptedWarnings)>,
+    /// By their names without a namespace.
+    workflows: BTreeMap<String, Vec<AcceptedWarnings>>,
     dirs: Vec<PathBuf>,
     /// Caches the project's list for each directory.
     projects: BTreeMap<PathBuf, AcceptedWarnings>,
@@ -45,7 +46,7 @@ pub(crate) fn add_dir(dir: &Path) {
 
 /// Records a workflow that the command works on.
 pub(crate) fn add_workflow(name: &Name, accepted: AcceptedWarnings) {
-    scope().workflows.push((name.local(), accepted));
+    scope().workflows.entry(name.local_str().to_owned()).or_default().push(accepted);
 }
 
 /// Reads the nearest project file at or above a directory.
@@ -98,7 +99,8 @@ pub(crate) fn by_file(document: &Document) -> AcceptedWarnings {
 
 /// Whether a warning about the whole command is accepted.
 pub(crate) fn is_accepted(warning: Warning) -> bool {
-    by_workflows(warning, |_| true).unwrap_or_else(|| {
+    let by_all = by_each(scope().workflows.values().flatten(), warning);
+    by_all.unwrap_or_else(|| {
         let dirs = scope().dirs.clone();
         let dirs = if dirs.is_empty() { vec![PathBuf::from(".")] } else { dirs };
         dirs.iter().all(|dir| by_project(dir).contains(warning))
@@ -107,15 +109,16 @@ pub(crate) fn is_accepted(warning: Warning) -> bool {
 
 /// Whether a warning about one workflow is accepted.
 pub(crate) fn is_accepted_for(workflow: &Name, warning: Warning) -> bool {
-    by_workflows(warning, |name| name.as_str() == workflow.local_str())
-        .unwrap_or_else(|| is_accepted(warning))
+    let own = by_each(scope().workflows.get(workflow.local_str()).into_iter().flatten(), warning);
+    own.unwrap_or_else(|| is_accepted(warning))
 }
 
-/// Whether all chosen workflows accept a warning, or `None` if there is no such workflow.
-fn by_workflows(warning: Warning, is_chosen: impl Fn(&Name) -> bool) -> Option<bool> {
-    let scope = scope();
-    let chosen = scope.workflows.iter().filter(|(name, _)| is_chosen(name));
-    chosen.map(|(_, accepted)| accepted.contains(warning)).reduce(|all, one| all && one)
+/// Whether all lists accept a warning, or `None` if there is no list.
+fn by_each<'a>(
+    lists: impl Iterator<Item = &'a AcceptedWarnings>,
+    warning: Warning,
+) -> Option<bool> {
+    lists.map(|accepted| accepted.contains(warning)).reduce(|all, one| all && one)
 }
 
 /// Prints a warning or a note about one workflow, unless it is accepted.

@@ -9,6 +9,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use quorate_import::Format;
@@ -16,6 +17,7 @@ use quorate_spec::project::{FileKind, PROJECT_FILE};
 use quorate_spec::{self as spec, DOCUMENT_BYTES_MAX, Warning};
 
 use super::accepted;
+use super::compiled::Cache;
 use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
@@ -60,6 +62,8 @@ pub(crate) struct Found {
     generated: BTreeSet<(PathBuf, String)>,
     /// Whether Python workflows are left out, and not executed.
     skips_python: bool,
+    /// The results of earlier commands.
+    cache: Option<Arc<Cache>>,
 }
 
 /// Reads files and directories, and reports on stderr what it skips.
@@ -69,6 +73,11 @@ pub(crate) struct Found {
 /// Fails if a file cannot be read, or a directory has neither a workflow nor a project file.
 pub(crate) fn find(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
     find_into(Found::default(), paths, recursion)
+}
+
+/// Like [`find`], but compiles only the files that have changed since the last call.
+pub(crate) fn find_cached(paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
+    find_into(Found { cache: Cache::open().map(Arc::new), ..Found::default() }, paths, recursion)
 }
 
 /// Like [`find`], but without Python workflows.
@@ -87,7 +96,8 @@ pub(crate) fn find_yaml(paths: &[String], recursion: Recursion) -> anyhow::Resul
 }
 
 fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow::Result<Found> {
-    let mut empty = None;
+    let (mut empty, cache) = (None, found.cache.clone());
+    let parsed = |all| parsed(all, cache.as_deref());
     let read =
         |path: &String| (!Path::new(path).is_dir()).then(|| document::read_all(path).map(parsed));
     for (path, document) in paths.iter().zip(parallel::map(paths, read)) {
@@ -195,6 +205,8 @@ impl Found {
         let mut paths = entries(dir).with_context(|| unreadable(dir))?;
         let is_skipped = |path: &mut PathBuf| self.skips_python && python_file::is_workflow(path);
         let mut count = paths.extract_if(.., is_skipped).count();
+        let cache = self.cache.clone();
+        let parsed = |all| parsed(all, cache.as_deref());
         let documents = parallel::map(&paths, |path| {
             path.is_file().then(|| open(path).map(Document::executed).map(parsed))
         });
@@ -393,9 +405,9 @@ fn first_unreadable(dir: &Path, real: &Path, rules: &IgnoreRules) -> Option<Path
 }
 
 /// Parses the workflows of a file on the current thread. Each document keeps its result.
-fn parsed(documents: Vec<Document>) -> Vec<Document> {
+fn parsed(documents: Vec<Document>, cache: Option<&Cache>) -> Vec<Document> {
     for document in &documents {
-        document.inspection();
+        document.inspection_from(cache);
     }
     documents
 }

@@ -11,6 +11,7 @@ use quorate_spec::project::{self, FileKind, Inherited, Inspection};
 use quorate_spec::{self as spec, Code, DOCUMENT_BYTES_MAX, Diagnostic, Parsed, text};
 
 use super::accepted;
+use super::compiled::{Cache, Input};
 use super::exit::{Exit, Failure};
 use super::python_file::{self, Generated, PythonFile};
 use crate::render::stdio::eprint_text;
@@ -232,10 +233,22 @@ impl Document {
     /// Returns the file as the compiler sees it without project files. It is parsed only once.
     /// The mentioned paths are limited to those that exist.
     pub(crate) fn inspection(&self) -> &Inspection {
+        self.inspection_from(None)
+    }
+
+    /// Like [`Self::inspection`], but may take the result of an earlier command.
+    pub(super) fn inspection_from(&self, cache: Option<&Cache>) -> &Inspection {
         self.inspection.get_or_init(|| {
             let name = spec::name_of_file(&self.file);
             let exists = |path: &str| self.dir().join(path).exists();
-            let mut found = project::inspect_beside(&self.source, name.as_deref(), &exists);
+            let (source, default_name) = (self.source.as_str(), name.as_deref());
+            let mut found = match cache.filter(|_| !self.is_stdin) {
+                Some(cache) => {
+                    let place = format!("{:?} {:?}", std::path::absolute(&self.file), self.name);
+                    cache.inspect(place.as_bytes(), Input { source, default_name, exists: &exists })
+                }
+                None => project::inspect_beside(source, default_name, &exists),
+            };
             // A large file has hundreds of candidates, and files are inspected in parallel.
             found.mentioned.retain(|word| self.dir().join(&word.path).exists());
             found.mentioned.shrink_to_fit();

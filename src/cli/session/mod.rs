@@ -7,6 +7,7 @@
 pub mod accepted;
 pub mod archive;
 mod committed;
+mod compiled;
 pub mod confirm;
 pub mod connect;
 pub mod context;

@@ -19,7 +19,10 @@ pub(crate) const CLIENT: [(&str, &str); 15] = [
     ("TZ", "Time zone of displayed times, such as `Asia/Shanghai`. Default: the system zone."),
     ("NO_COLOR", "Disables colour."),
     ("CLICOLOR_FORCE", "Enables colour even without a terminal."),
-    ("XDG_CACHE_HOME", "Where `quorate run` keeps its results. Default: `~/.cache`."),
+    (
+        "XDG_CACHE_HOME",
+        "Where `run` keeps its results, and `apply` its compiled files. Default: `~/.cache`.",
+    ),
     ("XDG_STATE_HOME", "Where `@last` and cluster members are stored. Default: `~/.local/state`."),
     ("XDG_CONFIG_HOME", "Where contexts are stored. Default: `~/.config`."),
 ];

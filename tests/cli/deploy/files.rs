@@ -108,3 +108,21 @@ fn a_new_project_is_valid_and_runs() {
     repo.run("quorate init --project taken").exits(7).prints_stderr("already exists");
     assert_eq!(std::fs::read_dir(repo.dir.join("taken")).unwrap().count(), 1);
 }
+
+#[test]
+fn cache_of_compiled_files_hides_no_change_and_is_not_shipped() {
+    let repo = Repo::with_server(&[("w.yaml", "files: .\nrun: find . -type f; echo one\n")]);
+    let apply = || {
+        let mut command = repo.user.command("quorate apply -R . -o json");
+        command.current_dir(&repo.dir).env("XDG_CACHE_HOME", repo.dir.join(".cache"));
+        crate::user::Running::of(&mut command).ends().exits(0)
+    };
+    apply().prints("\"changed\": true");
+    assert_eq!(std::fs::read_dir(repo.dir.join(".cache/quorate/compiled")).unwrap().count(), 2);
+    apply().prints("\"changed\": false");
+    repo.write("w.yaml", "files: .\nrun: find . -type f; echo two\n");
+    apply().prints("\"version\": 2");
+    repo.run("quorate submit w --wait").exits(0);
+    let log = repo.run("quorate logs @last").exits(0).prints("two").prints("w.yaml");
+    assert!(!log.out.contains(".cache"), "{}", log.out);
+}

@@ -3,6 +3,8 @@
 //! A file that is skipped by mistake may get its workflow pruned, while a file that is read by
 //! mistake only causes an error. So in doubt a file is a workflow.
 
+use serde::{Deserialize, Serialize};
+
 use super::settings::PROJECT;
 use crate::document::{self, Node, Value};
 use crate::name;
@@ -10,7 +12,7 @@ use crate::uses::file::KIND;
 use crate::workflow::FILE;
 
 /// The kind of a YAML or JSON file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileKind {
     /// A workflow, possibly an invalid one.
     Workflow,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::workflow::{Definition, PATH_BYTES_MAX, TaskDefinition};
+use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Diagnostic, Span};
 use crate::document::Place;
@@ -35,7 +36,7 @@ pub(crate) struct Mention<'n> {
 }
 
 /// A word in a script that may be the path of a project file or folder.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MentionedPath {
     /// Relative to the workflow file, without `.` or `..` parts.
     pub path: String,

@@ -18,6 +18,7 @@ use std::{fmt, io};
 use quorate_model::format::Since;
 use quorate_model::workflow::Definition;
 use quorate_model::{BundleId, Name};
+use serde::{Deserialize, Serialize};
 
 pub use crate::format::format_project;
 pub use classify::{FileKind, classify};
@@ -62,7 +63,7 @@ impl fmt::Debug for dyn ProjectFiles + '_ {
 }
 
 /// The key that declares a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     /// An entry of `files`: a file, a folder or a glob.
     Files,
@@ -75,7 +76,7 @@ pub enum Origin {
 }
 
 /// A path or glob whose files belong in the bundle.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeclaredFile {
     /// Relative to the workflow file, without `./` or a trailing `/`. `.` is the whole folder.
     pub pattern: String,
@@ -150,8 +151,9 @@ pub fn compile(
     finish(reader, read, text, bundle.map(|(id, _)| id).zip(folder))
 }
 
-/// Everything that can be known about a file without its project files.
-#[derive(Clone, Debug)]
+/// Everything that can be known about a file without its project files. Its serialized form differs
+/// between builds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Inspection {
     /// The result of [`classify()`].

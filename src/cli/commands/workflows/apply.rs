@@ -76,7 +76,8 @@ fn label(text: &str) -> Result<(Name, String), String> {
 ///
 /// If a file is invalid, or the cluster rejects it.
 pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
-    let mut found = discovery::find(&[&args.files[..], &args.paths[..]].concat(), args.recursion)?;
+    let mut found =
+        discovery::find_cached(&[&args.files[..], &args.paths[..]].concat(), args.recursion)?;
     if found.workflows.is_empty() && found.projects.is_empty() {
         let failure = Failure::new(Exit::Usage, "these files are task templates, not workflows");
         return Err(failure.hint("apply the workflows that use them; each stores a copy").into());

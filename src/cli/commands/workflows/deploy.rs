@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::{StreamExt as _, stream};
 use quorate_client::{Client, Error};
 use quorate_model::{BundleId, Name};
 use quorate_spec::Warning;
@@ -17,6 +18,9 @@ use crate::session::{parallel, transfer};
 
 /// The most source text in a batch. Escaped as JSON, it still fits in a request.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// How many lookups are in flight. Each keeps one core of the server busy.
+const LOOKUPS_MAX: usize = 2;
 
 /// How many progress lines are printed at most if stderr is not a terminal.
 const PROGRESS_LINES: usize = 10;
@@ -79,9 +83,13 @@ pub(super) struct Stored {
 pub(super) async fn look_up(client: &Client, workflows: &[LocalWorkflow]) -> Result<Stored, Error> {
     let mut takes_changes = true;
     let (bar, mut stored) = (transfer::items("comparing", workflows.len()), Vec::new());
-    for batch in workflows.chunks(BULK_WORKFLOWS_MAX) {
-        let names = batch.iter().map(|local| local.parsed.name.clone()).collect();
-        match client.deployed_workflows(names).await {
+    let batches: Vec<_> = workflows.chunks(BULK_WORKFLOWS_MAX).collect();
+    let names = |batch: &&[LocalWorkflow]| batch.iter().map(|it| it.parsed.name.clone()).collect();
+    let requests: Vec<_> = batches.iter().map(|it| client.deployed_workflows(names(it))).collect();
+    let mut answers = stream::iter(requests).buffered(LOOKUPS_MAX);
+    for batch in batches {
+        let Some(answer) = answers.next().await else { break };
+        match answer {
             Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
                 takes_changes = false;
                 for local in batch {
