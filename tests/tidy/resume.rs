@@ -53,15 +53,15 @@ fn full(folder: &Path, steps: &[&str]) -> (bool, String, String) {
 }
 
 #[test]
-fn full_tier_runs_only_the_steps_that_have_not_passed_on_this_commit() {
+fn full_tier_runs_only_the_steps_that_have_not_passed() {
     if lacks(Need::Program("git")) {
         return skipped();
     }
     let folder = repository();
     let folder = folder.path();
     let commit = git(folder, "rev-parse HEAD");
-    let done = format!("all steps have passed on {commit}");
-    let open = |steps: &str| format!("not yet passed on {commit}: {steps}");
+    let done = format!("all steps have passed; the product is at {commit}");
+    let open = |steps: &str| format!("not yet passed: {steps}");
 
     assert_eq!(full(folder, &["api"]), (true, "api".into(), open("fuzz mutants")));
     write(folder, "target/broken", "fuzz\n");
@@ -75,15 +75,18 @@ fn full_tier_runs_only_the_steps_that_have_not_passed_on_this_commit() {
     write(folder, "target/broken", "");
     write(folder, "src/new.rs", "");
     let (_, ran, last) = full(folder, &[]);
-    assert_eq!(ran, "api fuzz mutants");
+    assert_eq!(ran, "api");
     assert!(last.starts_with("nothing was recorded"), "{last}");
     git(folder, "add .");
     git(folder, "commit --quiet -m second");
-    assert_eq!(full(folder, &[]).1, "api fuzz mutants");
+    assert_eq!(full(folder, &[]).1, "api");
+    let (second, record) = (git(folder, "rev-parse HEAD"), folder.join(".ci/passed"));
+    let record = std::fs::read_to_string(record).unwrap();
+    assert!(record.ends_with(&format!("fuzz {commit}\napi {second}\n")), "{record}");
 }
 
 #[test]
-fn committed_record_holds_in_another_clone_until_the_product_changes() {
+fn committed_record_holds_in_another_clone() {
     if lacks(Need::Program("git")) {
         return skipped();
     }
@@ -98,6 +101,6 @@ fn committed_record_holds_in_another_clone_until_the_product_changes() {
         git(folder, line);
     }
 
-    let done = format!("all steps have passed on {commit}");
+    let done = format!("all steps have passed; the product is at {commit}");
     assert_eq!(full(&folder.join("target/clone"), &[]), (true, "fuzz mutants".into(), done));
 }
