@@ -123,17 +123,16 @@ pub fn simulated() -> Option<Rc<dyn Machine>> {
     SIMULATED.with_borrow(Clone::clone)
 }
 
-/// Monotonic time since boot, including suspend, with a resolution of 10 ms.
+/// Monotonic time since boot, including suspend. A coarse clock would let the log's time run ahead.
 #[must_use]
 pub fn boottime() -> Duration {
+    // Other systems have only the client, which does not read this clock.
+    #[cfg(not(target_os = "linux"))]
+    let clock = rustix::time::ClockId::Monotonic;
+    #[cfg(target_os = "linux")]
+    let clock = rustix::time::ClockId::Boottime;
     simulated().map_or_else(
-        || {
-            let uptime = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
-            let seconds = uptime.split(' ').next().and_then(|seconds| seconds.parse().ok());
-            seconds
-                .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
-                .unwrap_or_default()
-        },
+        || rustix::time::clock_gettime(clock).try_into().unwrap_or_default(),
         |machine| machine.boottime(),
     )
 }
@@ -325,5 +324,17 @@ impl Thread {
 impl fmt::Debug for Thread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Thread").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn boot_clock_resolves_a_millisecond() {
+        for _ in 0..20 {
+            let before = super::boottime();
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            assert!(super::boottime() > before);
+        }
     }
 }

@@ -36,8 +36,8 @@ impl FaultRecord {
     }
 
     /// How far this fault can put the times in the log ahead of those in the ledger. They never go
-    /// back after a forward jump. During a backward jump, a node counts time by `/proc/uptime`,
-    /// which has steps of 10 ms.
+    /// back after a forward jump. During a backward jump, a node can follow a peer's reading,
+    /// which is only as exact as the round trip.
     pub(super) fn log_lead_ms(&self) -> u64 {
         let is_jump = matches!(self.planned.fault, Fault::ClockJump(..))
             && !matches!(self.outcome, Outcome::Skipped(_));

@@ -118,7 +118,8 @@ fn unauthorised(task: &Task, start: &Line) -> Option<String> {
             Some(format!("#{attempt} started with token {token}, but was given {}", found.token))
         }
         Some(found) if start.at_us / 1_000 < found.assigned_ms => {
-            Some(format!("#{attempt} started before it was assigned"))
+            let early = found.assigned_ms - start.at_us / 1_000;
+            Some(format!("#{attempt} started {early} ms before it was assigned"))
         }
         Some(_) => None,
     }
