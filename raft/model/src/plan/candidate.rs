@@ -18,7 +18,7 @@ pub(super) struct Cluster<'s> {
     pub(super) connected: &'s BTreeSet<WorkerId>,
     /// Whether a worker runs a release that is new enough for the tasks of a run.
     pub(super) can_run: &'s dyn Fn(WorkerId, RunId) -> bool,
-    /// Workers that could be started, to find out the [demand](super::demand).
+    /// Workers that could be started, to find out the [demand](mod@super::demand).
     pub(super) imagined: Option<Imagined<'s>>,
 }
 
