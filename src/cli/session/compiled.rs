@@ -58,7 +58,7 @@ impl Cache {
     pub(crate) fn open() -> Option<Self> {
         let folder = connect::home("XDG_CACHE_HOME", ".cache")?.join("compiled");
         let program = fs::metadata(std::env::current_exe().ok()?).ok()?;
-        // A CI job installs the same release anew, so only a developer's build goes by its time.
+        // Each CI job reinstalls the binary, so only a debug build includes its modification time.
         let time = program.modified().ok().filter(|_| cfg!(debug_assertions));
         let version = env!("CARGO_PKG_VERSION");
         Self::at(folder, format!("{version} {} {time:?}", program.len()))
