@@ -98,6 +98,8 @@ def running(airflow: Airflow, root: Path, dags: int, database: str) -> Iterator[
         "CORE__EXECUTOR": "LocalExecutor",
         "CORE__PARALLELISM": 2,
         "CORE__DAGBAG_IMPORT_TIMEOUT": 300,
+        # Otherwise, for 30 s, an edited DAG gets its new dates but keeps its old tasks.
+        "CORE__MIN_SERIALIZED_DAG_UPDATE_INTERVAL": 0,
         "CORE__SIMPLE_AUTH_MANAGER_ALL_ADMINS": True,
         "CORE__EXECUTION_API_SERVER_URL": f"{base}/execution/",
         "DAG_PROCESSOR__DAG_FILE_PROCESSOR_TIMEOUT": 300,
