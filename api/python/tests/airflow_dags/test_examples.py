@@ -40,8 +40,14 @@ FAILING = {
     "example_task_state_store_async": "calls a method that its version of Airflow lacks",
 }
 
-# DAGs that read the state of an asset. Their tasks must fail.
-READ_ASSETS = ("example_asset_state_store_consumer", "example_asset_state_store_producer")
+# For each version, the DAGs that read the state of an asset. Their tasks must fail.
+READ_ASSETS = {
+    "3.3.2": ("example_asset_state_store_consumer", "example_asset_state_store_producer"),
+    "3.0.6": (),
+}
+
+# Another example gives this file's asset a second name, and Airflow then fails the tasks of one.
+APART = "example_inlet_event_extra.py"
 
 # This DAG branches on the hour of the clock.
 BY_THE_HOUR = "example_branch_datetime_operator_2"
@@ -64,7 +70,7 @@ REFUSED = {
             monthly_team_a_rollup player_odds_quality_check_wont_ever_to_trigger
             regional_stats_breakdown scatter_live_region_to_segments
             segment_region_stats_early_rollup segment_region_stats_rollup
-            summarize_live_region_stats team_ml_consumer trailing_week_inference
+            summarize_live_region_stats trailing_week_inference
         """,
         "the timetable": """
             ingest_region_stats ingest_regional_sales ingest_team_a_player_stats
@@ -126,11 +132,12 @@ def test_only_listed_examples_are_refused(airflow: Airflow, examples: Path) -> N
 
 @pytest.mark.long
 def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -> None:
+    (examples / "dags" / APART).unlink()
     accepted = [it["id"] for it in airflow.check(examples)["dags"] if it["ok"]]
     quorate.apply(airflow, examples, accepted)
-    ids = [it for it in accepted if it not in (*WITHOUT_ORACLE, *READ_ASSETS, BY_THE_HOUR)]
-    readers = quorate.run_all(it for it in accepted if it in READ_ASSETS)
-    assert {it.state for it in readers.values()} == {"failed"}
+    readers = READ_ASSETS[airflow.version]
+    ids = [it for it in accepted if it not in (*WITHOUT_ORACLE, *readers, BY_THE_HOUR)]
+    assert [it.state for it in quorate.run_all(readers).values()] == ["failed"] * len(readers)
     conf = {"example_trigger_target_dag": {"message": "hello"}}
     params = {"example_params_ui_tutorial": {"required_field": "a required text"}}
     expected = airflow.dag_test(examples, ids, conf={**conf, **params})
@@ -138,6 +145,15 @@ def test_accepted_examples(airflow: Airflow, quorate: Quorate, examples: Path) -
     assert_same(expected, {it: quorate.run_all([it], conf=conf, params=params)[it] for it in ids})
     # Equal failures must not hide a broken installation.
     assert {dag for dag, it in expected.items() if it.state != "success"} <= FAILING.keys()
+
+
+@pytest.mark.long
+def test_example_that_reads_events(airflow: Airflow, quorate: Quorate, tmp_path: Path) -> None:
+    folder = copy_examples(airflow, tmp_path, [APART])
+    quorate.apply(airflow, folder)
+    expected = airflow.dag_test(folder)
+    assert expected["read_asset_event"].state == "success"
+    assert_same(expected, quorate.run_all(expected))
 
 
 @pytest.mark.long
