@@ -107,13 +107,18 @@ pub(crate) fn flip_bit(pid: u32, text: &str) -> usize {
     count
 }
 
-/// Commits this many log entries. Each write waits for the one before, so that none share an entry.
+/// Commits at least this many log entries. Each write waits for the one before, so that none share
+/// an entry. Each starts a run, so that a slow node needs more than one scrape to apply them all.
 pub(crate) fn write_entries(leader: SocketAddr, count: usize) {
-    for value in 0..count {
-        let request = Request::new("PUT", "/v1/variables/counter").json(&json!({"value": value}));
+    let commit = |request: &Request| {
         within(Duration::from_secs(60), || request.send(leader).ok().filter(|it| it.is_ok()))
             .expect("the write is committed");
-    }
+    };
+    let task = |at| json!({"id": format!("t{at}"), "run": "true", "group": "absent"});
+    let workflow = json!({"tasks": (0..30).map(task).collect::<Vec<_>>()});
+    commit(&Request::new("PUT", "/v1/workflows/waiting").yaml(workflow.to_string()));
+    let start = Request::new("POST", "/v1/workflows/waiting/runs").json(&json!({}));
+    (0..count).for_each(|_| commit(&start));
 }
 
 /// Sends more bytes at once than the queue of proposals holds.
