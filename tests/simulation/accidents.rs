@@ -29,6 +29,10 @@ const LOOKUP_MS: [u64; 3] = [1_000, 5_000, 60_000];
 /// How long a write may be pending before its node counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
+/// With slower fsyncs, the manual asks for this lease to outlast a leader whose port is closed.
+const CLOSED_PORT_SYNC_MAX: Duration = Duration::from_millis(300);
+const CLOSED_PORT_LEASE: Duration = Duration::from_secs(15);
+
 /// Longer than any simulation.
 const ENDLESS: Duration = Duration::from_secs(3_600);
 
@@ -70,6 +74,11 @@ impl Accident {
         }
     }
 
+    pub(super) fn lease(self, hardware: &Hardware) -> Duration {
+        let is_slow = matches!(self, Self::ClosedPort) && hardware.sync > CLOSED_PORT_SYNC_MAX;
+        if is_slow { CLOSED_PORT_LEASE } else { LEASE }
+    }
+
     pub(super) fn check(
         self,
         cluster: &mut Cluster,
@@ -88,7 +97,7 @@ impl Accident {
             Self::SlowLookups => {
                 scene.slow_down_lookups(Duration::from_millis(rng.pick(&LOOKUP_MS)))
             }
-            Self::ClosedPort => scene.close_port(),
+            Self::ClosedPort => scene.close_port(self.lease(hardware)),
             Self::EndlessFsync => scene.hang_disk(rng),
             Self::Restore => return scene.restore(rng.pick(&[Duration::ZERO, LEASE + STALL_MAX])),
             Self::Clone => {
@@ -144,11 +153,11 @@ impl Scene<'_> {
         self.run(LEASE)
     }
 
-    fn close_port(&mut self) -> Result<(), String> {
+    fn close_port(&mut self, lease: Duration) -> Result<(), String> {
         let closed = self.leader()?;
         self.cluster.machines.close_port(&closed);
         self.cluster.hosts().iter().for_each(|it| self.cluster.machines.wire(&closed, it).reset());
-        self.run(LEASE + STALL_MAX)?;
+        self.run(lease + STALL_MAX)?;
         self.await_commit()
     }
 
@@ -173,7 +182,8 @@ impl Scene<'_> {
         let names = self.cluster.servers.names.clone();
         names.iter().for_each(|name| self.cluster.wipe(name));
         self.run(downtime)?;
-        self.cluster.start(&names[0]);
+        // A worker follows only its given address to another cluster, so every host starts.
+        names.iter().for_each(|name| self.cluster.start(name));
         let limit = 3 * LEASE + 6 * self.stall_max;
         self.wait(limit, "the long tasks to run, and to be listed", |it| {
             let alive = it.processes.alive();

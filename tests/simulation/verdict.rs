@@ -102,29 +102,30 @@ pub(super) fn judge(seed: u64, dir: &Path) -> Verdict {
 }
 
 fn judge_availability(hardware: &Hardware, dir: &Path, rng: &mut Rng) -> Verdict {
-    judge_with_defaults(hardware, &SIZES, dir, rng, |cluster, trace, rng| {
+    judge_with_defaults(hardware, (&SIZES, availability::LEASE), dir, rng, |cluster, trace, rng| {
         availability::check(cluster, hardware, trace, rng)
     })
 }
 
 fn judge_accident(accident: Accident, hardware: &Hardware, dir: &Path, rng: &mut Rng) -> Verdict {
-    judge_with_defaults(hardware, accident.sizes(), dir, rng, |cluster, trace, rng| {
+    let setup = (accident.sizes(), accident.lease(hardware));
+    judge_with_defaults(hardware, setup, dir, rng, |cluster, trace, rng| {
         let outcome = accident.check(cluster, hardware, trace, rng);
         outcome.map_err(|what| format!("{}: {what}", accident.name()))
     })
 }
 
-/// Runs `check` on a cluster with the default settings.
+/// Runs `check` on a cluster of one of these sizes and with this lease. Other settings are defaults.
 fn judge_with_defaults(
     hardware: &Hardware,
-    sizes: &[u64],
+    setup: (&[u64], Duration),
     dir: &Path,
     rng: &mut Rng,
     check: impl FnOnce(&mut Cluster, &Trace, &mut Rng) -> Result<(), String>,
 ) -> Verdict {
     let begun = Instant::now();
     let (machines, trace, _guard) = start(dir, rng);
-    let mut cluster = Cluster::new(machines, hardware, (sizes, availability::LEASE), 0, rng);
+    let mut cluster = Cluster::new(machines, hardware, setup, 0, rng);
     let outcome = check(&mut cluster, &trace, rng);
     let (hash, lines) = trace.hash();
     Verdict {

@@ -131,8 +131,18 @@ impl Delays {
 
     /// The deadline for a connection to `peer`, however long ago it last answered.
     pub(crate) fn for_connection(&self, peer: u64, base: Duration) -> Duration {
+        base + 8 * self.last_round_trip(peer)
+    }
+
+    /// The same without a reserve, for a probe whose failure must show early. A connection with TLS
+    /// takes four round trips.
+    pub(crate) fn for_probe(&self, peer: u64, base: Duration) -> Duration {
+        base + 4 * self.last_round_trip(peer)
+    }
+
+    fn last_round_trip(&self, peer: u64) -> Duration {
         let measured = self.known().peers.get(&peer).map(|known| known.round_trip);
-        base + 8 * measured.unwrap_or(ROUND_TRIP_UNKNOWN).min(ROUND_TRIP_MAX)
+        measured.unwrap_or(ROUND_TRIP_UNKNOWN).min(ROUND_TRIP_MAX)
     }
 
     /// The time between two heartbeats.
@@ -238,5 +248,6 @@ mod tests {
         tokio::time::sleep(2 * FRESH_FOR).await;
         assert_eq!(delays.for_disks(MS), MS);
         assert_eq!(delays.for_connection(2, MS), 1_601 * MS);
+        assert_eq!(delays.for_probe(2, MS), 801 * MS);
     }
 }

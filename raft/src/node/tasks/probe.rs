@@ -25,12 +25,15 @@ use crate::store::peers::{PeerClaim, PeerWatermark};
 use crate::transport::rpc_client::RpcClient;
 use crate::types::MemberNode;
 
-/// The interval between probes. After a failure, it starts lower and doubles.
+/// The interval between the starts of probes. After a failure, it starts lower and doubles.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 const RETRY_FIRST: Duration = Duration::from_millis(125);
 
-/// The interval between the leader and the others. An unfit leader must go well within a lease.
+/// The interval at which followers probe the leader. An unfit leader must go well within a lease.
 pub(super) const LEADER_PROBE_EVERY: Duration = Duration::from_secs(1);
+
+/// The interval at which the leader collects their findings, on connections that are open.
+const FOLLOWER_PROBE_EVERY: Duration = Duration::from_millis(500);
 
 /// The deadline of each step of a probe of a nearby leader. It allows for one lost packet.
 const LEADER_DEADLINE: Duration = Duration::from_millis(1_500);
@@ -70,22 +73,26 @@ async fn probe_peer(node: Weak<Inner>, (peer, address): (u64, String)) {
         return;
     };
     let (mut client, mut retry_after, mut saving) = (None, RETRY_FIRST, None::<JoinHandle<()>>);
-    let mut followed = false;
+    let (mut followed, mut greeting) = (false, None::<AbortOnDropHandle<()>>);
     loop {
+        let begun = Instant::now();
         let Some(inner) = node.upgrade() else { return };
         let leader = leadership.borrow_and_update().leader.as_ref().map(|&(id, _)| id);
         let (endpoint, network) = (inner.endpoint.clone(), inner.network.clone());
         let (replica, peers) = (Arc::clone(&inner.replica), Arc::clone(&inner.peers));
         let is_voter = inner.may_stand() && inner.other_voters().any(|(id, _)| id == peer);
         let (follows, probed) = (leader == Some(peer), Arc::clone(&inner.probed));
-        let every =
-            if follows || leader == Some(inner.id) { LEADER_PROBE_EVERY } else { PROBE_EVERY };
+        let every = match (follows, leader == Some(inner.id)) {
+            (true, _) => LEADER_PROBE_EVERY,
+            (_, true) => FOLLOWER_PROBE_EVERY,
+            _ => PROBE_EVERY,
+        };
         // A silent peer must not keep this node alive.
         drop(inner);
         if !std::mem::replace(&mut followed, follows) && follows {
             probed.forget_silence(peer);
         }
-        let quick = network.delays.for_connection(peer, LEADER_DEADLINE);
+        let quick = network.delays.for_probe(peer, LEADER_DEADLINE);
         let deadline = if follows { quick.min(DEADLINE) } else { DEADLINE };
         // Workers must be able to connect to the leader, which an open connection does not show.
         // An older leader would not act on the result, and logs each connection of a newer node.
@@ -117,16 +124,18 @@ async fn probe_peer(node: Weak<Inner>, (peer, address): (u64, String)) {
         node.upgrade().inspect(|inner| inner.judge_standing(peer));
         network.delays.note_peer(peer, round_trip, sync);
         replica.clock.note_peer(peer, clock, is_agreed, round_trip, replica.with_state(State::now));
-        if is_voter {
-            network.keep_ready(peer, &address).await;
+        // Neither a greeting that times out nor a stalled disk may delay the next probe.
+        if is_voter && greeting.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
+            let (network, address) = (network.clone(), address.clone());
+            let greet = async move { network.keep_ready(peer, &address).await };
+            greeting = Some(AbortOnDropHandle::new(platform::spawn(greet)));
         }
-        // A stalled disk must not stop the probes.
         if saving.as_ref().is_none_or(JoinHandle::is_finished) {
             saving = Some(platform::spawn(async move { peers.save_floors().await }));
         }
         drop((network, replica));
         retry_after = RETRY_FIRST;
-        tokio::time::sleep(every).await;
+        tokio::time::sleep_until(begun + every).await;
     }
 }
 
