@@ -38,6 +38,10 @@ impl Sessions {
         let Some(term) = self.open().term.clone() else {
             return self.redirect_to_leader(&link).await;
         };
+        // A node whose disk hangs never learns that it was replaced, and must not hold up the worker.
+        if !self.node.status().quorate {
+            return drop(link.outgoing.send(ToWorker::NotLeader { leader: None }).await);
+        }
         let mut presence = None;
         let mut handshake = loop {
             let message = tokio::time::timeout(HANDSHAKE_TIMEOUT, link.incoming.recv()).await;
