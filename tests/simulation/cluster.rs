@@ -293,6 +293,13 @@ impl Cluster {
     }
 }
 
+/// Returns the addresses of the members that a worker has saved.
+pub(super) fn saved_members(worker: &str) -> Vec<String> {
+    let saved = std::fs::read(format!("{worker}/members.json")).unwrap_or_default();
+    let mut saved: serde_json::Value = serde_json::from_slice(&saved).unwrap_or_default();
+    serde_json::from_value(saved["members"].take()).unwrap_or_default()
+}
+
 /// The process that runs on a worker host.
 #[derive(Clone, Debug)]
 struct Host {

@@ -4,10 +4,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::active_fault::{ActiveFault, HostFault, LinkFault};
-use crate::cluster::{Cluster, Departure};
+use crate::cluster::{Cluster, Departure, saved_members};
 use crate::damage::Damage;
 use crate::rng::Rng;
-use crate::server::OperatorAction;
+use crate::server::{OperatorAction, PORT};
 use crate::wipes::Wipes;
 
 /// The interval between the starts of two faults, in milliseconds.
@@ -254,6 +254,11 @@ impl Nemesis {
             for _ in 0..self.rng.within(0..=limit as u64) {
                 lost.push(names.remove(self.rng.index(names.len())));
             }
+        }
+        // A worker that has long been down may know only the servers that are now lost.
+        let is_lost = |address: &String| lost.iter().any(|it| *address == format!("{it}:{PORT}"));
+        for worker in workers.iter().filter(|it| saved_members(it).iter().all(is_lost)) {
+            cluster.servers.give_up(worker);
         }
         for host in lost {
             let state = self.rng.pick(&["dead", "deaf", "mute"]);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_model::{Dispatch, TaskId};
+use quorate_model::{Dispatch, Epoch, TaskId};
 
 /// The process table. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +65,11 @@ impl Processes {
     /// Returns the number of processes started so far.
     pub(super) fn begun(&self) -> u64 {
         self.lock().begun
+    }
+
+    /// Returns whether a process has started under a registration.
+    pub(super) fn has_begun_in(&self, epoch: Epoch) -> bool {
+        self.lock().attempts.iter().any(|attempt| attempt.epoch == epoch)
     }
 
     /// Returns the tasks that have started more than once.

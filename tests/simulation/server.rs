@@ -408,8 +408,8 @@ impl Servers {
     }
 
     /// Returns routine operator commands. They resolve held tasks, occasionally drain a worker
-    /// (except in the liveness phase), and remove a permanently unreachable worker once nothing
-    /// runs on it.
+    /// (except in the liveness phase), and remove a worker that cannot return once nothing runs
+    /// on it.
     fn operator_requests(&self, node: &Node, is_open: bool) -> Vec<Request> {
         const VERDICTS: [ManualAction; 3] =
             [ManualAction::Retry, ManualAction::Failed, ManualAction::Succeeded];
@@ -431,7 +431,13 @@ impl Servers {
             let is_abandoned = |worker: &Worker| {
                 let is_away = !worker.is_live() && !worker.running.is_empty();
                 let is_given_up = given_up.contains(worker.name.as_str());
-                is_away && is_given_up && worker.running.is_disjoint(&alive)
+                // A worker whose power fails before it learns its new epoch returns with a new id.
+                let is_successor = |it: &Worker| it.name == worker.name && it.epoch > worker.epoch;
+                let is_replaced = || {
+                    workers.iter().any(|(_, it)| is_successor(it))
+                        && !self.processes.has_begun_in(worker.epoch)
+                };
+                is_away && (is_given_up || is_replaced()) && worker.running.is_disjoint(&alive)
             };
             let abandoned = workers.iter().filter(|(_, worker)| is_abandoned(worker));
             requests.extend(abandoned.map(|(&worker, _)| forget(worker)));

@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 
 use quorate_model::{RunId, State, Task};
 use quorate_raft::platform;
-use serde_json::Value;
 use tracing::subscriber::DefaultGuard;
 
 use crate::accidents::Accident;
-use crate::cluster::{Cluster, SIZES};
+use crate::cluster::{Cluster, SIZES, saved_members};
 use crate::faults::Nemesis;
 use crate::hardware::Hardware;
 use crate::invariants::Invariants;
@@ -250,11 +249,10 @@ impl Run {
 
 /// Whether the first worker has saved the address of each of the leader's members.
 fn knows_members(cluster: &Cluster) -> bool {
-    let saved = std::fs::read(Path::new(&cluster.worker_names[0]).join("members.json"));
-    let saved: Value = serde_json::from_slice(&saved.unwrap_or_default()).unwrap_or_default();
+    let known = saved_members(&cluster.worker_names[0]);
     let leader = cluster.servers.leader().and_then(|name| cluster.servers.nodes().remove(&name));
-    saved["members"].as_array().zip(leader).is_some_and(|(known, leader)| {
-        leader.status().members.into_iter().all(|member| known.contains(&member.address.into()))
+    leader.is_some_and(|leader| {
+        leader.status().members.into_iter().all(|member| known.contains(&member.address))
     })
 }
 
