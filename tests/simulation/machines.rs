@@ -40,6 +40,8 @@ struct Inner {
     runtimes: HashMap<Id, String>,
     /// The elapsed simulated time, for callers outside any host.
     elapsed: Duration,
+    /// Whether a clock without a lasting error has jumped.
+    has_jumped: bool,
 }
 
 #[derive(Debug)]
@@ -76,6 +78,7 @@ impl Machines {
             wires: BTreeMap::new(),
             runtimes: HashMap::new(),
             elapsed: Duration::ZERO,
+            has_jumped: false,
         })))
     }
 
@@ -141,7 +144,16 @@ impl Machines {
     }
 
     pub(super) fn set_wall_clock(&self, host: &str, ahead_s: i64) {
-        self.with(host, |hardware| hardware.wall_ahead_s = ahead_s);
+        let is_second = self.with(host, |hardware| {
+            hardware.wall_ahead_s = ahead_s;
+            ahead_s != 0 && hardware.clock_error_s == 0
+        });
+        self.lock().has_jumped |= is_second;
+    }
+
+    /// Whether two wrong clocks have led the log so far ahead that idempotency keys have expired.
+    pub(super) fn has_skipped_a_day(&self, log_time: Duration) -> bool {
+        log_time > self.true_time() + Duration::from_hours(24) && self.lock().has_jumped
     }
 
     /// Records the time that a machine's node follows.

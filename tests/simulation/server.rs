@@ -503,7 +503,12 @@ impl Servers {
             }
             let submission = self.oracle.ask();
             let answer = node.propose(submission.request.clone(), SUBMIT_DEADLINE).await;
-            submission.answered(answer);
+            // Once its key has expired, a repeat is refused, because its run exists.
+            let is_refused = answer.as_ref().is_ok_and(|it| it.answer.reply.is_err());
+            let log_time = Duration::from_millis(node.with_state(State::now).0);
+            if !(is_refused && self.machines.has_skipped_a_day(log_time)) {
+                submission.answered(answer);
+            }
         }
     }
 }
