@@ -271,6 +271,8 @@ fn one_server() -> BTreeSet<String> {
         post(&cluster, "/v1/workflows/wide/runs", &json!({}));
     }
     watch.fires("HistoryIncomplete RunLimit WorkflowLimit");
+    // No worker has the group of these runs.
+    watch.fires("Condition");
     watch.seen.take()
 }
 
