@@ -38,6 +38,15 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn to(target: SocketAddr, flow: Flow) -> Self {
+        Self::sparing(target, flow, |_| false)
+    }
+
+    /// The same, but the chosen connections always pass.
+    pub(super) fn sparing(
+        target: SocketAddr,
+        flow: Flow,
+        is_spared: fn(&TcpStream) -> bool,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let relay = Self { address: listener.local_addr().unwrap(), valve: Arc::default() };
         relay.set(flow);
@@ -45,7 +54,9 @@ impl Relay {
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Some(valve) = valve.upgrade() else { break };
-                thread::spawn(move || valve.connect(client, target));
+                thread::spawn(move || {
+                    if is_spared(&client) { Arc::default() } else { valve }.connect(client, target)
+                });
             }
         });
         relay

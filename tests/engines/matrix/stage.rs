@@ -1,9 +1,11 @@
 //! The servers and workers of one strike.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
+use quorate_raft::codec::{FrameReader, Hello, MAGIC, Service};
 use quorate_test_support::environment::binary;
 use quorate_test_support::http::Request;
 use quorate_test_support::ports;
@@ -35,6 +37,21 @@ pub(super) struct Stage {
     pub(super) rig: Rig,
 }
 
+/// The followers use the link too, and would replace a leader that they could not reach.
+fn is_from_follower(client: &TcpStream) -> bool {
+    let (mut first, begun) = ([0; 256], Instant::now());
+    // The frame can arrive later than the bytes before it.
+    while begun.elapsed() < LEASE {
+        let length = client.peek(&mut first).unwrap_or(0);
+        let Some(frame) = first[..length].strip_prefix(&MAGIC) else { break };
+        if let Some(Ok(Some(hello))) = FrameReader::new(frame).next::<Hello>().now_or_never() {
+            return matches!(hello.service, Service::Raft | Service::Forward);
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    false
+}
+
 fn start_node(user: &mut User, addresses: &[SocketAddr], link: &Relay, node: usize) -> Server {
     let (name, lease) = (format!("node{node}"), format!("{LEASE:?}"));
     let mut command = user.program(binary());
@@ -56,7 +73,7 @@ fn start_node(user: &mut User, addresses: &[SocketAddr], link: &Relay, node: usi
 impl Stage {
     pub(super) fn start(nodes: usize) -> Self {
         let addresses = Vec::from_iter((0..nodes).map(|_| ports::reserve(Ipv4Addr::LOCALHOST)));
-        let link = Relay::to(addresses[0], Flow::Open);
+        let link = Relay::sparing(addresses[0], Flow::Open, is_from_follower);
         let rig = Rig::with_server(|user| start_node(user, &addresses, &link, 0));
         let (victims, spares, followers) = (Vec::new(), Vec::new(), Vec::new());
         let mut stage = Self { victims, spares, link, followers, addresses, rig };
