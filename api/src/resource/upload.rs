@@ -49,6 +49,7 @@ pub(crate) async fn put(id: BundleId, context: RequestContext, body: Body) -> Ap
     let uploader = Since(write.context.app.with_state(|state| creation_of(state, owner)));
     let done =
         write.commit(Ok(Command::PutBundle(PutBundle { id, bytes, files, uploader }))).await?;
+    done.check_visible(&write.context.app)?;
     let bundle = find(&*write.context.app.backend, id)?;
     Ok(done.on(Json(BundleView::of(id, &bundle))))
 }

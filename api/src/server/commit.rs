@@ -7,6 +7,7 @@ use quorate_model::{Answer, Command, LogIndex, Reply, Request};
 use quorate_wire::error::Code;
 use quorate_wire::header::INDEX;
 
+use super::context::AppState;
 use super::error::{ApiError, mark_replayed};
 use super::request::WriteRequest;
 use super::target::Target;
@@ -29,6 +30,17 @@ impl Applied {
             Ok(reply) => Ok(Self { index, reply, replayed }),
             Err(rejection) => Err(ApiError { replayed, ..rejection.into() }),
         }
+    }
+
+    /// Fails unless this node's state includes the command. A command commits without this node,
+    /// whose disk may be full or slow, so call this before you build a response from the state.
+    pub(crate) fn check_visible(&self, app: &AppState) -> Result<(), ApiError> {
+        if self.index.is_none_or(|index| index <= app.applied()) {
+            return Ok(());
+        }
+        let detail = "the write is committed, but this node has not applied it yet and cannot show \
+                      the result; repeat the request with the same idempotency key, on any node";
+        Err(ApiError::new(Code::CommitUnknown, detail))
     }
 
     /// Adds the log index and the replay marker to a response's headers.

@@ -109,6 +109,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (CreateNamespaceRequest { name }, request) = write.fields()?;
     let done = commit(&write, &name, NamespaceChange::Create(update_of(request))).await?;
+    done.check_visible(&write.context.app)?;
     Ok(done.on((StatusCode::CREATED, Json(find(&write.context, &name)?))))
 }
 
@@ -118,6 +119,7 @@ pub(super) async fn update(Path(name): Path<Namespace>, write: WriteRequest) -> 
         write.context.caller.check_cluster_admin("change the weight or quotas of a namespace")?;
     }
     let done = commit(&write, &name, NamespaceChange::Update(update)).await?;
+    done.check_visible(&write.context.app)?;
     Ok(done.on(Json(find(&write.context, &name)?)))
 }
 

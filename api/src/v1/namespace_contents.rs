@@ -74,6 +74,7 @@ pub(super) async fn gc(Path(name): Path<Namespace>, write: WriteRequest) -> ApiR
         (stored().await?, NamespaceChange::Collect(CollectFiles { older_than, old_versions }));
     let command = Command::ChangeNamespace(ChangeNamespace { name: name.clone(), change });
     let done = write.commit(Ok(command)).await?;
+    done.check_visible(app)?;
     let collection = app.with_state(|state| *state.namespace(name.as_str())?.collection);
     let index = collection.map_or(0, |collection| collection.index.0);
     Ok(done.on(Json(GcView { project_bytes: before.saturating_sub(stored().await?), index })))

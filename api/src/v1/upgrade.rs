@@ -24,6 +24,7 @@ pub(super) async fn hold(write: WriteRequest) -> ApiResult {
     let hold =
         Command::PutSetting(PutSetting { name, value, expected: None, workflows: Since(None) });
     let done = write.commit(Ok(hold)).await?;
+    done.check_visible(&write.context.app)?;
     // Report an upgrade that the leader proposed just before it saw the hold.
     write.context.app.backend.catch_up().await?;
     Ok(done.on(Json(view(&write.context.app).await)))
@@ -33,6 +34,7 @@ pub(super) async fn finalize(write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
     let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: true };
     let done = write.commit(Ok(Command::UpgradeCluster(upgrade))).await?;
+    done.check_visible(&write.context.app)?;
     Ok(done.on(Json(view(&write.context.app).await)))
 }
 

@@ -58,6 +58,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     };
     let create = CreateUser { name: name.clone(), password, grant };
     let done = write.commit(Ok(Command::CreateUser(create))).await?;
+    done.check_visible(&write.context.app)?;
     Ok(done.on((StatusCode::CREATED, Json(view(&write.context.app, name)?))))
 }
 
@@ -72,6 +73,7 @@ pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     let (role, removes_role) = (role.filter(|_| !no_role), Since(no_role));
     let update = UpdateUser { name: name.clone(), role, workflows, readable, groups, removes_role };
     let done = write.commit(Ok(Command::UpdateUser(update))).await?;
+    done.check_visible(&write.context.app)?;
     Ok(done.on(Json(view(&write.context.app, name)?)))
 }
 

@@ -58,6 +58,8 @@ struct Inner {
     unreachable: bool,
     /// Whether proposals are blocked.
     held: bool,
+    /// The state that this node has applied, if it is behind the cluster.
+    behind: Option<State>,
     /// This node's encryption key for secrets.
     key: Option<KeyId>,
     vitals: Vec<MetricsSample>,
@@ -202,6 +204,12 @@ impl Bare {
         self.written.notify_waiters();
     }
 
+    /// Stops or resumes applying entries on this node. The cluster still commits them.
+    pub(crate) fn lag(&self, lags: bool) {
+        let mut inner = self.inner();
+        inner.behind = lags.then(|| inner.state.clone());
+    }
+
     pub(crate) fn cluster_becomes(&self, change: impl FnOnce(&mut Cluster)) {
         change(&mut self.inner().cluster);
     }
@@ -336,7 +344,8 @@ impl Backend for Bare {
     }
 
     fn with_state(&self, read: &mut dyn FnMut(&State)) {
-        read(&self.inner().state);
+        let inner = self.inner();
+        read(inner.behind.as_ref().unwrap_or(&inner.state));
     }
 
     fn events(&self) -> broadcast::Receiver<(LogIndex, Event)> {

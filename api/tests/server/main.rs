@@ -26,6 +26,7 @@ mod exchanges;
 mod files;
 mod jobs;
 mod kinds;
+mod lagging;
 mod language;
 mod limits;
 mod listing;
