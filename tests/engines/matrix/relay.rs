@@ -51,12 +51,14 @@ impl Relay {
         let relay = Self { address: listener.local_addr().unwrap(), valve: Arc::default() };
         relay.set(flow);
         let valve = Arc::downgrade(&relay.valve);
+        let serve = move |valve: Arc<Valve>, client: TcpStream| {
+            let valve = if is_spared(&client) { Arc::default() } else { valve };
+            valve.connect(client, target)
+        };
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Some(valve) = valve.upgrade() else { break };
-                thread::spawn(move || {
-                    if is_spared(&client) { Arc::default() } else { valve }.connect(client, target)
-                });
+                thread::spawn(move || serve(valve, client));
             }
         });
         relay
