@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use minijinja::machinery::{Span, Token, tokenize};
+use minijinja::machinery::{Span, Token, parse, parse_expr, tokenize};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, Error, ErrorKind};
 
@@ -62,6 +62,14 @@ pub(crate) fn prepare_rewritten<'s>(
 ) -> Result<Cow<'s, str>, Refusal> {
     let prepared = prepare(source, form)?;
     let Cow::Owned(rewritten) = rewrite(source) else { return Ok(prepared) };
+    // A rewrite must not repair a syntax error, as its brackets would make `0 '2'` a call.
+    let is_valid = match form {
+        Form::Template(engine) => parse(source, "<string>", engine.syntax().clone()).is_ok(),
+        Form::Expression => parse_expr(source).is_ok(),
+    };
+    if !is_valid {
+        return Ok(prepared);
+    }
     let depth_max = EXPRESSION_DEPTH_MAX + EXPRESSION_DEPTH_MAX / 4;
     Ok(prepare_within(&rewritten, form, depth_max)?.into_owned().into())
 }
