@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use futures_util::StreamExt as _;
-use quorate_api::spec::Warning;
 use quorate_cli::commands::admin::raft_log;
 use quorate_cli::render::local_time;
 use quorate_cli::render::output::{BOLD, OutputArgs, PLAIN, counted, print_id, size};
@@ -18,6 +17,7 @@ use quorate_cli::session::options::Global;
 use quorate_model::FormatVersion;
 use quorate_raft::{Backup, NewerBackup, inspect, inspect_newer};
 use quorate_runtime::bucket::S3Settings;
+use quorate_spec::Warning;
 use quorate_wire::time::Time;
 use serde::Serialize;
 
