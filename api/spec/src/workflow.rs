@@ -100,7 +100,7 @@ pub(crate) fn read<'n>(
         keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
-        conventions: Since(conventions), fresh_within: Since(None),
+        conventions: Since(conventions), fresh_within: Since(None), converted_from: Since(None),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);

@@ -49,8 +49,13 @@ impl FormatVersion {
     pub const V4: Self = Self(4);
     /// The format of release 0.5.0.
     pub const V5: Self = Self(5);
+    /// The format of release 0.6.0.
+    pub const V6: Self = Self(6);
     /// The newest format that this build reads and writes.
-    pub const LATEST: Self = Self::V5;
+    pub const LATEST: Self = Self::V6;
+    /// The format of the previous release: the oldest at which a cluster serves, and that a peer
+    /// may speak. Older formats are only read.
+    pub const PREVIOUS: Self = Self::V5;
 
     /// Whether this build can read the format.
     #[must_use]

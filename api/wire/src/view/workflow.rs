@@ -197,7 +197,7 @@ impl WorkflowView {
             description, labels, params, vars, environment, env, timezone, timeout, deadline,
             on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
             source, bundle, retention, keeps_types, result_from, decides_early, origin, folder,
-            namespace: _, conventions: _, fresh_within,
+            namespace: _, conventions: _, fresh_within, converted_from: _,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =

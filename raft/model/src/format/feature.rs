@@ -132,4 +132,7 @@ features! {
         OutageCatchUp: "`skip_paused`, with which DolphinScheduler's API catches up an outage",
         ImportedPosition: "A new schedule continues after its last imported result",
     }
+    V6 {
+        OneLanguage: "Converted workflows are stored, and new settings have today's rules for types",
+    }
 }

@@ -170,6 +170,15 @@ impl SettingValue {
         }
     }
 
+    /// Returns the strings that may be templates.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        let endpoint = self.connection().map(|it| &it.endpoint);
+        let options = if let Self::Channel(channel) = self { Some(&channel.options) } else { None };
+        let map = self.env().or(options).or_else(|| Some(&endpoint?.options));
+        let address = endpoint.into_iter().flat_map(|it| std::iter::once(&it.url).chain(&it.user));
+        map.into_iter().flat_map(BTreeMap::values).chain(address).filter(|text| text.contains("${"))
+    }
+
     /// Returns the size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
@@ -208,13 +217,27 @@ pub struct Setting {
     /// The earlier values of a calendar, oldest first, each with the time of its replacement.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) earlier_calendars: Since<5, Vec<(UnixMs, Calendar)>>,
+    /// Whether the value was written for today's rules for types. The expressions of any other are
+    /// converted when they are used.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub checks_types: Since<6, bool>,
 }
 
 /// The first version of a setting that no log entry has stored.
 impl From<SettingValue> for Setting {
     fn from(value: SettingValue) -> Self {
         let (changed, workflows, shared_with, history, earlier_calendars) = Default::default();
-        Self { value, version: 1, changed, workflows, shared_with, history, earlier_calendars }
+        let checks_types = Since(value.texts().next().is_some());
+        Self {
+            value,
+            version: 1,
+            changed,
+            workflows,
+            shared_with,
+            history,
+            earlier_calendars,
+            checks_types,
+        }
     }
 }
 

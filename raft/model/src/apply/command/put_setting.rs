@@ -60,9 +60,12 @@ impl PutSetting {
         let is_limitable = matches!(kind, SettingKind::Secret | SettingKind::Connection);
         let workflows = workflows.0.filter(|_| is_limitable).map(Since);
         let workflows = workflows.or_else(|| Some(found?.workflows.clone())).unwrap_or_default();
-        if let Some(found) =
-            found.filter(|found| found.value == value && found.workflows == workflows)
-        {
+        let checks_types = Since(state.has(Feature::OneLanguage) && value.texts().next().is_some());
+        if let Some(found) = found.filter(|found| {
+            found.value == value
+                && found.workflows == workflows
+                && found.checks_types == checks_types
+        }) {
             return Ok(Reply::SettingPut { tag: found.tag(), changed: false });
         }
         let current = found.map_or(0, |found| found.version);
@@ -83,8 +86,16 @@ impl PutSetting {
 
         let (version, changed) = (current.saturating_add(1), state.stamp());
         let settings = Arc::make_mut(state.settings.entry(kind).or_default());
-        let setting =
-            Setting { value, version, changed, workflows, shared_with, history, earlier_calendars };
+        let setting = Setting {
+            value,
+            version,
+            changed,
+            workflows,
+            shared_with,
+            history,
+            earlier_calendars,
+            checks_types,
+        };
         let tag = setting.tag();
         settings.insert(name.clone(), setting);
         if kind == SettingKind::Channel {

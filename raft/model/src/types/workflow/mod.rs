@@ -203,6 +203,9 @@ pub struct Definition {
     /// How long a date may be incomplete or stale before it is overdue.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub fresh_within: Since<5, Option<DurationMs>>,
+    /// The edition from which the definition was converted. Its `source` still has that edition.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub converted_from: Since<6, Option<u8>>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
