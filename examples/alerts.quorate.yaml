@@ -7,7 +7,6 @@
 #
 # Without `alerts`, each channel receives the events it subscribes to: all problems by default, or
 # those set with --when.
-edition: 3
 name: alerts
 params:
   code: {type: int, default: 0}

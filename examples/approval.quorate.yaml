@@ -1,6 +1,5 @@
 # Waits for a person to run `quorate approve @last sign_off -i copies=2` or `quorate reject`. With
 # no response within a day, the approval is rejected.
-edition: 3
 name: approval
 params:
   report: {type: string, default: sales}

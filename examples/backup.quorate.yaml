@@ -1,7 +1,6 @@
 # Creates a backup and verifies it before deleting old backups.
 #
 #     quorate run examples/backup.quorate.yaml -p source=/etc/ssl -p target=/srv/backups
-edition: 3
 name: backup
 description: Archives a directory, verifies the archive and rotates old backups.
 

@@ -1,6 +1,5 @@
 # Branches on a task's output. A switch takes the first condition that is true and skips the other
 # branches. The join task's trigger rule lets it run after whichever load was chosen.
-edition: 3
 name: branches
 params:
   rows: {type: int, default: 50}

@@ -1,7 +1,6 @@
 # Captures standard output as task outputs, so programs need no Quorate-specific code.
 #
 #     quorate run examples/capture.quorate.yaml
-edition: 3
 name: capture
 description: Captures standard output as task outputs.
 

@@ -3,7 +3,6 @@
 #
 # Other values of `on_conflict`: `skip` rejects the new run, `replace` cancels the old run and
 # starts once its tasks have stopped, and `allow` runs both.
-edition: 3
 name: concurrency
 params:
   region: {type: string, enum: [eu, us], default: eu}

@@ -1,7 +1,6 @@
 # Runs two containers, and passes a file and an output between them. It needs Docker or Podman.
 #
 #   quorate run examples/container.quorate.yaml
-edition: 3
 name: container
 description: Writes a file in one container and counts its lines in another.
 

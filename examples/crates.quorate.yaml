@@ -15,7 +15,6 @@
 #
 # The scripts in crates/ are shipped to the workers. Tasks pass tables as artifacts and single
 # numbers as outputs.
-edition: 3
 name: crates
 description: Reports on the packages and the dependency graph of a Cargo.lock.
 labels: {example: crates}

@@ -3,7 +3,6 @@
 #     quorate run examples/dates.quorate.yaml --logical-time 2028-02-29 -p region=us
 #
 # Shows typed parameters, computed defaults, a workflow time zone and shell quoting.
-edition: 3
 name: dates
 description: Computes the day, week and month partitions of a date.
 

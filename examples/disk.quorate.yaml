@@ -2,7 +2,6 @@
 #
 #     quorate server --dev --label disk=ssd
 #     quorate submit examples/disk.quorate.yaml --wait
-edition: 3
 name: disk
 description: Frees disk space when usage is high.
 

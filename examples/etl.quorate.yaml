@@ -3,7 +3,6 @@
 #     quorate run examples/etl.quorate.yaml -p minimum=20
 #
 # Shows parameters, environment variables, outputs passed between tasks, retries and an artifact.
-edition: 3
 name: etl
 description: Revenue by country, from a day of orders.
 labels: {team: sales}

@@ -1,6 +1,5 @@
 # A handled failure does not fail the run. A switch checks the state of `fetch` and uses the mirror
 # if it failed. A failure of `ping` is ignored. `old_way` is disabled and counts as succeeded.
-edition: 3
 name: failures
 params:
   exit_code: {type: int, default: 7}

@@ -1,7 +1,6 @@
 # Hooks run when a run starts, when it fails, and at its end whatever the result. A failed hook is
 # reported but does not change the run's result. A hook can also run a sub-workflow: `failure:
 # {workflow: notify-team}`.
-edition: 3
 name: hooks
 params:
   exit_code: {type: int, default: 0}

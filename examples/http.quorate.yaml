@@ -1,7 +1,6 @@
 # Fetches exchange rates from an HTTP service, then has the service build a report from them.
 #
 #   quorate submit examples/http.quorate.yaml --param service=https://rates.example.com --wait
-edition: 3
 name: rates
 description: Fetches one day's exchange rates and requests a report.
 

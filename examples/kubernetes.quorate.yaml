@@ -2,7 +2,6 @@
 # The worker needs credentials for a cluster; see docs/tasks/kubernetes.md.
 #
 #   quorate submit examples/kubernetes.quorate.yaml --wait
-edition: 3
 name: kubernetes
 description: Counts rows in one pod and reports the result in another.
 

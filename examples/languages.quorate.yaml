@@ -1,7 +1,6 @@
 # Runs scripts in any interpreter, given by name or as a command with arguments.
 #
 #     quorate run examples/languages.quorate.yaml
-edition: 3
 name: languages
 description: Passes a number between scripts in different languages.
 

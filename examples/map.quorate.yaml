@@ -4,7 +4,6 @@
 #     quorate logs @last 'report[1]'
 #
 # The outputs of the items are collected in a list.
-edition: 3
 name: map
 description: A report for each region that has orders.
 

@@ -2,7 +2,6 @@
 # wait for the other mirrors.
 #
 #     quorate run examples/mirrors.quorate.yaml
-edition: 3
 name: mirrors
 description: Fetches a file from the first mirror that has it.
 

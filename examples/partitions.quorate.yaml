@@ -3,7 +3,6 @@
 #     for day in 2026-11-21 2026-11-22; do
 #       quorate submit examples/partitions.quorate.yaml --logical-time $day -p lake=/srv/lake
 #     done
-edition: 3
 name: partitions
 description: Loads one day's partition into a data lake.
 

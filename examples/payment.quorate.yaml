@@ -3,7 +3,6 @@
 #
 #     quorate submit examples/payment.quorate.yaml --wait
 #     quorate decide RUN pay succeeded
-edition: 3
 name: payment
 description: Pays an invoice, at most once.
 

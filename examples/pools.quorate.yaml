@@ -3,7 +3,6 @@
 #
 # `total` has the highest priority, so it gets the first free slot. `quorate pool get reports` shows
 # which tasks hold slots, and `quorate ls tasks @last` shows what the others wait for.
-edition: 3
 name: pools
 defaults: {pool: reports}
 tasks:

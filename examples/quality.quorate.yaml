@@ -2,7 +2,6 @@
 # published.
 #
 #     quorate run examples/quality.quorate.yaml -p bad_max=0
-edition: 3
 name: quality
 description: Validates a day of orders before publishing it.
 

@@ -2,7 +2,6 @@
 # failures fail the task immediately.
 #
 #     quorate run examples/retries.quorate.yaml -p fails=2
-edition: 3
 name: retries
 description: Fetches from an unreliable source.
 

@@ -1,4 +1,3 @@
-edition: 3
 name: daily-sales
 description: Sums the previous day every night, and the previous week on Mondays.
 schedule:

@@ -6,7 +6,6 @@
 #
 #   quorate secret set API_TOKEN
 #   quorate submit examples/secrets.quorate.yaml --wait
-edition: 3
 name: secrets
 description: Signs a message with a secret token.
 

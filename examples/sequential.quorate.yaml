@@ -3,7 +3,6 @@
 #     quorate run examples/sequential.quorate.yaml
 #
 # A task with explicit `needs` ignores the order: `notify` starts together with the first task.
-edition: 3
 name: sequential
 description: Creates an archive, checks it and reports its size.
 order: sequential

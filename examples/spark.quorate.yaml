@@ -4,7 +4,6 @@
 #   quorate submit examples/spark.quorate.yaml -p master=yarn
 #
 # On YARN, add `deploy_mode: cluster` to let the job outlive its worker. See docs/tasks/spark.md.
-edition: 3
 params:
   master: local[2]
   limit: 1000

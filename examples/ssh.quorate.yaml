@@ -3,7 +3,6 @@
 #   quorate run examples/ssh.quorate.yaml -p host=db1.example.com
 #
 # To use a key from a secret instead of ~/.ssh, see docs/tasks/ssh.md.
-edition: 3
 name: ssh
 description: Reports the free space of a directory on another machine.
 

@@ -2,7 +2,6 @@
 # the cause.
 #
 #     quorate run examples/stop.quorate.yaml
-edition: 3
 name: stop
 description: Trains two models and stops if either fails.
 on_failure: stop

@@ -6,7 +6,6 @@
 #
 # A sub-workflow is a separate run that is cancelled, paused and resumed with its parent. With
 # `for_each`, there is one child run per item, here one per day.
-edition: 3
 name: sub-workflow
 description: Sums the revenue of several days using the etl workflow.
 

@@ -2,7 +2,6 @@
 # run times out after one minute and is reported as late after 30 seconds.
 #
 #     quorate run examples/timeouts.quorate.yaml
-edition: 3
 name: timeouts
 description: Falls back to cached data if the query is too slow.
 

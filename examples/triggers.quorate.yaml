@@ -2,7 +2,6 @@
 #   quorate secret set ORDERS_HOOK
 #   curl -d "$BODY" "$SERVER/v1/workflows/triggers/triggers/main" -H "X-Hub-Signature-256: sha256=$(
 #     printf %s "$BODY" | openssl dgst -sha256 -hmac "$SECRET" -r | cut -d' ' -f1)"
-edition: 3
 name: triggers
 triggers:
   - webhook: ORDERS_HOOK

@@ -1,6 +1,5 @@
 # Waits until another workflow has run for the same day and files have arrived. Waiting for runs or
 # for a time uses no worker. A worker polls for files.
-edition: 3
 name: wait
 params:
   inbox: {type: string, default: /var/spool/orders}

@@ -74,9 +74,11 @@ plugins:
         monitoring.md: operate/monitoring.md
         notifications.md: guides/notifications.md
         operate/copies.md: operate/disks.md#check-the-copies
+        operate/upgrading-from-0.1.md: operate/upgrading.md#upgrade-from-an-older-release
         operations.md: operate/nodes.md
         projects.md: guides/projects.md
         proxy.md: operate/proxy.md
+        reference/editions.md: operate/upgrading.md#move-your-files
         remote-jobs.md: tasks/remote-jobs.md
         rest-api.md: guides/rest-api.md
         retention.md: operate/retention.md

@@ -3,7 +3,6 @@
 #     psql -f examples/postgres/fence.sql
 #     quorate run examples/postgres/revenue.quorate.yaml -p host=/var/run/postgresql
 #
-edition: 3
 name: revenue
 description: Loads revenue by country into a fenced table.
 

@@ -1,7 +1,6 @@
 # Finds the countries with the most time zones, from the tables of the tz database. See README.md.
 #
 #     quorate run examples/project/etl.quorate.yaml
-edition: 3
 name: time-zones
 description: Counts the time zones of each country and loads the counts into a database.
 

@@ -38,7 +38,7 @@ def publish(file: Path) -> None:
     print(file.read_text(encoding="utf-8"))
 
 
-@workflow(edition=3, schedule="0 2 * * *", files=["orders.csv"])
+@workflow(schedule="0 2 * * *", files=["orders.csv"])
 def sales(title: str = "Daily") -> None:
     """Reports the orders of each shop."""
     names = shops()

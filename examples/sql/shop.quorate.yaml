@@ -1,7 +1,6 @@
 # Loads a day of orders into a database and queries the totals. See README.md.
 #
 #     quorate run examples/sql/shop.quorate.yaml -p shop=sqlite:/tmp/shop.db
-edition: 3
 name: shop
 description: Loads orders into a database and queries the revenue.
 

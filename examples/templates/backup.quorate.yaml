@@ -1,7 +1,6 @@
 # A task kind of the project's own, defined in templates/pack.yaml.
 #
 #   quorate run examples/templates/backup.quorate.yaml -p level=9
-edition: 3
 name: packed-backup
 params:
   level: 6

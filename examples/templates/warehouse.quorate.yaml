@@ -1,6 +1,5 @@
 # Shipped templates. The workers need the tools, and the cluster needs the secret SHOP_PASSWORD.
 # `quorate template NAME` shows the inputs of each.
-edition: 3
 tasks:
   - id: import
     uses: sqoop
