@@ -8,6 +8,7 @@ pub mod protocol {
 
 /// The leader's loops and its worker sessions.
 pub mod leader {
+    pub use quorate_server::caps::Caps;
     pub use quorate_server::leader::{Sessions, run};
 }
 

@@ -1,11 +1,11 @@
 //! The released bytes of the log, snapshots, history and peer messages.
 
 use quorate_model::workflow::Definition;
-use quorate_model::{Answer, Command, Deed, Entry, Rejection, Reply, Run, State};
+use quorate_model::{Answer, AuditRecord, Command, Entry, Rejection, Reply, Run, State};
 use quorate_pinned::Pinned;
 
 use crate::codec::proof::ChallengeResponse;
-use crate::codec::{Greeting, Hello};
+use crate::codec::{Hello, HelloResponse};
 use crate::error::ProposeError;
 use crate::node::forward::{ForwardRequest, ForwardResponse};
 use crate::store::history::Record;
@@ -18,7 +18,7 @@ fn public_types_keep_their_bytes() {
     // The history stores runs, definitions and audit records.
     pinned.check::<Definition>("Definition");
     pinned.check::<Run>("Run");
-    pinned.check::<Deed>("Deed");
+    pinned.check::<AuditRecord>("Deed");
     // The log stores entries. Snapshots store the state, which includes cached replies.
     pinned.check::<Command>("Command");
     pinned.check::<Reply>("Reply");
@@ -27,7 +27,7 @@ fn public_types_keep_their_bytes() {
     pinned.check::<Answer>("Answer");
     pinned.check::<State>("State");
     pinned.check::<Hello>("Hello");
-    pinned.check::<Greeting>("Greeting");
+    pinned.check::<HelloResponse>("Greeting");
     pinned.check::<ProposeError>("ProposeError");
     pinned.finish();
 }

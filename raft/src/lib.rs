@@ -34,7 +34,6 @@
 //! connections, schedules tasks and carries out [`Effects`]. HTTP is in `quorate-api`.
 
 pub mod codec;
-mod compat;
 #[cfg(test)]
 mod compat_tests;
 mod error;
@@ -55,8 +54,6 @@ mod transport;
 #[doc(hidden)] // for this crate's integration tests
 pub mod types;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use error::{HistoryError, JoinError, OpenError, ProposeError};
 pub use node::formation::{Admission, Formation, FormationError, FormationOptions};
 pub use node::leadership::Leadership;

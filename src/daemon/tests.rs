@@ -316,7 +316,7 @@ async fn plan_too_large_for_one_entry_is_split() {
     let client = Client::new([server.url()]).unwrap();
     let text = "x".repeat(100_000);
     let load = format!("{{name: load, params: {{text: {text}}}, tasks: [{{id: a, noop: true}}]}}");
-    client.put_workflow("load", &load, None).await.unwrap();
+    client.put_workflow("load", &load, None, None).await.unwrap();
     let items: Vec<u32> = (0..60).collect();
     let source = format!("{{name: all, tasks: [{{id: a, for_each: {items:?}, workflow: load}}]}}");
     let name = "all".to_owned();

@@ -13,7 +13,7 @@ use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Name, Registration};
 use quorate_raft::codec::{self, Credentials, Service};
-use quorate_raft::machine;
+use quorate_raft::platform;
 use quorate_runtime::protocol::link::{Link, from_connection};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use serde_json::json;
@@ -132,7 +132,7 @@ impl Worker {
             shared,
             number,
             name,
-            key: machine::random(),
+            key: platform::random(),
             registration: None,
             lease_end: None,
             pause: PAUSE_MIN,
@@ -154,7 +154,7 @@ impl Worker {
                 continue;
             }
             has_followed = false;
-            let jitter = u32::try_from(machine::random() % 1_000).unwrap_or(0);
+            let jitter = u32::try_from(platform::random() % 1_000).unwrap_or(0);
             sleep(self.pause / 2 + self.pause / 2 * jitter / 1_000).await;
             self.pause = (self.pause + self.pause / 2).min(PAUSE_MAX);
         }
@@ -177,7 +177,7 @@ impl Worker {
         let lease = Duration::from_millis(lease.0);
         self.registration = Some(Registration { worker, epoch });
         self.lease_end.get_or_insert(sent + lease);
-        (self.key, self.pause) = (machine::random(), PAUSE_MIN);
+        (self.key, self.pause) = (platform::random(), PAUSE_MIN);
         for (&sequence, report) in &self.reports {
             link.outgoing
                 .send(FromWorker::Report { sequence, report: report.clone() })
@@ -263,11 +263,11 @@ impl Worker {
     fn rejected(&mut self, message: ToWorker) -> Option<String> {
         if let ToWorker::Known { worker, epoch } = message {
             (self.registration, self.key) =
-                (Some(Registration { worker, epoch }), machine::random());
+                (Some(Registration { worker, epoch }), platform::random());
         }
         if let ToWorker::Refused { forget_id, .. } = message {
             self.lose_lease();
-            self.key = machine::random();
+            self.key = platform::random();
             self.registration = self.registration.filter(|_| !forget_id);
         }
         if let ToWorker::NotLeader { leader } = message { leader } else { None }

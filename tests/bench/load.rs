@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_raft::machine;
+use quorate_raft::platform;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -39,7 +39,7 @@ pub(crate) async fn put_workflows(servers: &Servers, task: &str) -> Result<()> {
     }
     let client = servers.client()?;
     for number in 0..WORKFLOWS {
-        client.put_workflow(&format!("w{number}"), &source, None).await.map_err(text)?;
+        client.put_workflow(&format!("w{number}"), &source, None, None).await.map_err(text)?;
     }
     Ok(())
 }
@@ -111,7 +111,7 @@ async fn start(connection: &mut Connection, number: u64) -> Result<()> {
     let path = format!("/v1/workflows/w{}/runs", number % WORKFLOWS);
     // The server stores every key. Like those of the client, these have 36 bytes and sort by time.
     let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let key = format!("idempotency-key: {ms:012x}-{:023x}\r\n", machine::random());
+    let key = format!("idempotency-key: {ms:012x}-{:023x}\r\n", platform::random());
     let begun = Instant::now();
     loop {
         match connection.send("POST", &path, &key, "{}").await? {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use quorate_client::{Client, Start, What};
+use quorate_client::{Client, Start, WorkflowRef};
 use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_model::{Namespace, RunId};
 use quorate_raft::codec::Credentials;
@@ -119,7 +119,7 @@ async fn rate(nodes: usize, tasks: u64, (runs, is_spread): (u64, bool)) -> Resul
 async fn await_first_count(client: &Client) -> Result<()> {
     // A new cluster counts only after its first run has raised its version.
     let source = "tasks: [{id: first, noop: true}]".to_owned();
-    let start = Start::of(What::Inline { source, name: "first".to_owned() });
+    let start = Start::of(WorkflowRef::Inline { source, name: "first".to_owned() });
     client.start(&start).await.map_err(text)?;
     for _ in 0..600 {
         if client.copies(None).await.is_ok_and(|count| count.current) {
@@ -143,7 +143,7 @@ async fn start(client: &Client, first: u64, tasks: u64, priority: i32) -> Result
     for at in first..first + tasks {
         let _ = writeln!(source, "  - {{id: t{at}, run: 'true'}}");
     }
-    let start = Start::of(What::Inline { source, name: format!("w{first}") });
+    let start = Start::of(WorkflowRef::Inline { source, name: format!("w{first}") });
     Ok(client.start(&start).await.map_err(text)?.id)
 }
 

@@ -227,7 +227,7 @@ async fn register(folder: &Path, name: &str, node: Option<usize>) -> Result<Path
 
 /// Dispatches a job through a node. The token makes it safe to repeat the request.
 async fn dispatch(node: usize, name: String) -> Result<()> {
-    let token = quorate_raft::machine::random();
+    let token = quorate_raft::platform::random();
     let path = format!("/v1/job/{name}/dispatch?idempotency_token={token}");
     for _ in 0..RETRIES_MAX {
         if call(&address(node, 0), "POST", &path, "{}").await.is_ok() {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_client::{Client, Start, What};
+use quorate_client::{Client, Start, WorkflowRef};
 use quorate_model::RunId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -109,7 +109,7 @@ pub(crate) async fn pages(scale: Scale) -> Result<Vec<Figure>, String> {
 
 /// Starts a run and returns its id.
 pub(crate) async fn submit(client: &Client, name: &str, source: &str) -> Result<RunId, String> {
-    let what = What::Inline { source: source.to_owned(), name: name.to_owned() };
+    let what = WorkflowRef::Inline { source: source.to_owned(), name: name.to_owned() };
     let started = client.start(&Start::of(what)).await.map_err(|error| error.to_string())?;
     Ok(started.id)
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_client::{Start, What};
+use quorate_client::{Start, WorkflowRef};
 use tokio::task::JoinSet;
 
 use crate::compare::{Samples, binaries};
@@ -68,13 +68,13 @@ async fn short_jobs(binary: &'static Path, count: usize) -> Result<f64> {
     let servers = Servers::launch(Launch::of(binary), 3, &[]).await?;
     let (client, ledger) = (servers.client()?, servers.folder().join("jobs"));
     client
-        .put_workflow("job", &format!("run: '{}'\n", stamp(&ledger)), None)
+        .put_workflow("job", &format!("run: '{}'\n", stamp(&ledger)), None, None)
         .await
         .map_err(text)?;
     let called = now();
     let submit = |_| {
         let client = client.clone();
-        let start = Start::of(What::Stored { name: "job".to_owned(), version: None });
+        let start = Start::of(WorkflowRef::Stored { name: "job".to_owned(), version: None });
         async move { client.start(&start).await.map(drop).map_err(text) }
     };
     let calls: JoinSet<_> = (0..count).map(submit).collect();

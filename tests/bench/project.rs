@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorate_client::{Client, InlineOptions, Start, WorkflowRef};
+use quorate_client::{Client, Start, WorkflowRef};
 use quorate_model::BundleId;
 use quorate_wire::bundle::Writer;
 
@@ -79,8 +79,7 @@ async fn time_start(client: &Client, ledger: &Path, bundle: Option<BundleId>) ->
     let start = Start::of(WorkflowRef::Inline { source, name: name.to_owned() });
     drop(fs::remove_file(ledger));
     let called = now();
-    let options = InlineOptions::default().with_bundle(bundle);
-    let started = client.start_with(&start, options).await.map_err(text)?;
+    let started = client.start(&Start { bundle, ..start }).await.map_err(text)?;
     let state = client.wait(started.id, RUN_WITHIN).await.map_err(text)?.state.to_string();
     if state != "succeeded" {
         return Err(format!("{name} ended as {state}"));

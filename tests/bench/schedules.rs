@@ -188,7 +188,7 @@ async fn put(client: &Client, count: u64, source: impl Fn(u64) -> String) -> Res
         let (client, name) = (client.clone(), format!("w{at}"));
         let source = format!("labels: {{number: '{at}'}}\n{}", source(at));
         puts.spawn(async move {
-            client.put_workflow(&name, &source, None).await.map(drop).map_err(text)
+            client.put_workflow(&name, &source, None, None).await.map(drop).map_err(text)
         });
     }
     puts.join_all().await.into_iter().collect()

@@ -11,7 +11,7 @@ use quorate_model::command::ReportTask;
 use quorate_model::workflow::Resources;
 use quorate_model::{Containment, Dispatch, Outcome, Usage};
 use quorate_raft::codec::{self, Credentials, Service};
-use quorate_raft::machine;
+use quorate_raft::platform;
 use quorate_runtime::protocol::link::{Link, from_connection};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 
@@ -53,7 +53,7 @@ impl FakeWorker {
         own: Credentials,
         slots: u32,
     ) -> Result<Self, String> {
-        let (key, begun) = (format!("bench {:016x}", machine::random()), Instant::now());
+        let (key, begun) = (format!("bench {:016x}", platform::random()), Instant::now());
         let mut address = leader.to_owned();
         loop {
             let mut worker = Self::connect(&address, own, slots, key.clone()).await?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_client::{Client, Start, What};
+use quorate_client::{Client, Start, WorkflowRef};
 use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_raft::codec::{ClusterKey, Credentials};
 use quorate_spec as spec;
@@ -138,7 +138,7 @@ impl Setup<'_> {
 
 /// Submits a workflow, waits for the run, and returns the elapsed time.
 pub(crate) async fn run(client: &Client, name: &str, source: String) -> Result<Duration> {
-    let what = What::Inline { source, name: name.to_owned() };
+    let what = WorkflowRef::Inline { source, name: name.to_owned() };
     let begun = Instant::now();
     let started = client.start(&Start::of(what)).await.map_err(text)?;
     let run = client.wait(started.id, RUN_WITHIN).await.map_err(text)?;
@@ -451,7 +451,7 @@ pub(crate) async fn transition_rate(
         let _ = writeln!(source, "  - {{id: t{at}, run: 'true'}}");
     }
     let name = "transitions".to_owned();
-    let start = Start::of(What::Inline { source, name });
+    let start = Start::of(WorkflowRef::Inline { source, name });
     client.start(&start).await.map_err(text)?;
     let own = Credentials { cluster, key };
     crate::transitions::per_second(&leader, own, IN_FLIGHT, scale.transitions).await

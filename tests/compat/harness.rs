@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use quorate_model::{FormatVersion, State};
 use quorate_pinned::{Release, releases};
-use quorate_test_support::environment::{binary, isolate, repository};
+use quorate_test_support::environment::{binary, isolate};
 use quorate_test_support::machine::Need;
 use quorate_test_support::size::short_or_full;
 use serde_json::Value;
@@ -175,15 +175,6 @@ impl Sandbox {
     #[track_caller]
     pub(crate) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(line)).expect("the output is JSON")
-    }
-
-    /// Runs a program in `tests/compat` with today's Python package, and returns its stdout.
-    #[track_caller]
-    pub(crate) fn run_python(&self, program: &str) -> String {
-        let mut python = self.program("python3");
-        python.env("PYTHONPATH", repository().join("api/python"));
-        python.env("PYTHONDONTWRITEBYTECODE", "1");
-        stdout_of(python.arg(repository().join("tests/compat").join(program)))
     }
 
     #[track_caller]

@@ -4,10 +4,6 @@
 //! The released binaries wrote the fixtures. Tests work on copies and never rewrite them, whatever
 //! `UPDATE_GOLDENFILES` says. A failure here means that an upgrade would break: fix the code.
 
-mod client;
-mod client_2;
-mod client_3;
-mod client_4;
 mod dates;
 mod definitions;
 mod format_2;

@@ -4,7 +4,7 @@ use std::fs;
 
 use quorate_model::{LogIndex, State};
 use quorate_pinned::Release;
-use quorate_raft::{ENTRIES_MAX, Logged, Node, Options, Start};
+use quorate_raft::{CommittedEntry, ENTRIES_MAX, Node, Options, Start};
 
 use crate::harness::{DEADLINE, Sandbox, for_each_release};
 
@@ -35,7 +35,7 @@ fn assert_encodes_as(state: &State, (index, released): &(u64, Vec<u8>)) {
     assert!(encoded == *released, "the state after entry {index} differs from byte {same} on");
 }
 
-async fn read_log(sandbox: &Sandbox) -> Vec<Logged> {
+async fn read_log(sandbox: &Sandbox) -> Vec<CommittedEntry> {
     // The only node of a cluster connects to no other, and nothing listens on port 1.
     let options = Options::new(sandbox.path("data"), "127.0.0.1:1", Start::Resume);
     let node = Node::open(options).await.expect("the data folder opens");
@@ -103,7 +103,7 @@ fn released_state_keeps_its_hash_and_its_format() {
 fn data_folder_passes_verification() {
     for_each_release(|release| {
         let [_, (last, _)] = released_states(release);
-        let audit = quorate_raft::audit(&Sandbox::with(release, &["data"]).path("data"), None);
+        let audit = quorate_raft::verify(&Sandbox::with(release, &["data"]).path("data"), None);
         let audit = audit.expect("the data folder opens");
         assert_eq!(audit.faults, Vec::<String>::new());
         assert_eq!((audit.base, audit.last, audit.snapshots), (0, last, 1), "{audit:?}");

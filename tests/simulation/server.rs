@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate::internal::leader::{self, Sessions};
+use quorate::internal::leader::{self, Caps, Sessions};
 use quorate::internal::protocol;
 use quorate_model::command::{AbandonJob, DecideTask, ForgetWorker, SetEligibility};
 use quorate_model::{Command, DurationMs, Job, ManualAction, Request, State, Task, TaskId};
@@ -290,6 +290,7 @@ impl Servers {
             node.clone(),
             Arc::clone(&sessions),
             Arc::default(),
+            Arc::new(Caps::new(u64::MAX, u64::MAX)),
             stop.clone(),
         ));
         platform::spawn(accept(listener, node.clone(), sessions));

@@ -80,7 +80,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
 
 /// Modules outside the layers: crate roots, aliases of released names, and test-only code.
 const UNLAYERED: &[&str] =
-    &["lib", "main", "mod", "compat", "compat_tests", "fuzz", "internal", "sim_disk", "tests"];
+    &["lib", "main", "mod", "compat_tests", "fuzz", "internal", "sim_disk", "tests"];
 
 /// Guards against a rule that passes because its folder has moved.
 #[track_caller]

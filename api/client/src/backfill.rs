@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::request::Request;
 
 impl Client {
-    /// Starts a backfill.
+    /// Starts a backfill. If `times` gives the dates, `options.schedule` may name a workflow.
     ///
     /// # Errors
     ///
@@ -19,42 +19,17 @@ impl Client {
     pub async fn backfill(
         &self,
         options: &CreateBackfillRequest,
-    ) -> Result<BackfillAccepted, Error> {
-        self.view(Request::write(Method::POST, "/v1/backfills").json(options)).await
-    }
-
-    /// Lists the scheduled times that a backfill would run, without starting it.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn plan_backfill(
-        &self,
-        options: &CreateBackfillRequest,
-    ) -> Result<Page<ScheduledTimeView>, Error> {
-        let request = Request::write(Method::POST, "/v1/backfills").query("dry_run", &true);
-        self.view(request.json(options)).await
-    }
-
-    /// Starts a backfill of a workflow that has no schedule. `options.schedule` names the workflow.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn backfill_with(
-        &self,
-        options: &CreateBackfillRequest,
         times: &BackfillTimes,
     ) -> Result<BackfillAccepted, Error> {
         self.view(Request::write(Method::POST, "/v1/backfills").fields(options, times)).await
     }
 
-    /// Lists the logical dates that [`backfill_with`](Self::backfill_with) would run.
+    /// Lists the logical dates that [`backfill`](Self::backfill) would run.
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn plan_backfill_with(
+    pub async fn plan_backfill(
         &self,
         options: &CreateBackfillRequest,
         times: &BackfillTimes,

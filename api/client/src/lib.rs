@@ -34,7 +34,6 @@ mod bulk;
 mod bundle;
 mod channel;
 mod cluster;
-mod compat;
 mod connection;
 mod control;
 mod date;
@@ -75,7 +74,7 @@ pub use demand::WorkerDescription;
 pub use error::{Error, UploadError};
 pub use members::Members;
 pub use retry::{Part, Retry};
-pub use run::{ApprovalDecision, InlineOptions, RunQuery, Start, TaskDecision, WorkflowRef};
+pub use run::{ApprovalDecision, RunQuery, Start, TaskDecision, WorkflowRef};
 pub use run_search::{LogSearch, RunSearch};
 pub use stream::{LogQuery, Watch};
 pub use tls::{Fingerprint, TlsFailure, Trust, TrustError};
@@ -85,9 +84,6 @@ pub use quorate_wire::request::{
     Attribution, BackfillTimes, CreateBackfillRequest, CreateTokenRequest, Order, RUN_TRIGGERS,
     RunOrder, RunSortKey,
 };
-
-#[doc(hidden)]
-pub use compat::*;
 
 use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
 

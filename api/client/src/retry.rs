@@ -1,7 +1,7 @@
 //! Reruns of finished runs.
 
 use quorate_model::RunId;
-use quorate_wire::request::{Attribution, RetryOptions, RetryRunRequest, RetryScope, RetryVersion};
+use quorate_wire::request::{Attribution, RetryOptions, RetryRunRequest, RetryScope};
 use quorate_wire::view::{Preview, Started};
 use reqwest::Method;
 use serde_json::{Map, Value};
@@ -42,88 +42,13 @@ pub enum Part {
 }
 
 impl Client {
-    /// Starts a new run that reruns tasks of a finished run.
+    /// Starts a new run that reruns tasks of a finished run. The tasks in `marks` count as succeeded.
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `conflict` if the run is still active or there is nothing to rerun.
-    pub async fn retry(&self, id: RunId, retry: &Retry) -> Result<Started, Error> {
-        self.retry_marked(id, retry, &Marks::new()).await
-    }
-
-    /// Reruns the failures of a run, but counts the tasks in `marks` as succeeded.
-    ///
-    /// # Errors
-    ///
-    /// As [`retry`](Self::retry); `conflict` if a marked task did not fail.
-    pub async fn retry_marked(
-        &self,
-        id: RunId,
-        retry: &Retry,
-        marks: &Marks,
-    ) -> Result<Started, Error> {
-        self.retry_version(id, retry, marks, None).await
-    }
-
-    /// Previews a rerun without starting it.
-    ///
-    /// # Errors
-    ///
-    /// As [`retry`](Self::retry).
-    pub async fn preview_retry(&self, id: RunId, retry: &Retry) -> Result<Preview, Error> {
-        self.preview_retry_marked(id, retry, &Marks::new()).await
-    }
-
-    /// Previews [`retry_marked`](Self::retry_marked).
-    ///
-    /// # Errors
-    ///
-    /// As that method.
-    pub async fn preview_retry_marked(
-        &self,
-        id: RunId,
-        retry: &Retry,
-        marks: &Marks,
-    ) -> Result<Preview, Error> {
-        self.preview_retry_version(id, retry, marks, None).await
-    }
-
-    /// Like [`retry_marked`](Self::retry_marked), with a choice of the workflow version.
-    ///
-    /// # Errors
-    ///
-    /// As that method.
-    pub async fn retry_version(
-        &self,
-        id: RunId,
-        retry: &Retry,
-        marks: &Marks,
-        version: Option<RetryVersion>,
-    ) -> Result<Started, Error> {
-        self.retry_with(id, retry, marks, &of_version(version)).await
-    }
-
-    /// Previews [`retry_version`](Self::retry_version).
-    ///
-    /// # Errors
-    ///
-    /// As that method.
-    pub async fn preview_retry_version(
-        &self,
-        id: RunId,
-        retry: &Retry,
-        marks: &Marks,
-        version: Option<RetryVersion>,
-    ) -> Result<Preview, Error> {
-        self.preview_retry_with(id, retry, marks, &of_version(version)).await
-    }
-
-    /// Like [`retry_marked`](Self::retry_marked), with all options.
-    ///
-    /// # Errors
-    ///
-    /// As for [`retry`](Self::retry).
-    pub async fn retry_with(
+    /// See [`Error`]; `conflict` if the run is still active, there is nothing to rerun, or a marked
+    /// task did not fail.
+    pub async fn retry(
         &self,
         id: RunId,
         retry: &Retry,
@@ -133,12 +58,12 @@ impl Client {
         self.view(retry_request(id, retry, marks, options, false)).await
     }
 
-    /// Previews [`retry_with`](Self::retry_with).
+    /// Previews [`retry`](Self::retry).
     ///
     /// # Errors
     ///
     /// As for [`retry`](Self::retry).
-    pub async fn preview_retry_with(
+    pub async fn preview_retry(
         &self,
         id: RunId,
         retry: &Retry,
@@ -147,12 +72,6 @@ impl Client {
     ) -> Result<Preview, Error> {
         self.view(retry_request(id, retry, marks, options, true)).await
     }
-}
-
-fn of_version(version: Option<RetryVersion>) -> RetryOptions {
-    let mut options = RetryOptions::default();
-    options.version = version;
-    options
 }
 
 fn retry_request(

@@ -58,16 +58,34 @@ pub struct Start {
     pub run_id: Option<RunId>,
     /// The idempotency key. Generated if `None`.
     pub key: Option<String>,
+    /// The uploaded bundle of an inline workflow's project files.
+    pub bundle: Option<BundleId>,
+    /// Whether to store an inline workflow as a new version. An unsaved run has version 0.
+    pub save: bool,
+    /// How the run treats its date.
+    pub options: StartOptions,
 }
 
 impl Start {
     /// Creates a request with no parameters or options.
     #[must_use]
     pub fn of(what: WorkflowRef) -> Self {
-        let (params, vars, labels) = (Map::new(), Map::new(), BTreeMap::new());
-        let (logical_time, from, until, run_id, key) = (None, None, None, None, None);
-        let (priority, note) = (None, Attribution::default());
-        Self { what, params, vars, labels, priority, note, logical_time, from, until, run_id, key }
+        Self {
+            what,
+            params: Map::new(),
+            vars: Map::new(),
+            labels: BTreeMap::new(),
+            priority: None,
+            note: Attribution::default(),
+            logical_time: None,
+            from: None,
+            until: None,
+            run_id: None,
+            key: None,
+            bundle: None,
+            save: true,
+            options: StartOptions::default(),
+        }
     }
 }
 
@@ -88,38 +106,6 @@ pub enum WorkflowRef {
         /// The name to use if the file has none.
         name: String,
     },
-}
-
-/// Options for running a [`WorkflowRef::Inline`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct InlineOptions {
-    /// The uploaded bundle of the workflow's project files.
-    pub bundle: Option<BundleId>,
-    /// Whether to store the file as a new version. Default: true. An unsaved run has version 0.
-    pub save: bool,
-    /// How the run treats its date. This also applies to a stored workflow.
-    pub start: StartOptions,
-}
-
-impl Default for InlineOptions {
-    fn default() -> Self {
-        Self { bundle: None, save: true, start: StartOptions::default() }
-    }
-}
-
-impl InlineOptions {
-    /// Sets the bundle.
-    #[must_use]
-    pub fn with_bundle(self, bundle: Option<BundleId>) -> Self {
-        Self { bundle, ..self }
-    }
-
-    /// Sets whether the file is stored as a new version.
-    #[must_use]
-    pub fn with_save(self, save: bool) -> Self {
-        Self { save, ..self }
-    }
 }
 
 /// An operator's action on a task.
@@ -203,20 +189,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn start(&self, start: &Start) -> Result<Started, Error> {
-        self.start_with(start, InlineOptions::default()).await
-    }
-
-    /// Starts a run, with options that apply if the workflow is inline.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn start_with(
-        &self,
-        start: &Start,
-        options: InlineOptions,
-    ) -> Result<Started, Error> {
-        self.view(start_request(start, options, false)).await
+        self.view(start_request(start, false)).await
     }
 
     /// Previews a run without starting it.
@@ -225,20 +198,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn preview(&self, start: &Start) -> Result<Preview, Error> {
-        self.preview_with(start, InlineOptions::default()).await
-    }
-
-    /// Previews a run, with options that apply if the workflow is inline.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn preview_with(
-        &self,
-        start: &Start,
-        options: InlineOptions,
-    ) -> Result<Preview, Error> {
-        self.view(start_request(start, options, true)).await
+        self.view(start_request(start, true)).await
     }
 
     /// Lists a page of runs, newest first.
@@ -443,10 +403,11 @@ impl Client {
     }
 }
 
-fn start_request(start: &Start, options: InlineOptions, dry_run: bool) -> Request {
+fn start_request(start: &Start, dry_run: bool) -> Request {
     #[rustfmt::skip]
     let Start {
         what, params, vars, labels, priority, note, logical_time, from, until, run_id, key,
+        bundle, save, options,
     } = start.clone();
     let body = StartRunRequest {
         params,
@@ -461,7 +422,7 @@ fn start_request(start: &Start, options: InlineOptions, dry_run: bool) -> Reques
         until,
         dry_run,
     };
-    let body = merge([serde_json::to_value(body), serde_json::to_value(options.start)]);
+    let body = merge([serde_json::to_value(body), serde_json::to_value(options)]);
     let request = match what {
         WorkflowRef::Stored { name, version } => {
             let path = format!("{}/runs", path_of_workflow(&name));
@@ -470,7 +431,7 @@ fn start_request(start: &Start, options: InlineOptions, dry_run: bool) -> Reques
         WorkflowRef::Inline { source, name } => {
             let workflow = InlineWorkflow { workflow: Value::String(source), name: Some(name) };
             let request = Request::write(Method::POST, "/v1/runs").fields(&body, &workflow);
-            with_bundle(request, options.bundle).query_if("save", (!options.save).then_some(false))
+            with_bundle(request, bundle).query_if("save", (!save).then_some(false))
         }
     };
     match key {

@@ -103,17 +103,6 @@ impl Client {
         self.view(request.json(body)).await
     }
 
-    /// Resumes a schedule, and runs every time of its pause after the last imported result.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn catch_up_schedule(&self, id: &ScheduleId) -> Result<ScheduleAccepted, Error> {
-        let mut body = quorate_wire::request::ResumeScheduleRequest::default();
-        body.catch_up = true;
-        self.resume_schedule_with(id, &body).await
-    }
-
     /// Like [`schedule`](Self::schedule), with the catch-up of a resume that skips the times before
     /// `from`.
     ///

@@ -58,20 +58,6 @@ impl Client {
     pub async fn put_environment(
         &self,
         name: &str,
-        env: &BTreeMap<String, String>,
-        expected: Option<VersionTag>,
-    ) -> Result<Put, Error> {
-        self.put::<Environment>(name, &Environment { env: env.clone() }, expected).await
-    }
-
-    /// Like [`put_environment`](Self::put_environment), with an optional setup script.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn put_environment_definition(
-        &self,
-        name: &str,
         environment: &EnvironmentDefinition,
         expected: Option<VersionTag>,
     ) -> Result<Put, Error> {

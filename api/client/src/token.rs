@@ -1,10 +1,7 @@
 //! API tokens and the audit trail.
 
-use std::collections::BTreeSet;
-
-use quorate_model::{Namespace, WorkflowPattern};
 use quorate_wire::page::Page;
-use quorate_wire::request::{CreateTokenRequest, ReadScope};
+use quorate_wire::request::CreateTokenRequest;
 use quorate_wire::time::Time;
 use quorate_wire::view::{AuditRecordView, CallerView, NewToken, TokenView};
 use reqwest::Method;
@@ -40,66 +37,13 @@ impl Client {
         self.all(self.read("/v1/tokens")).await
     }
 
-    /// Creates a token.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn create_token(&self, options: &CreateTokenRequest) -> Result<NewToken, Error> {
-        self.view(Request::write(Method::POST, "/v1/tokens").json(options)).await
-    }
-
-    /// Creates a token that can read only the `readable` workflows and those that it may change.
-    /// An empty list sets no limit.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn create_limited_token(
-        &self,
-        options: &CreateTokenRequest,
-        readable: &[WorkflowPattern],
-    ) -> Result<NewToken, Error> {
-        let scope = ReadScope { readable: readable.to_vec() };
-        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
-    }
-
-    /// Creates a token that has its role in several namespaces. Only a cluster admin can.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn create_token_in(
-        &self,
-        options: &CreateTokenRequest,
-        readable: &[WorkflowPattern],
-        namespaces: &BTreeSet<Namespace>,
-    ) -> Result<NewToken, Error> {
-        let scope = serde_json::json!({"readable": readable, "namespaces": namespaces});
-        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
-    }
-
-    /// Creates a viewer token for every namespace, including future ones. Only a cluster admin can.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn create_token_in_all(
-        &self,
-        options: &CreateTokenRequest,
-        readable: &[WorkflowPattern],
-    ) -> Result<NewToken, Error> {
-        let scope = serde_json::json!({"readable": readable, "all_namespaces": true});
-        self.view(Request::write(Method::POST, "/v1/tokens").fields(options, &scope)).await
-    }
-
     /// Creates a token with further fields of the request, such as those of
     /// [`TokenUse`](quorate_wire::request::TokenUse).
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn create_token_with(
+    pub async fn create_token(
         &self,
         options: &CreateTokenRequest,
         fields: &serde_json::Value,

@@ -41,27 +41,14 @@ impl Client {
         self.view(self.read(path(name))).await
     }
 
-    /// Stores a new version of a workflow, unless it equals the latest. `expected` is the
-    /// required latest version; 0 means that the workflow must not exist.
+    /// Stores a new version of a workflow, unless it equals the latest. `bundle` has its uploaded
+    /// project files. `expected` is the required latest version; 0 means that the workflow must not
+    /// exist.
     ///
     /// # Errors
     ///
     /// See [`Error`].
     pub async fn put_workflow(
-        &self,
-        name: &str,
-        source: &str,
-        expected: Option<VersionTag>,
-    ) -> Result<Put, Error> {
-        self.put_workflow_with_bundle(name, source, None, expected).await
-    }
-
-    /// Like [`put_workflow`](Self::put_workflow), with the uploaded bundle of its project files.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn put_workflow_with_bundle(
         &self,
         name: &str,
         source: &str,
@@ -140,42 +127,15 @@ impl Client {
         self.view(self.read(format!("{}/versions/{number}", path(name)))).await
     }
 
-    /// Validates a workflow file. An invalid file is reported in the result, not as an error.
+    /// Validates a workflow file, which gets `name` if it has none. An invalid file is reported in
+    /// the result, not as an error.
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn validate(&self, source: &str) -> Result<ValidationResult, Error> {
-        self.validate_with_bundle(source, None).await
-    }
-
-    /// Like [`validate`](Self::validate), for a file that may have no `name` of its own.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn validate_named(
-        &self,
-        name: &str,
-        source: &str,
-    ) -> Result<ValidationResult, Error> {
+    pub async fn validate(&self, name: &str, source: &str) -> Result<ValidationResult, Error> {
         let request = Request::write(Method::POST, "/v1/workflows/validate").query("name", &name);
         self.view(request.body(YAML, source.to_owned())).await
-    }
-
-    /// Like [`validate`](Self::validate), with the uploaded bundle of its project files.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub async fn validate_with_bundle(
-        &self,
-        source: &str,
-        bundle: Option<BundleId>,
-    ) -> Result<ValidationResult, Error> {
-        let request =
-            Request::write(Method::POST, "/v1/workflows/validate").body(YAML, source.to_owned());
-        self.view(with_bundle(request, bundle)).await
     }
 }
 

@@ -282,7 +282,7 @@ fn select(
     if marks.is_empty() {
         plan::rerun_changed(new, earlier, scope, changed)
     } else {
-        plan::rerun_marked_changed(new, earlier, marks, changed)
+        plan::rerun_marked(new, earlier, marks, changed)
     }
 }
 

@@ -8,7 +8,7 @@ use axum::http::Method;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_api::backend::{Backend as _, ProposeError};
-use quorate_api::client::{Client, InlineOptions, Start, UploadError, WorkflowRef};
+use quorate_api::client::{Client, Start, UploadError, WorkflowRef};
 use quorate_model::{BundleId, RunId};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
@@ -349,8 +349,8 @@ async fn client_uploads_once_and_starts_again_after_a_failure() {
     let whole = client.bundle_archive(id).await.unwrap();
     assert_eq!(whole.try_collect::<Vec<_>>().await.unwrap().concat(), archive);
     let start = Start::of(WorkflowRef::Inline { source: PROJECT.into(), name: "etl".into() });
-    let options = InlineOptions::default().with_bundle(Some(id)).with_save(false);
-    assert_eq!(client.start_with(&start, options).await.unwrap().version, 0);
-    let put = client.put_workflow_with_bundle("etl", PROJECT, Some(id), None).await.unwrap();
+    let start = Start { bundle: Some(id), save: false, ..start };
+    assert_eq!(client.start(&start).await.unwrap().version, 0);
+    let put = client.put_workflow("etl", PROJECT, Some(id), None).await.unwrap();
     assert_eq!((put.version, client.workflow("etl").await.unwrap().bundle), (1, Some(id)));
 }

@@ -72,11 +72,11 @@ fn inline(source: &str) -> Start {
 async fn supports_the_operations_of_the_cli() {
     let node = Node::start().await;
     let client = node.client();
-    let put = client.put_workflow("chain", CHAIN, Some(0.into())).await.unwrap();
+    let put = client.put_workflow("chain", CHAIN, None, Some(0.into())).await.unwrap();
     assert!(put.changed);
     assert_eq!(client.workflow("chain").await.unwrap().source, CHAIN);
     assert_eq!(client.workflows(None, 10).await.unwrap().items[0].tasks, 2);
-    assert!(client.validate(ONE).await.unwrap().valid);
+    assert!(client.validate("one", ONE).await.unwrap().valid);
     let start = Start::of(WorkflowRef::Stored { name: "chain".to_owned(), version: None });
     let run = client.start(&start).await.unwrap().id;
     let worker = node.bare.worker();
@@ -169,7 +169,7 @@ async fn gives_up_at_its_deadline() {
     let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = unresponsive.local_addr().unwrap().to_string();
     let client = Client::new([address]).unwrap().with_deadline(short);
-    let error = client.put_workflow("one", ONE, None).await.unwrap_err();
+    let error = client.put_workflow("one", ONE, None, None).await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
     drop(unresponsive);
 }
@@ -198,7 +198,7 @@ async fn reports_no_leader_even_close_to_the_deadline() {
     let client = Client::new(addresses).unwrap().with_deadline(Duration::from_secs(1));
     let read = client.workflows(None, 1).await.unwrap_err();
     assert_eq!(read.code(), Some("no-leader"), "{read:?}");
-    let write = client.put_workflow("one", ONE, None).await.unwrap_err();
+    let write = client.put_workflow("one", ONE, None, None).await.unwrap_err();
     assert_eq!(write.code(), Some("no-leader"), "{write:?}");
 }
 
@@ -206,14 +206,14 @@ async fn reports_no_leader_even_close_to_the_deadline() {
 async fn returns_server_errors_and_honours_idempotency_keys() {
     let node = Node::start().await;
     let client = node.client();
-    let error = client.put_workflow("one", "tasks: [{id: a, needs: a, run: x}]", None).await;
+    let error = client.put_workflow("one", "tasks: [{id: a, needs: a, run: x}]", None, None).await;
     let error = error.unwrap_err();
     let problem = error.problem().unwrap();
     assert_eq!(problem.status, 422);
     assert!(problem.errors[0].line.is_some(), "{problem:?}");
     // The client sends all five megabytes before it reads the response.
     let large = format!("{ONE}\n#{}", "x".repeat(5_000_000));
-    let error = client.put_workflow("one", &large, None).await.unwrap_err();
+    let error = client.put_workflow("one", &large, None, None).await.unwrap_err();
     assert_eq!(error.code(), Some("body-too-large"));
     let start = Start { key: Some("k".to_owned()), ..inline(ONE) };
     let first = client.start(&start).await.unwrap();

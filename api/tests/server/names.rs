@@ -24,7 +24,7 @@ async fn chinese_names_work_in_urls_headers_and_page_tokens() {
     let client = Client::new([site.listen().await.to_string()]).unwrap().with_deadline(SOON);
     let created = site.send(Method::POST, "/v1/workflows", &[], CHINESE).await;
     assert_eq!(created.header("location"), Some(&*format!("/v1{PATH}")), "{}", created.text);
-    client.put_workflow("月报", "run: 'true'", None).await.unwrap();
+    client.put_workflow("月报", "run: 'true'", None, None).await.unwrap();
     let first = client.workflows(None, 1).await.unwrap();
     let second = client.workflows(first.next_page_token.as_deref(), 1).await.unwrap();
     assert_eq!([first.items[0].name.as_str(), second.items[0].name.as_str()], ["日报", "月报"]);
@@ -89,7 +89,7 @@ async fn deleting_a_workflow_names_its_dependents() {
     let client = Client::new([site.listen().await.to_string()]).unwrap().with_deadline(SOON);
     let caller = "tasks: [{id: call, workflow: child}]";
     for (name, source) in [("child", "run: 'true'"), ("parent", caller), ("父", caller)] {
-        client.put_workflow(name, source, None).await.unwrap();
+        client.put_workflow(name, source, None, None).await.unwrap();
     }
     let dependents = client.workflow_dependents("child").await.unwrap();
     let clauses: Vec<String> = dependents.iter().map(ToString::to_string).collect();

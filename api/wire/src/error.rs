@@ -5,9 +5,6 @@ use quorate_model::RunId;
 use quorate_spec::{Diagnostic, Warning};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::error::*;
-
 /// The media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
 

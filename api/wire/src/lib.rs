@@ -17,7 +17,6 @@ pub mod bundle;
 #[doc(hidden)]
 pub mod channel;
 pub mod cluster;
-mod compat;
 pub mod diff;
 pub mod encoding;
 pub mod error;
@@ -32,8 +31,6 @@ pub mod previews;
 #[doc(hidden)]
 pub mod read;
 pub mod request;
-#[doc(hidden)]
-pub mod stored_text;
 #[doc(hidden)]
 pub mod suggest;
 pub mod time;

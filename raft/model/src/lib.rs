@@ -25,8 +25,6 @@ mod types;
 /// The commands that change the state.
 pub mod command {
     pub use crate::apply::command::*;
-    #[doc(hidden)]
-    pub use crate::compat::command::*;
     pub use crate::types::rejection::Rejection;
     pub use crate::types::reply::Reply;
     pub use crate::types::worker::SLOTS_MAX;
@@ -34,16 +32,10 @@ pub mod command {
 
 /// Compiled workflow definitions, their versions and their validation.
 pub mod workflow {
-    #[doc(hidden)]
-    pub use crate::compat::workflow::*;
     pub use crate::types::job::{JobKind, SlotKind};
     pub use crate::types::workflow::*;
 }
 
-#[doc(hidden)]
-pub use compat::mutant;
-#[doc(hidden)]
-pub use compat::root::*;
 #[doc(hidden)]
 pub use types::work::measure as measure_work;
 

@@ -1,8 +1,8 @@
 //! The wire protocol: handshake, checksummed frames and payload encoding.
 //!
 //! ```text
-//! connection = "QUORATE1" frame(Hello) ◄─► frame(Greeting), then frames both ways;
-//!              if the cluster has a key, mutual authentication precedes the final Greeting
+//! connection = "QUORATE1" frame(Hello) ◄─► frame(HelloResponse), then frames both ways;
+//!              if the cluster has a key, mutual authentication precedes the final HelloResponse
 //! frame      = length: u32 LE | crc32c(payload): u32 LE | payload: bincode
 //! ```
 //!
@@ -42,10 +42,6 @@ use security::HeldKey;
 pub use security::{Endpoint, Security};
 pub use tls::is_internal;
 pub use version::{PROTOCOL, PROTOCOL_MIN};
-
-// The name in earlier releases. It is here because `compat` can only add names to the crate root.
-#[doc(hidden)]
-pub use HelloResponse as Greeting;
 
 /// The first bytes of every framed connection. With TLS, they follow its handshake.
 pub const MAGIC: [u8; 8] = *b"QUORATE1";

@@ -3,9 +3,9 @@
 //! ```text
 //! caller                          host
 //!   Hello                    ──►
-//!                            ◄──  Greeting::Challenge(h)      h, c: random
+//!                            ◄──  HelloResponse::Challenge(h) h, c: random
 //!   Answer { c, HMAC(h, c) } ──►
-//!                            ◄──  Greeting::Welcome { HMAC(h, c) }
+//!                            ◄──  HelloResponse::Welcome { HMAC(h, c) }
 //! ```
 //! The key is never sent, and a proof is valid only for its own connection. Inside TLS, a proof
 //! also covers the channel binding, and so authenticates all later traffic. In plaintext, later

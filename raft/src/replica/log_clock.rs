@@ -211,7 +211,7 @@ fn millis(span: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use quorate_model::command::PutWorkflow;
-    use quorate_model::plan::{due_schedules, turns};
+    use quorate_model::plan::{due_schedules, tick_decisions};
     use quorate_model::workflow::{
         Action, CatchUp, CatchUpMode, Definition, ScheduleDefinition, TaskDefinition, Timing,
     };
@@ -275,7 +275,7 @@ mod tests {
             let now = clock.read(state.now(), followed, start + minute * MINUTE);
             let no_params = Json::new(&serde_json::json!({}));
             let due = due_schedules(&state, now);
-            commands.extend(turns(&due, now, &|_| Ok(no_params.clone().into())));
+            commands.extend(tick_decisions(&due, now, &|_| Ok(no_params.clone().into())));
             let requests = commands.drain(..).map(Request::from).collect();
             state.apply(LogIndex(u64::from(minute) + 1), Entry { proposed_at: now, requests });
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::StreamExt as _;
-use quorate_api::client::{Client, InlineOptions, Start, WorkflowRef};
+use quorate_api::client::{Client, Start, WorkflowRef};
 use quorate_api::spec;
 use quorate_api::view::{RunView, TaskView, Transition, TransitionView};
 use quorate_cli::render::display::{self, Display};
@@ -128,8 +128,8 @@ async fn submit(client: &Client, nodes: &Nodes, ledger: &std::path::Path) -> any
          artifacts",
         SCRIPTS.len()
     ));
-    let options = InlineOptions::default().with_bundle(Some(bundle));
-    let started = client.start_with(&start, options).await?;
+    start.bundle = Some(bundle);
+    let started = client.start(&start).await?;
     let packages = CARGO_LOCK.matches("[[package]]").count();
     let tasks = parsed.definition.tasks.len();
     eprint_line(format_args!(

@@ -2,7 +2,7 @@
 
 use quorate_api::backend::{Chunk, Read, ReadError, ReadFrom};
 use quorate_api::bundle::Writer;
-use quorate_api::client::{Client, InlineOptions, Start, WorkflowRef};
+use quorate_api::client::{Client, Start, WorkflowRef};
 use quorate_api::request::{CreateWorkerCredentialRequest, WorkerReservation};
 use quorate_api::worker_credential::WorkerKeys;
 use quorate_model::command::{ChangeNamespace, Command, NamespaceChange, NamespaceUpdate};
@@ -104,8 +104,7 @@ impl Site {
         std::fs::write(&file, archive).unwrap();
         self.client.upload_bundle(summary.id, &file, |_| {}).await.unwrap();
         let start = Start::of(WorkflowRef::Inline { source: source.into(), name: "w".into() });
-        let options = InlineOptions::default().with_bundle(Some(summary.id));
-        self.client.start_with(&start, options).await.unwrap();
+        self.client.start(&Start { bundle: Some(summary.id), ..start }).await.unwrap();
         summary.id
     }
 

@@ -9,7 +9,7 @@ use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::ResolvedParams;
 use quorate_model::plan::{
     Budget, Dates, DueAssets, DueBackfill, DueSchedule, Fire, Step, Variables, due_assets,
-    due_backfills, due_schedules, due_triggers, repair_steps, steps, turns,
+    due_backfills, due_schedules, due_triggers, repair_steps, steps, tick_decisions,
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{Command, Json, Name, Request, RunId, SettingKind, Settings, UnixMs};
@@ -62,7 +62,7 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
         let plan = move || {
             schedules.retain_mut(|due| !due.is_paced() || skip_backfilled(&planner, due, now));
             schedules.retain_mut(|due| !due.follows_change() || follow_change(&planner, due));
-            let mut commands = turns(&schedules, now, &|fire| match &refusal {
+            let mut commands = tick_decisions(&schedules, now, &|fire| match &refusal {
                 Some(reason) => Err(reason.clone()),
                 None => complete(&fire.into(), &vars),
             });

@@ -100,7 +100,7 @@ async fn client_keeps_a_unicode_selection() {
     let client = client.with_token(OWN).unwrap();
     client.create_namespace(client.namespace(), &Default::default()).await.unwrap();
     let request = serde_json::from_value(json!({"name": "ci", "role": "viewer"})).unwrap();
-    assert_eq!(client.create_token(&request).await.unwrap().name.as_str(), "销售::ci");
+    assert_eq!(client.create_token(&request, &json!({})).await.unwrap().name.as_str(), "销售::ci");
     let client = client.with_namespace(Default::default());
     assert!(client.tokens().await.unwrap().is_empty());
     assert_eq!(client.with_all_namespaces().tokens().await.unwrap().len(), 1);

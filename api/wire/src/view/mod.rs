@@ -131,9 +131,6 @@ pub use workflow::{
 pub use workflow_summary::{RecentRun, WorkflowSummary};
 pub use workspace::{InputView, LimitsView, WorkspaceView};
 
-#[doc(hidden)]
-pub use crate::compat::view::*;
-
 use quorate_model::DurationMs;
 
 use crate::time::Span;

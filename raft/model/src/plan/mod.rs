@@ -86,8 +86,8 @@ pub use pruning::{Dependents, Headroom, HistoryEntry, Surplus};
 pub use reads::Reads;
 pub use repair::{FindRun, kept_results, repair_steps};
 pub use rerun::{
-    PartialRun, RerunScope, partial_run, rerun, rerun_changed, rerun_marked, rerun_marked_changed,
-    reuse_results, select_tasks,
+    PartialRun, RerunScope, partial_run, rerun, rerun_changed, rerun_marked, reuse_results,
+    select_tasks,
 };
 pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
 pub use retention_policy::{RetentionLimits, RetentionPolicy};
@@ -98,9 +98,6 @@ pub use secret::{
 pub use ticks::Ticks;
 pub use trigger::{ResolvedTrigger, due_triggers, event_for, event_of_run, event_seen_from};
 pub use variable::{Variables, run_overrides};
-
-#[doc(hidden)]
-pub use crate::compat::plan::*;
 
 /// Template steps after which a planning pass stops and proposes what it has, so that costly
 /// templates cannot hold up other tasks. The task that exceeds the budget is still finished.

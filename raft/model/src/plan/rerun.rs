@@ -56,18 +56,10 @@ pub fn rerun_changed(
 /// Plans a rerun of the failures in which the tasks of `marked` count as succeeded, with the given
 /// outputs. They do not run, and everything downstream of them does. Returns `None` if `earlier` is
 /// a `for_each` run, or lacks a marked task.
+///
+/// `changed` works as in [`rerun_changed`].
 #[must_use]
 pub fn rerun_marked(
-    run: RunId,
-    earlier: &ArchivedRun,
-    marked: &BTreeMap<u32, Option<Json>>,
-) -> Option<StartRun> {
-    rerun_marked_changed(run, earlier, marked, &[])
-}
-
-/// Combines [`rerun_marked`] and [`rerun_changed`].
-#[must_use]
-pub fn rerun_marked_changed(
     run: RunId,
     earlier: &ArchivedRun,
     marked: &BTreeMap<u32, Option<Json>>,

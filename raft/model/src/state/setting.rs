@@ -138,12 +138,6 @@ impl State {
         self.settings.get(&SettingKind::Environment)?.get(name)?.value.env()
     }
 
-    /// Returns the setup script of an environment, if it has one.
-    #[must_use]
-    pub fn environment_setup(&self, name: &str) -> Option<&str> {
-        self.settings.get(&SettingKind::Environment)?.get(name)?.value.setup()
-    }
-
     /// Returns the token with this digest, and its name.
     #[must_use]
     pub fn token(&self, digest: TokenDigest) -> Option<(&Name, &Token)> {

@@ -189,7 +189,7 @@ async fn set_environment(client: &Client, args: SetEnvironmentArgs) -> anyhow::R
         let file = setup.as_deref().and_then(|script| script.strip_prefix('@'));
         now.setup = file.map(text_file::read).transpose()?.or(setup);
     }
-    let put = client.put_environment_definition(&name, &now, Some(seen)).await?;
+    let put = client.put_environment(&name, &now, Some(seen)).await?;
     print_id(&mut stdout(), &output, "environment", &name, &put)?;
     Ok(Exit::Done)
 }

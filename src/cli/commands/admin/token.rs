@@ -176,7 +176,7 @@ async fn create(global: &Global, args: &CreateArgs) -> anyhow::Result<NewToken> 
     };
     let role = role.unwrap_or(Role::Viewer);
     let request = CreateTokenRequest { name, role, workflows, expires_in: expires };
-    Ok(client.create_token_with(&request, &fields).await?)
+    Ok(client.create_token(&request, &fields).await?)
 }
 
 /// Shows a list of patterns, in which none means all workflows.

@@ -210,7 +210,7 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
     }
     let client = connect::client(global).await?;
     if args.dry_run {
-        let (mut out, page) = (stdout(), client.plan_backfill_with(&request, &times).await?);
+        let (mut out, page) = (stdout(), client.plan_backfill(&request, &times).await?);
         let rows: Vec<Planned<'_>> = page.items.iter().map(Planned).collect();
         print_list(&mut out, &widened(&args.output, &page), &rows, &page, connect::now_ms())?;
         out.flush()?;
@@ -226,7 +226,7 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         }
         return Ok(Exit::Done);
     }
-    let accepted = client.backfill_with(&request, &times).await?;
+    let accepted = client.backfill(&request, &times).await?;
     super::submit::warn(&accepted.warnings);
     let mut out = stdout();
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;

@@ -147,7 +147,7 @@ pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Res
     let (marks, mut options) = ([(task, as_json(outputs))].into(), RetryOptions::default());
     options.keep_results = keep_results;
     let shown = confirm_repeats(global, &client, id, (&retry, &marks, &options)).await?;
-    let started = client.retry_with(id, &retry, &marks, &options).await?;
+    let started = client.retry(id, &retry, &marks, &options).await?;
     started.warnings.iter().filter(|it| !shown.contains(it)).for_each(eprint_issue);
     last_run::remember(&client, started.id).await;
     let mut out = stdout();

@@ -139,14 +139,11 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
     (options.version, options.keep_results) = (version.map(Into::into), args.keep_results);
     (options.replace, options.ignore_upstream) = (date.replace, date.ignore_upstream);
     if how.dry_run {
-        return show_preview(
-            &output,
-            &client.preview_retry_with(id, &retry, &marks, &options).await?,
-        );
+        return show_preview(&output, &client.preview_retry(id, &retry, &marks, &options).await?);
     }
     let shown = confirm_repeats(global, &client, id, (&retry, &marks, &options)).await?;
     let start = async {
-        let mut started = client.retry_with(id, &retry, &marks, &options).await?;
+        let mut started = client.retry(id, &retry, &marks, &options).await?;
         started.warnings.retain(|it| output.is_machine_readable() || !shown.contains(it));
         Ok(started)
     };
@@ -167,7 +164,7 @@ pub(super) async fn confirm_repeats(
         return Ok(Vec::new());
     }
     let unkeyed = Retry { key: None, ..retry.clone() };
-    let mut repeats = match client.preview_retry_with(id, &unkeyed, marks, options).await {
+    let mut repeats = match client.preview_retry(id, &unkeyed, marks, options).await {
         Ok(preview) => preview.warnings,
         // The request itself gets the same refusal, or the stored answer to its idempotency key.
         Err(error) if error.status() == Some(409) && retry.key.is_some() => Vec::new(),

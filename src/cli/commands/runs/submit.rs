@@ -5,7 +5,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quorate_client::{self as client, Attribution, Client, InlineOptions, Start, WorkflowRef};
+use quorate_client::{self as client, Attribution, Client, Start, WorkflowRef};
 use quorate_model::{Name, RunId, Settings, UNSAVED_VERSION};
 use quorate_spec::{self as spec, Parsed, Warning};
 use quorate_wire::error::ValidationIssue;
@@ -108,7 +108,7 @@ pub(crate) struct FollowArgs {
 /// If the run cannot be started or, with `--wait`, followed.
 pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
     let client = connect_for(global, &args).await?;
-    let (start, file) = start(&client, &args).await?;
+    let (mut start, file) = start(&client, &args).await?;
     let saved = file.as_ref().map(|file| &file.parsed).filter(|_| !args.no_save);
     let mut before = None;
     if let Some(parsed) = saved {
@@ -116,19 +116,18 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
         confirm_removals(global, &args, parsed, before.as_ref())?;
     }
     // A preview needs the bundle too, because the server compiles SQL files from it.
-    let bundle = match &file {
+    start.bundle = match &file {
         Some(file) => archive::ship(&client, file, Upload::AndReport).await?,
         None => None,
     };
-    let options = InlineOptions::default().with_bundle(bundle);
-    let mut options = options.with_save(!(args.no_save && file.is_some()));
-    options.start.replace = args.date.replace;
-    options.start.ignore_upstream = args.date.ignore_upstream;
+    start.save = !(args.no_save && file.is_some());
+    start.options.replace = args.date.replace;
+    start.options.ignore_upstream = args.date.ignore_upstream;
     // A changed file becomes a new version, and its schedules take effect.
     let is_new = |version| before.as_ref().is_none_or(|before| before.version != version);
     let calendars = Settings::default();
     if args.follow_args.dry_run {
-        let preview = client.preview_with(&start, options).await?;
+        let preview = client.preview(&start).await?;
         if let Some(parsed) = saved.filter(|_| is_new(preview.run.version)) {
             notices::report(&client, &[(parsed, before.as_ref())], &calendars, true).await?;
         }
@@ -143,7 +142,7 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     start_and_follow(
         global,
         &client,
-        client.start_with(&start, options),
+        client.start(&start),
         on_started,
         &args.follow_args,
         &args.output,
@@ -327,7 +326,6 @@ async fn start(
         eprint_issue(&ValidationIssue { help: Some(help.to_owned()), ..issue });
     }
     let start = Start {
-        what,
         params: args.params.read(&[], definition)?,
         vars,
         labels: args.labels.iter().cloned().collect(),
@@ -336,8 +334,8 @@ async fn start(
         logical_time: args.params.logical_time.clone(),
         from: args.from.clone(),
         until: args.until.clone(),
-        run_id: None,
         key: args.follow_args.idempotency_key.clone(),
+        ..Start::of(what)
     };
     Ok((start, is_file.then_some(workflow)))
 }

@@ -172,7 +172,7 @@ pub(super) async fn warn_about_moved_days(
             step.before.is_some_and(|it| !it.schedules.is_empty() && !it.has_source(step.source()));
         let mut foreseen = Vec::new();
         if is_dry && may_move {
-            let validated = client.validate_named(put.name.as_str(), step.source()).await;
+            let validated = client.validate(put.name.as_str(), step.source()).await;
             foreseen = validated.map(|it| it.warnings).unwrap_or_default();
         }
         put.warnings.iter().chain(&foreseen).filter(is_about_day).for_each(eprint_issue);
@@ -216,7 +216,7 @@ async fn store_batch(
 async fn store_each(client: &Client, steps: &[Step<'_>], done: &mut Vec<Put>) -> Result<(), Error> {
     for step in steps {
         let (name, source) = (step.local.parsed.name.as_str(), step.source());
-        let put = client.put_workflow_with_bundle(name, source, step.bundle, None).await?;
+        let put = client.put_workflow(name, source, step.bundle, None).await?;
         let changed = put.changed || put.version != step.version_before();
         done.push(Put { changed, ..put });
     }

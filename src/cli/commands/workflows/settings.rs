@@ -105,7 +105,7 @@ impl Setting {
             Self::Calendar(days) => client.put_calendar(name, days).await.map(|_| true),
             Self::Variable(value) => client.put_variable(name, value, None).await.map(|_| true),
             Self::Environment(environment) => {
-                client.put_environment_definition(name, environment, None).await.map(|_| true)
+                client.put_environment(name, environment, None).await.map(|_| true)
             }
             Self::Connection(connection) => client
                 .put_connection(name, connection, &ConnectionAccess::default())

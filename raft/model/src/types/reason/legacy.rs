@@ -59,16 +59,6 @@ fn capture(declared: &Declaration, sentence: &str, text: &str) -> Option<Reason>
     Some(Reason::new(declared.code, args)).filter(|reason| reason.stored_text() == text)
 }
 
-impl Reason {
-    /// Decodes a sentence without its record, so it cannot tell whether a user wrote it. Exists only
-    /// for `quorate_wire::stored_text`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn guess(text: &str) -> Self {
-        decode_if(text, &|_| true)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,7 +90,7 @@ mod tests {
             "the outputs take many bytes; 3 is the most",
             "the outputs take 007 bytes; 3 is the most",
         ] {
-            assert_eq!(Reason::guess(text), Reason::text(text));
+            assert_eq!(decode_if(text, &|_| true), Reason::text(text));
         }
     }
 }

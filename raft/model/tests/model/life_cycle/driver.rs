@@ -7,7 +7,7 @@ use quorate_model::command::{
     AdvanceClock, DecideTask, PauseRun, PutWorkflow, RegisterWorker, ReportTask, ResumeRun,
     StartRun, WorkflowSource,
 };
-use quorate_model::plan::{RerunScope, decisions, repeat};
+use quorate_model::plan::{RerunScope, decisions, rerun};
 use quorate_model::workflow::{Definition, Resources};
 use quorate_model::{
     ArchivedRun, Command, Containment, Dispatch, DurationMs, Effect, ManualAction, Outcome, Reply,
@@ -75,7 +75,7 @@ impl<'p> Driver<'p> {
         let earlier = ArchivedRun { id: self.run, run, definition };
         self.run = RunId(Uuid::from_u128(2));
         self.started.fill(0);
-        let start = repeat(self.run, &earlier, scope).expect("there is something to do");
+        let start = rerun(self.run, &earlier, scope).expect("there is something to do");
         self.propose(Command::StartRun(Box::new(start))).expect("it is accepted");
     }
 

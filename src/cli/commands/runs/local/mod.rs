@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use quorate_client::{Client, InlineOptions, Start};
+use quorate_client::{Client, Start};
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{PutWorkflow, ResolvedParams, StartRun, WorkflowSource};
 use quorate_model::format::Since;
@@ -184,8 +184,7 @@ impl LocalRun {
         env: &BTreeMap<String, String>,
     ) -> anyhow::Result<Launch> {
         let bundle = archive::ship(client, &self.main, Upload::Quietly).await?;
-        let options = InlineOptions::default().with_bundle(bundle);
-        let preview = client.preview_with(start, options).await?.run;
+        let preview = client.preview(&Start { bundle, ..start.clone() }).await?.run;
         let mut inputs = RunInputs { saved_at: connect::now_ms(), ..RunInputs::default() };
         inputs.files.extend(record::hashes(client, bundle).await?);
         inputs.files.insert("(--env-file)".to_owned(), digest(&format!("{env:?}")));
