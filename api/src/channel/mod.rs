@@ -371,7 +371,7 @@ impl Kind {
         let Transport::Http(RequestTemplate { body, taken, text_max, .. }) = self.way else {
             return None;
         };
-        let mut context = Context::default();
+        let mut context = Context::default().converting(true);
         context.set("message", &letter.shortened(text_max));
         context.set("channel", &Value::from_iter(options.clone()));
         let headers = options.iter().filter_map(|(name, value)| {
@@ -394,7 +394,7 @@ impl Kind {
     #[must_use]
     pub fn url(&self, options: &BTreeMap<String, String>) -> Option<Result<String, String>> {
         let Transport::Http(RequestTemplate { url, path, .. }) = self.way else { return None };
-        let mut context = Context::default();
+        let mut context = Context::default().converting(true);
         context.set("channel", &Value::from_iter(options.clone()));
         Some(render("url", url, &context).map(|url| with_path(&url, path)))
     }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use minijinja::value::{Enumerator, Object, Serde, Value as Item};
 use serde_json::{Value, json};
 
-use crate::Types;
 use crate::time::Zone;
 use crate::typing::reading::stated;
+use crate::{ExpressionError, Type, Types};
 
 /// Context keys for our own functions. They are not identifiers, so templates cannot refer to them.
 pub(crate) const OUTCOME: &str = "@outcome";
@@ -26,8 +26,8 @@ const MISSING_KEY_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub struct Context {
     names: Arc<Names>,
-    /// With these, expressions follow the rule of edition 3.
     types: Option<Arc<dyn Types>>,
+    is_converting: bool,
 }
 
 /// A map whose values are computed on demand, for data too large to build up front, such as the ten
@@ -176,21 +176,35 @@ impl Context {
         self.set_lookup(DECLARATIONS, declared);
     }
 
-    /// Makes expressions follow the rule of edition 3 with these types, or else the older rule.
+    /// Sets the types of `params`, `vars`, `env` and `tasks`. Without them, those hold results.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_types(self, types: Option<Arc<dyn Types>>) -> Self {
-        Self { types, ..self }
+    pub fn with_types(self, types: Arc<dyn Types>) -> Self {
+        Self { types: Some(types), ..self }
     }
 
-    pub(crate) fn types(&self) -> Option<&dyn Types> {
-        self.types.as_deref()
+    /// Passes each text through [`convert`](crate::convert) before it is evaluated. A refusal is an
+    /// evaluation error.
+    #[must_use]
+    pub fn converting(self, is_converting: bool) -> Self {
+        Self { is_converting, ..self }
     }
 
-    /// The name of the `for_each` item, and the id of its task.
-    pub(crate) fn loop_item(&self) -> Option<(String, String)> {
-        let part = |at| Some(self.names.0.get(LOOP)?.get_item_by_index(at).ok()?.to_string());
-        part(0).zip(part(1))
+    fn types(&self) -> &dyn Types {
+        self.types.as_deref().unwrap_or(&())
+    }
+
+    /// The text to evaluate in this context.
+    pub(crate) fn converted<'t>(
+        &self,
+        text: &'t str,
+        is_condition: bool,
+    ) -> Result<Cow<'t, str>, ExpressionError> {
+        if !self.is_converting {
+            return Ok(text.into());
+        }
+        let converted = crate::convert(text, is_condition, self);
+        converted.map_err(|error| ExpressionError::Failed { reason: error.to_string() })
     }
 
     /// Whether a name is a declared loop item, or is `env` with a declared variable as its `field`.
@@ -233,6 +247,21 @@ impl Context {
 
     pub(crate) fn item(&self) -> Item {
         Item::from_dyn_object(Arc::clone(&self.names))
+    }
+}
+
+impl Types for Context {
+    fn entry(&self, root: &str, key: Option<&str>) -> Type {
+        self.types().entry(root, key)
+    }
+
+    fn item(&self, task: &str) -> Type {
+        self.types().item(task)
+    }
+
+    fn loop_item(&self) -> Option<(String, String)> {
+        let part = |at| Some(self.names.0.get(LOOP)?.get_item_by_index(at).ok()?.to_string());
+        part(0).zip(part(1))
     }
 }
 

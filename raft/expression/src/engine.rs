@@ -12,7 +12,6 @@ use serde_json::Value;
 use crate::checked::{self, Usage};
 use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
 use crate::sandbox::source::{self, Form, Refusal};
-use crate::typing::instructions::quote_literals;
 use crate::{Context, ExpressionError, Piece, filter, pieces, sandbox, typing, words};
 
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
@@ -81,15 +80,10 @@ fn has_statement(text: &str) -> bool {
 pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> {
     let rendered = if !is_template(text) {
         text.to_owned()
-    } else if let Some(types) = context.types() {
-        let mut output = String::new();
-        let ran = checked::evaluate((text, Usage::Template), (context, types), &mut output);
-        ran.map(|_| output).map_err(|error| failed(&error, context, || names(text)))?
     } else {
-        let source = rewritten(text, Form::Template(&ENGINE), quote_literals)?;
-        let rendered =
-            typing::run(context, |pass| sandbox::render(&ENGINE, &source, pass, context.item()));
-        rendered.map_err(|error| failed(&error, context, || names(text)))?
+        let (source, mut output) = (context.converted(text, false)?, String::new());
+        let ran = checked::evaluate(&source, Usage::Template, context, &mut output);
+        ran.map(|_| output).map_err(|error| failed(&error, context, || names(text)))?
     };
     // Limit only the growth. The template is already stored, and a script may be long.
     bounded(rendered.len().saturating_sub(text.len()))?;
@@ -103,10 +97,10 @@ pub fn render(text: &str, context: &Context) -> Result<String, ExpressionError> 
 ///
 /// As for [`render`].
 pub fn evaluate(text: &str, context: &Context) -> Result<Value, ExpressionError> {
-    let Some(expression) = only_expression(text) else {
+    if only_expression(text).is_none() {
         return render(text, context).map(Value::String);
-    };
-    let value = value_of(expression, Usage::Value, context)?;
+    }
+    let value = value_of(text, Usage::Value, context)?;
     let text = filter::json(&value).map_err(|error| failed(&error, context, BTreeSet::new))?;
     if value.is_number() && text == "null" {
         return Err(failed_at(format!("the result is {value}, which is not a finite number"), 1));
@@ -125,7 +119,7 @@ pub fn evaluate(text: &str, context: &Context) -> Result<Value, ExpressionError>
 ///
 /// As for [`render`], and if the result is not a boolean.
 pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, ExpressionError> {
-    let value = value_of(only_expression(text).unwrap_or(text), Usage::Condition, context)?;
+    let value = value_of(text, Usage::Condition, context)?;
     if value.kind() == ValueKind::Bool {
         return Ok(value.is_true());
     }
@@ -224,18 +218,15 @@ pub(crate) fn only_expression(text: &str) -> Option<&str> {
     (!inner.contains(OPEN) && !inner.starts_with('#')).then_some(inner)
 }
 
-fn value_of(expression: &str, usage: Usage, context: &Context) -> Result<Item, ExpressionError> {
+fn value_of(text: &str, usage: Usage, context: &Context) -> Result<Item, ExpressionError> {
+    let text = context.converted(text, usage == Usage::Condition)?;
+    let expression = only_expression(&text).unwrap_or(&text);
     if expression.len() > EXPRESSION_BYTES_MAX {
         return Err(ExpressionError::Failed { reason: too_long(expression) });
     }
     let names = || references_of_condition(expression).unwrap_or_default();
     let failed = |error: &Error| failed(error, context, names);
-    let value = if let Some(types) = context.types() {
-        checked::evaluate((expression, usage), (context, types), &mut String::new())
-    } else {
-        let source = rewritten(expression, Form::Expression, quote_literals)?;
-        typing::run(context, |pass| sandbox::evaluate(&ENGINE, &source, pass, context.item()))
-    };
+    let value = checked::evaluate(expression, usage, context, &mut String::new());
     let value = value.map_err(|error| failed(&error))?;
     if value.is_undefined() {
         return Err(failed(&Error::from(ErrorKind::UndefinedError)));

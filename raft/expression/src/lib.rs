@@ -25,6 +25,7 @@
 mod change;
 mod checked;
 mod context;
+mod convert;
 mod cron;
 mod cron_words;
 mod date_filters;
@@ -54,6 +55,7 @@ pub use change::Change;
 #[doc(hidden)]
 pub use checked::{CHECKED_DEPTH_MAX, Checked, Type, TypeError, Types, check_types};
 pub use context::{Context, Lookup, Outcome, RunFacts, SharedValue};
+pub use convert::convert;
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use days::{DaySet, DaysError, WorkingDays};
 pub use engine::{

@@ -31,11 +31,12 @@ pub(crate) const SPEC: &str = "QUORATE_SPEC";
 /// The outputs of a task.
 pub(super) type Outputs = Map<String, Value>;
 
-/// Gives the expressions on a response the workflow's time zone, and its rule for types.
+/// Gives the expressions on a response the workflow's time zone. Those of an older definition
+/// are converted.
 pub(super) fn in_run_zone(known: quorate_expression::Context) -> quorate_expression::Context {
     use quorate_runtime::protocol::sql::{TYPES_VARIABLE, ZONE_VARIABLE};
-    let types = std::env::var_os(TYPES_VARIABLE).map(|_| std::sync::Arc::new(()) as _);
-    known.in_zone(std::env::var(ZONE_VARIABLE).ok().as_deref()).with_types(types)
+    let is_older = std::env::var_os(TYPES_VARIABLE).is_none();
+    known.in_zone(std::env::var(ZONE_VARIABLE).ok().as_deref()).converting(is_older)
 }
 
 /// Evaluates output templates against a response.

@@ -8,7 +8,6 @@ use quorate_expression::{
 };
 use quorate_model::plan::expectation::{BASELINES, EARLIER, Given, LAST, USUAL};
 use quorate_model::plan::{RESPONSE, Reads};
-use quorate_runtime::protocol::sql::TYPES_VARIABLE;
 use serde_json::{Value, json};
 
 use super::child::{Outputs, log_line};
@@ -95,10 +94,8 @@ fn moved(value: &Value, sign: f64) -> Value {
 }
 
 fn with_given(known: &Context, given: &Given, own: &Outputs) -> Context {
-    let mut context = known.clone().in_zone(given.timezone.as_deref());
-    if std::env::var_os(TYPES_VARIABLE).is_some() {
-        context = context.with_types(Some(Arc::new(TextParams(given.texts.clone()))));
-    }
+    let types = Arc::new(TextParams(given.texts.clone()));
+    let mut context = known.clone().in_zone(given.timezone.as_deref()).with_types(types);
     let (mut usual, mut last, mut all) = (Outputs::new(), Outputs::new(), Outputs::new());
     for (name, earlier) in &given.earlier {
         let stand_in = own.get(name).filter(|_| earlier.is_empty());

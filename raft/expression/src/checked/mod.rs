@@ -129,12 +129,12 @@ pub(crate) enum Usage {
 
 /// Checks a source and runs it. A template writes to `output`.
 pub(crate) fn evaluate(
-    (source, usage): (&str, Usage),
-    (context, types): (&Context, &dyn Types),
+    source: &str,
+    usage: Usage,
+    context: &Context,
     output: &mut String,
 ) -> Result<Item, Error> {
-    let mut checker = Checker::new(source, types);
-    checker.item = context.loop_item();
+    let mut checker = Checker::new(source, context);
     let (compiled, _) = checker.compile(usage).map_err(|fault| match fault {
         Fault::Syntax(error) => error,
         Fault::Type(error) => Error::new(ErrorKind::InvalidOperation, error.to_string()),

@@ -85,20 +85,6 @@ pub(crate) fn render(
     })
 }
 
-/// Evaluates an expression that [`source::prepare`] has returned.
-pub(crate) fn evaluate(
-    engine: &Environment<'_>,
-    source: &str,
-    pass: Pass<'_>,
-    root: Item,
-) -> Result<Item, Error> {
-    without_panic(|| {
-        let mut generator = CodeGenerator::new("<expression>", source);
-        generator.compile_expr(&machinery::parse_expr(source)?);
-        Ok(run(engine, &generator.finish().0, pass, root, &mut String::new())?.unwrap_or_default())
-    })
-}
-
 /// Turns a panic into an error. The engine panics on some input, such as `loop.cycle()`, and that
 /// would stop the leader's planner.
 pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {

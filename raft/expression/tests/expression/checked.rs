@@ -29,7 +29,7 @@ impl Types for Declared {
 }
 
 fn context(vars: &Value, params: &Value) -> Context {
-    let mut context = Context::default().with_types(Some(Arc::new(Declared)));
+    let mut context = Context::default().with_types(Arc::new(Declared));
     let (id, trigger, zone) = (String::new(), String::new(), Zone::default());
     let time = 1_772_345_220_000;
     context.set_run(&RunFacts { id, trigger, logical_time_ms: time, data_since_ms: time, zone });

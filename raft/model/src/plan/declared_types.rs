@@ -40,19 +40,16 @@ impl<D: Borrow<Definition>> DeclaredTypes<D> {
     }
 }
 
-/// Makes a context follow the definition's rule for types.
+/// Gives a context the definition's types. It converts the expressions of an older definition.
 #[must_use]
 pub fn with_types_of(context: Context, definition: &Arc<Definition>) -> Context {
-    let types = || Arc::new(DeclaredTypes::new(Arc::clone(definition))) as Arc<dyn Types>;
-    context.with_types(definition.conventions.checks_types.then(types))
+    let types = Arc::new(DeclaredTypes::new(Arc::clone(definition)));
+    context.with_types(types).converting(!definition.conventions.checks_types)
 }
 
 /// Like [`with_types_of`], for expressions that cannot read `tasks`.
 #[must_use]
 pub fn with_start_types_of(context: Context, definition: &Definition) -> Context {
-    if !definition.conventions.checks_types {
-        return context;
-    }
     let (params, vars) = (definition.params.clone(), definition.vars.clone());
     let head =
         Definition { params, vars, conventions: definition.conventions, ..Definition::default() };

@@ -124,9 +124,9 @@ impl Rendering {
         if let (Some(params), Some(response)) = (params.as_object_mut(), response) {
             params.insert(RESPONSE.to_owned(), response);
         }
-        // A connection is shared by workflows of all editions.
-        pass.context = pass.context.with_types(None);
-        expectation::fill(&mut params, &pass.context, definition)?;
+        // These templates are ours, and need no conversion.
+        expectation::fill(&mut params, &pass.context.clone().converting(false), definition)?;
+        pass.context = pass.context.converting(true);
         let connections = Since(connection::pin(state, &scope, &mut pass, (kind, &params), &env)?);
         let (params, secrets) = (Json::new(&params), pass.secrets);
         Ok(Some(Rendered { params, env, secrets, setup, connections }))

@@ -188,8 +188,7 @@ impl RenderPass {
         let render = |(name, (text, is_stored)): (&String, (&String, bool))| {
             let slot = SecretPlace::Env(name.clone());
             let place = format!("env.{name}");
-            // A stored environment is shared by workflows of all editions.
-            self.context = if is_stored { own.clone().with_types(None) } else { own.clone() };
+            self.context = if is_stored { own.clone().converting(true) } else { own.clone() };
             Ok((name.clone(), self.text_with_secrets(state, &place, &slot, (text, false))?))
         };
         let rendered = texts.into_iter().map(render).collect();
