@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::report::Path;
 use crate::section::{Fields, Reader};
-use crate::warning::Warning;
+use crate::warning::{RETIRED, Warning};
 use crate::workflow_keys::FILE;
 use crate::{document, name};
 
@@ -63,7 +63,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) {
         let Some(text) = reader.fixed(item) else { return };
         if let Some(warning) = Warning::named(text) {
             accepted.insert(warning);
-        } else {
+        } else if !RETIRED.contains(&text) {
             let (message, place) =
                 (format!("no warning or note is named {text:?}"), item.node.place);
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, advice(text));

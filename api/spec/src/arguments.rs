@@ -66,7 +66,7 @@ pub fn resolve_params(
 ) -> Result<Json, Vec<Diagnostic>> {
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let (mut found, mut resolved, mut open) = (Vec::new(), Map::new(), Vec::new());
-    let usages = LazyCell::new(|| Usages::of_source(&definition.source));
+    let usages = LazyCell::new(|| Usages::of_definition(definition));
     for (name, param) in &definition.params {
         let value = match (given.get(name.as_str()), &param.default) {
             (Some(value), _) => {
@@ -161,7 +161,7 @@ pub fn coerce(definition: &Definition, key: &str, text: &str) -> Result<Value, D
         return Err(unknown(definition, key));
     };
     let zone = definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-    let usage = LazyCell::new(|| Usages::of_source(&definition.source).get(Subject::Param(key)));
+    let usage = LazyCell::new(|| Usages::of_definition(definition).get(Subject::Param(key)));
     let keeps = |number: &str, depth: usize| {
         number::respelled(number).is_some() && usage.inside(depth).keeps(number)
     };

@@ -68,10 +68,9 @@ pub(crate) fn trigger_rule(
     when: Option<&str>,
     action: &Action,
     targets: &Targets<'_>,
-    is_typed: bool,
 ) -> TriggerRule {
     let arms = action.switch().into_iter().flat_map(|switch| &switch.arms);
-    let plain = |text: &str| if is_typed { state::plainly_spelled(text) } else { text.to_owned() };
+    let plain = state::plainly_spelled;
     let arms = arms.map(|arm| plain(&arm.when));
     // If an arm checks for success, `else` handles the failure.
     let has_else = targets.last().is_some_and(|otherwise| !otherwise.is_empty());

@@ -6,8 +6,7 @@ use quorate_model::workflow::{
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
-use crate::edition;
-use crate::section::{Fields, Item, Reader};
+use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
 use crate::template::Role;
 use crate::warning::Warning;
@@ -69,18 +68,14 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<Co
     Some(Concurrency { key, ..Concurrency::new(limit?, on_conflict.unwrap_or_default()) })
 }
 
-/// Applies the edition to a policy that could drop a catch-up run, or a date that a run waits for.
-pub(crate) fn resolve<'n>(
-    reader: &mut Reader<'n>,
-    fields: &Fields<'n, '_>,
-    definition: &mut Definition,
-) {
+/// Exempts catch-up runs, and dates that a run waits for, from a policy that could drop them.
+pub(crate) fn resolve(definition: &mut Definition) {
     let catches_up = definition.schedules.iter().any(|it| it.catch_up.mode != CatchUpMode::None);
-    if let Some((spec, item)) = definition.concurrency.as_mut().zip(fields.get("concurrency"))
+    if let Some(spec) = &mut definition.concurrency
         && matches!(spec.on_conflict, OnConflict::Skip | OnConflict::Replace)
         && (catches_up || definition.tasks.iter().any(TaskDefinition::may_await_runs))
     {
-        spec.queues_past_dates.0 = reader.has(edition::QUEUED_PAST_DATES, item);
+        spec.queues_past_dates.0 = true;
     }
 }
 

@@ -1,31 +1,19 @@
-//! The keys whose defaults edition 3 has changed, apart from those of a task kind.
+//! The keys for the shared time zone, the handling of failures, and teardowns.
 
 use quorate_expression::words::{self, Word};
 use quorate_model::DurationMs;
 use quorate_model::workflow::{
-    Action, AfterStop, Bystands, Definition, TaskDefinition, TriggerRule, WorkKind,
+    Action, AfterStop, Bystands, Definition, TaskDefinition, TriggerRule,
 };
-use serde_json::json;
 
 use crate::diagnostic::Code;
 use crate::document::{Node, Value};
-use crate::edition::{self, Keep};
-use crate::kind::statement::Dialect;
 use crate::schedule::split_zone;
 use crate::section::{Fields, Reader};
-use crate::task::{Defaults, Draft};
+use crate::task::Draft;
 
 /// Long enough to remove a cloud cluster.
 const TEARDOWN_TIMEOUT: DurationMs = DurationMs(30 * 60 * 1_000);
-
-/// Reads `share_timezone`.
-pub(crate) fn shares_timezone<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) -> bool {
-    if let Some(item) = fields.get("share_timezone") {
-        return reader.flag(item);
-    }
-    reader.keep(|| Keep::key(fields.place, "share_timezone", json!(false)));
-    reader.is_in(&edition::SHARED_ZONE)
-}
 
 /// The zone that every entry of `schedule` names, if there is one.
 pub(crate) fn zone_of_schedules<'n>(schedule: &'n Node<'n>) -> Option<&'n str> {
@@ -44,17 +32,6 @@ pub(crate) fn zone_of_schedules<'n>(schedule: &'n Node<'n>) -> Option<&'n str> {
             all.iter().all(|other| zone_of_schedules(other) == Some(first)).then_some(first)
         }
     }
-}
-
-/// Reads `preemptible` of a task that runs on a worker. Returns whether it refuses preemption.
-pub(crate) fn refuses_preemption<'n>(
-    reader: &mut Reader<'n>,
-    fields: &Fields<'n, '_>,
-    defaults: &Defaults,
-) -> bool {
-    let declared = fields.get("preemptible").map(|item| reader.flag(item)).or(defaults.preemptible);
-    reader.edition.lacks_preemptible |= declared.is_none();
-    !declared.unwrap_or_else(|| !reader.is_in(&edition::OPT_IN_PREEMPTION))
 }
 
 /// Reads `handles_failure` of a task with its final rule. Returns whether the task handles the
@@ -76,11 +53,7 @@ pub(crate) fn read_handling<'n>(
             true
         }
         Some((_, handles)) => handles,
-        None if is_notice => {
-            reader.keep(|| Keep::key(fields.place, "handles_failure", json!(true)));
-            let place = fields.get("trigger_rule").map_or(fields.place, |it| it.node.place);
-            !reader.has_at(&edition::NOTICE_KEEPS_FAILURE, place)
-        }
+        None if is_notice => false,
         None => return false,
     };
     if !handles && (is_notice || after_any) {
@@ -101,74 +74,21 @@ pub(crate) fn resolve<'n>(
             task.judges = task.direct_needs().copied().collect();
         }
     }
-    resolve_teardowns(reader, fields, drafts, definition);
-    let place_of = |at: usize| drafts.get(at).map_or(fields.place, |draft| draft.place);
-    if reader.edition.lacks_preemptible {
-        reader.keep(|| match fields.get("defaults") {
-            Some(item) => Keep::key(item.node.place, "preemptible", json!(true)),
-            None => Keep::key(fields.place, "defaults", json!({"preemptible": true})),
-        });
-        // A backfill meets other work where a pool limits it.
-        let is_exposed = |it: &TaskDefinition| it.demand.pool.is_some() && it.retry.limit == 0;
-        let exposed = definition.tasks.iter().position(is_exposed);
-        if let Some(at) = exposed.filter(|_| !definition.schedules.is_empty()) {
-            reader.has_at(&edition::OPT_IN_PREEMPTION, place_of(at));
-        }
-    }
-    if !fields.has("share_timezone") && !reader.is_in(&edition::SHARED_ZONE) {
-        note_zone(reader, fields, definition);
-    }
-}
-
-/// Notes a zone that would reach further in a newer edition.
-fn note_zone<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>, definition: &Definition) {
-    let (item, zone) = match fields.get("timezone") {
-        Some(item) => (Some(item), definition.timezone.as_deref()),
-        None => {
-            let item = fields.get("schedule");
-            (item, item.and_then(|item| zone_of_schedules(item.node)))
-        }
-    };
-    let is_read = || {
-        let lacks_zone = |task| lacks_zone(task, definition);
-        definition.timezone.is_none() || definition.tasks.iter().any(lacks_zone)
-    };
-    if let Some(item) = item.filter(|_| zone.is_some_and(|zone| zone != "UTC") && is_read()) {
-        reader.has_at(&edition::SHARED_ZONE, item.node.place);
-    }
-}
-
-/// Whether a task has a script or a SQL session that names no zone.
-fn lacks_zone(task: &TaskDefinition, workflow: &Definition) -> bool {
-    let Action::Work { kind, params } = &task.action else { return false };
-    if !WorkKind::Sql.is(kind.as_str()) {
-        let names_zone = task.env.contains_key("TZ") || workflow.env.contains_key("TZ");
-        return !names_zone && !WorkKind::Http.is(kind.as_str());
-    }
-    let params = params.value();
-    let dialect = params["connection"].as_str().and_then(Dialect::of_url);
-    params["timezone"].is_null() && dialect != Some(Dialect::Sqlite)
+    resolve_teardowns(reader, fields, definition);
 }
 
 fn resolve_teardowns<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
-    drafts: &[Draft<'_>],
     definition: &mut Definition,
 ) {
     let tasks = &definition.tasks;
     let kinds: Vec<AfterStop> = tasks.iter().map(|task| after_stop(task, tasks)).collect();
     let declared = fields.get("teardown_timeout").and_then(|item| reader.duration(item));
-    if kinds.iter().all(|kind| *kind == AfterStop::Never) {
+    let timeout = declared.unwrap_or(TEARDOWN_TIMEOUT);
+    if timeout.0 == 0 || kinds.iter().all(|kind| *kind == AfterStop::Never) {
         return;
     }
-    if declared.is_none() {
-        reader.keep(|| Keep::key(fields.place, "teardown_timeout", json!("0s")));
-        let first = drafts.iter().zip(&kinds).find(|(_, kind)| **kind == AfterStop::Always);
-        first.inspect(|(draft, _)| _ = reader.has_at(&edition::TEARDOWN_AFTER_STOP, draft.place));
-    }
-    let default = reader.is_in(&edition::TEARDOWN_AFTER_STOP).then_some(TEARDOWN_TIMEOUT);
-    let Some(timeout) = declared.or(default).filter(|timeout| timeout.0 > 0) else { return };
     definition.conventions.0.teardown_timeout = Some(timeout);
     for (task, kind) in definition.tasks.iter_mut().zip(kinds) {
         task.conduct.0.after_stop = kind;

@@ -186,6 +186,6 @@ pub enum Code {
     UnknownParam,
     /// A required parameter is missing.
     MissingParam,
-    /// The file declares no edition, and would mean something else in a newer one.
+    /// The file declares an edition that this release does not support.
     Edition,
 }

@@ -10,13 +10,10 @@
 //! meaning or the comments differ from the input, the file is left unchanged.
 
 mod respell;
-pub(crate) mod splice;
-mod upgrade;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-pub use self::upgrade::upgrade;
 use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{self, Key, Marks, Node, Scalar, Style, Value};
 use crate::project::{Inherited, Project, read_project, settings};

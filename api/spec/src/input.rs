@@ -92,7 +92,7 @@ fn one<'n>(
                 workspace::relative(reader, item, "the producer's working directory", help)?
             }
         };
-        Some(workspace::whole_folder(reader, item, &path).to_owned())
+        Some(workspace::whole_folder(&path).to_owned())
     });
     let to = fields.get("to").and_then(|item| {
         workspace::relative(reader, item, "the working directory", "use a folder such as `raw`")

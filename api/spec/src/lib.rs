@@ -34,7 +34,6 @@ mod ancestors;
 mod approval;
 mod arguments;
 mod branch;
-mod changed_expression;
 mod concurrency;
 mod condition;
 // For the server, which stores and expands connections. Not a stable interface.
@@ -103,7 +102,6 @@ pub mod text;
 mod timeline;
 mod trigger;
 mod type_check;
-mod typed;
 mod usage;
 pub mod uses;
 mod value;
@@ -122,13 +120,11 @@ pub use accepted::AcceptedWarnings;
 pub use arguments::{
     coerce, coerce_all, coerce_passed, given_to_run, resolve_params, suggest_inputs,
 };
-pub use changed_expression::changed_expressions;
 pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
 pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};
 pub use duration::{DURATION_MAX, parse_duration};
-pub use edition::{EDITION_LATEST, prefers_shipped_modules};
 pub use event::{Event, run_of_event};
-pub use format::{format, format_in, upgrade};
+pub use format::{format, format_in};
 pub use kind::{ahead_of_workers, job_kinds, prerequisite};
 pub use preload::is_plain_python;
 #[doc(hidden)]

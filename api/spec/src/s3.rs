@@ -1,8 +1,6 @@
 //! The endpoint and the keys with which a file sensor or trigger lists an `s3://` path.
 
 use quorate_expression::{is_template, secrets};
-use quorate_model::workflow::{Action, Term, WorkKind};
-use quorate_model::{Json, Name};
 use serde_json::{Map, Value};
 
 use crate::diagnostic::Code;
@@ -92,14 +90,4 @@ fn is_one_secret(text: &str) -> bool {
     let inner = text.strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
     let name = inner.and_then(|inner| inner.trim().strip_prefix("secrets."));
     name.is_some() && name == secrets(text).next()
-}
-
-/// Returns whether a sensor has a check with these settings.
-pub(crate) fn lists_objects(action: &Action) -> bool {
-    let lists = |kind: &Name, params: &Json| {
-        WorkKind::File.is(kind.as_str()) && params.value().get(PARAM).is_some()
-    };
-    let mut terms = action.wait().into_iter().flat_map(|wait| wait.terms());
-    matches!(action, Action::Work { kind, params } if lists(kind, params))
-        || terms.any(|term| matches!(term, Term::Look { kind, params } if lists(kind, params)))
 }

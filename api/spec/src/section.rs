@@ -1,20 +1,18 @@
 //! Reads typed values and mappings from the document tree and reports invalid ones.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{DurationMs, Name};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Key, Node, Place, Scalar, Style, Value};
 use crate::duplicate_keys::Seen;
-use crate::edition::Edition;
 use crate::input::PendingInput;
 use crate::project::{DeclaredFile, Mention, ProjectFiles};
 use crate::report::{Path, Report};
 use crate::table::{Schema, folded};
 use crate::template::Template;
-use crate::typed::Typed;
 use crate::usage::Usages;
 use crate::uses::Used;
 use crate::warning::Warning;
@@ -82,10 +80,10 @@ pub(crate) struct Reader<'n> {
     /// Whether the file has code that looks for `setValue` markers. Computed on first use.
     pub(crate) reads_markers: OnceCell<bool>,
     pub(crate) report: Report<'n>,
-    pub(crate) edition: Edition,
-    pub(crate) typed: Typed,
-    /// The mapping of the SQL task that is being read, unless it is `verbatim`.
-    pub(crate) checked_sql: Option<Place>,
+    /// The workflow's parameters.
+    pub(crate) param_names: BTreeSet<Name>,
+    /// Whether the SQL task that is being read is `verbatim`.
+    pub(crate) is_verbatim_sql: bool,
     pub(crate) templates: Vec<Template<'n>>,
     /// Pairs of task indexes: a task, and a task whose state its conditions read.
     pub(crate) state_reads: Vec<(usize, usize)>,
@@ -125,9 +123,8 @@ impl<'n> Reader<'n> {
             usages: OnceCell::new(),
             reads_markers: OnceCell::new(),
             report: Report::new(source),
-            edition: Edition::default(),
-            typed: Typed::default(),
-            checked_sql: None,
+            param_names: BTreeSet::new(),
+            is_verbatim_sql: false,
             templates: Vec::new(),
             state_reads: Vec::new(),
             shapes: Vec::new(),

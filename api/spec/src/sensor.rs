@@ -1,6 +1,5 @@
 //! Sensors: wait conditions that a worker polls, such as a file, an HTTP response or table rows.
 
-use quorate_model::format::Since;
 use quorate_model::plan::RESPONSE;
 use quorate_model::workflow::validate::{PATTERN_BYTES_MAX, PERIOD_MIN};
 use quorate_model::workflow::{
@@ -12,7 +11,7 @@ use serde_json::{Value as Tree, json};
 use crate::connection::keys::{check_relative, instead_of};
 use crate::diagnostic::Code;
 use crate::document::Value;
-use crate::kind::{Kind, sql_options, sql_sensor};
+use crate::kind::{Kind, sql_sensor};
 use crate::s3;
 use crate::section::{Item, Reader};
 use crate::table::{Schema, keys, shape};
@@ -70,9 +69,6 @@ pub(crate) fn as_sensor(task: TaskDefinition, limit: Option<DurationMs>) -> Task
         disconnect_grace: Default::default(),
         timeout: limit.or(Some(POLL_TIME_DEFAULT)),
         deadline: None,
-        has_new_action: Since(
-            s3::lists_objects(&task.action) || sql_options::are_used(&task.action),
-        ),
         ..task
     }
 }
@@ -127,7 +123,7 @@ fn one<'n>(
         Some(kind) => {
             let mut values = kind.read(reader, item, outputs, index);
             if WorkKind::Sql.is(kind.key.name) && values["response"]["condition"].is_null() {
-                sql_sensor::add_condition(reader, item, &mut values);
+                sql_sensor::add_condition(&mut values);
             }
             values
         }

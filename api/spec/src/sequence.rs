@@ -8,11 +8,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use quorate_model::workflow::{Bystands, Prerequisite, TaskDefinition, TriggerRule};
-use serde_json::json;
 
-use crate::edition::{self, Keep};
 use crate::reference::references_of_condition;
-use crate::section::Reader;
 use crate::task::{Draft, Need};
 
 /// The most rules that one task inherits. A task has room for twice as many.
@@ -57,32 +54,14 @@ struct Step {
     tail: Option<Tail>,
 }
 
-/// Rewrites the implicit dependencies, or notes that a newer edition would.
-pub(crate) fn pass_over_optional(
-    reader: &mut Reader<'_>,
-    drafts: &mut [Draft<'_>],
-    tasks: &mut [TaskDefinition],
-) {
+/// Rewrites the implicit dependencies.
+pub(crate) fn pass_over_optional(drafts: &mut [Draft<'_>], tasks: &mut [TaskDefinition]) {
     let mut all = drafts.iter().zip(&*tasks);
     if !all.any(|(it, task)| is_optional(it, task) || is_cleanup(task) || it.has_explicit_needs) {
         return;
     }
-    let steps = Walk::new(drafts, tasks).steps();
-    let Some(first) = steps.first().map(|step| step.at) else { return };
-    let skips = drafts[..first].iter().zip(&*tasks).any(|(draft, task)| is_optional(draft, task));
-    let difference =
-        if skips { edition::SEQUENCE_SKIPS_ONE } else { edition::SEQUENCE_FOLLOWS_ALL };
-    if reader.has_at(&difference, drafts[first].place) {
-        return steps.into_iter().for_each(|step| apply(drafts, tasks, step));
-    }
-    let later = drafts.iter().zip(&*tasks).skip(first).filter(|(draft, _)| is_implicit(draft));
-    for (draft, task) in later {
-        let ids: Vec<&str> = draft.needs.iter().map(|need| &*need.id).collect();
-        let ids = if let [only] = ids[..] { json!(only) } else { json!(ids) };
-        reader.keep(|| Keep::key(draft.mapping, "needs", ids));
-        if task.trigger_rule == TriggerRule::NoneFailedMinOneSuccess && !draft.has_explicit_rule {
-            reader.keep(|| Keep::key(draft.mapping, "trigger_rule", json!(task.trigger_rule)));
-        }
+    for step in Walk::new(drafts, tasks).steps() {
+        apply(drafts, tasks, step);
     }
 }
 

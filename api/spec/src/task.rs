@@ -5,24 +5,24 @@ use std::sync::LazyLock;
 
 use quorate_model::format::Since;
 use quorate_model::workflow::{
-    Action, Conduct, KindFacts, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition,
-    TaskRules, TriggerRule, WorkspaceSpec,
+    Action, Conduct, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TaskRules,
+    TriggerRule, WorkspaceSpec,
 };
-use quorate_model::{DurationMs, FormatVersion, Json};
+use quorate_model::{DurationMs, Json};
 use serde_json::json;
 
 use crate::branch::{self, Targets};
 use crate::diagnostic::Code;
 use crate::document::{Key, Node, Place, Value};
-use crate::kind::{KINDS, Kind, copy, expectation, http_timing, sql_options};
+use crate::kind::{KINDS, Kind, copy, expectation, http_timing};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
 use crate::task_id::{id, id_of_key, placeholder};
 use crate::template::Role;
 use crate::{
-    approval, conventions, edition, limits, needs, nested, past, placement, retry, sensor, uses,
-    variable, wait, worker_loss, workspace,
+    approval, conventions, limits, needs, nested, past, placement, retry, sensor, uses, variable,
+    wait, worker_loss, workspace,
 };
 
 pub(crate) use crate::task_keys::TASK;
@@ -51,8 +51,7 @@ pub(crate) struct Defaults {
     pub(crate) past: Option<past::Past>,
     pub(crate) retry: Retry,
     pub(crate) on_lost: OnLost,
-    /// `None` if unset. The edition then decides.
-    pub(crate) preemptible: Option<bool>,
+    pub(crate) preemptible: bool,
     pub(crate) omits_previews: bool,
     pub(crate) on_master_loss: OnMasterLoss,
     pub(crate) disconnect_grace: Option<DurationMs>,
@@ -73,8 +72,6 @@ pub(crate) struct Draft<'n> {
     pub(crate) id: Cow<'n, str>,
     /// The position of the id.
     pub(crate) place: Place,
-    /// The position of the whole task.
-    pub(crate) mapping: Place,
     pub(crate) needs: Vec<Need<'n>>,
     /// The branch targets, if the task is a switch.
     pub(crate) targets: Targets<'n>,
@@ -121,12 +118,9 @@ pub(crate) fn read<'n>(
     let of_teardown = (!rules.teardown_of.is_empty()).then_some(TriggerRule::AllDone);
     let declared = declared.or(of_teardown).or(defaults.trigger_rule);
     let has_explicit_rule = declared.is_some();
-    let is_typed = reader.is_in(&edition::CHECKED_TYPES);
-    let implied = || branch::trigger_rule(when.as_deref(), &task.action, &targets, is_typed);
+    let implied = || branch::trigger_rule(when.as_deref(), &task.action, &targets);
     let trigger_rule = declared.unwrap_or_else(implied);
     let mut task = TaskDefinition {
-        // Older servers cannot read the source of such a workflow.
-        has_new_action: Since(*task.has_new_action || id.as_str().contains('.')),
         id,
         title: title.to_owned(),
         trigger_rule,
@@ -154,7 +148,7 @@ pub(crate) fn read<'n>(
     let handles_all = conventions::read_handling(reader, &fields, &mut task);
     #[rustfmt::skip]
     let draft = Draft {
-        id: text, place, mapping: node.place, needs, targets, has_explicit_needs, has_explicit_rule,
+        id: text, place, needs, targets, has_explicit_needs, has_explicit_rule,
         handles_all, rules, past,
     };
     Some((draft, task))
@@ -180,9 +174,8 @@ pub(crate) fn body<'n>(
     // A workspace needs format 2, which keeps a template away from workers that cannot run it.
     let workspace = Since(workspace.or_else(|| (key == Some("uses")).then(Box::default)));
     let wait_deadline = Since(key.and_then(|key| wait::deadline(reader, fields, key, path)));
-    let has_strict_script = Since(crate::kind::has_strict_script(&action));
     let task = TaskDefinition::new(placeholder(), action);
-    let task = TaskDefinition { poll, workspace, wait_deadline, has_strict_script, ..task };
+    let task = TaskDefinition { poll, workspace, wait_deadline, ..task };
     // This includes a wait that combines a sensor with a time or with other runs.
     let works = matches!(task.action, Action::Work { .. }) || task.poll.is_some();
     if !works {
@@ -217,13 +210,12 @@ pub(crate) fn body<'n>(
         return (TaskDefinition { demand, ..task }, targets);
     }
     let mut task = worker_settings(reader, fields, path, (index, task), keys, defaults);
-    http_timing::resolve(reader, fields.get("http"), &mut task);
+    http_timing::resolve(fields.get("http"), &mut task);
     if task.poll.is_some() {
         task = sensor::as_sensor(task, wait::poll_timeout(reader, fields));
     }
-    task.conduct.0.has_new_params |= task.conduct.tracks_yarn || uses::has_client(&task.action);
-    task.conduct.0.has_new_params |=
-        expectation::is_wide(&task.action) || copy::is_upsert(&task.action);
+    // The leader looks for the values that `expect` reads only in a task with this flag.
+    task.conduct.0.has_new_params = expectation::is_wide(&task.action);
     uses::email::send_once(fields, &mut task);
     (task, targets)
 }
@@ -286,7 +278,7 @@ fn worker_settings<'n>(
     let conduct = Since(Conduct {
         // A check can be repeated.
         refuses_preemption: task.poll.is_none()
-            && conventions::refuses_preemption(reader, fields, defaults),
+            && !fields.get("preemptible").map_or(defaults.preemptible, |it| reader.flag(it)),
         has_journal: fields.get("journal").is_some_and(|item| reader.flag(item)),
         omits_previews: fields
             .get("previews")
@@ -325,10 +317,6 @@ fn worker_settings<'n>(
             None => defaults.dispatch_timeout,
         },
         artifacts: copy::with_export(&task.action, artifacts.unwrap_or_default()),
-        has_new_action: Since(
-            KindFacts::of(task.action.kind()).format >= FormatVersion::V3
-                || sql_options::are_used(&task.action),
-        ),
         ..task
     }
 }
@@ -483,7 +471,6 @@ fn script<'n>(
     if let Some(item) = fields.get("preload") {
         crate::preload::check_shell(reader, item, &shell);
     }
-    workspace::note_import_order(reader, fields, &shell, &defaults.workspace);
     let mut params = json!({"run": run, "shell": shell});
     if let Some(item) = fields.get("capture") {
         params["capture"] = capture(reader, item).into();

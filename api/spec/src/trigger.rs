@@ -15,7 +15,7 @@ use crate::event::Event;
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, keys, shape};
-use crate::{condition, edition, name, sensor, wait};
+use crate::{condition, name, sensor, wait};
 
 /// The default poll interval of a file trigger.
 const POLL_DEFAULT: DurationMs = DurationMs(30_000);
@@ -136,10 +136,7 @@ fn one<'n>(
         reader.report.error_with_help(Code::MissingParam, place, &item.path, message, help);
     }
     let (when, reads_headers) = (Since(when), Since(scope.reads_headers));
-    let ignores_overrides = Since(
-        matches!(source, EventSource::Runs { .. })
-            && reader.has(edition::TRIGGER_IGNORES_OVERRIDES, item),
-    );
+    let ignores_overrides = Since(matches!(source, EventSource::Runs { .. }));
     let params = Json::new(&params.into());
     Some(TriggerDefinition {
         name,

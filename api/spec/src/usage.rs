@@ -7,10 +7,9 @@
 use std::collections::HashMap;
 
 use quorate_expression::words::{self, Word};
-use quorate_model::workflow::{KindFacts, ParamKind};
+use quorate_model::workflow::{Definition, KindFacts, ParamKind};
 
 use crate::document::{self, Key, Node, Value};
-use crate::edition::TYPED_VALUES;
 use crate::nested::{EACH, ITEM};
 use crate::params::kind_named;
 use crate::task::TASK;
@@ -108,9 +107,20 @@ pub(crate) struct Usages {
 impl Usages {
     /// Scans a workflow file. An invalid file has no usages.
     pub(crate) fn of_source(source: &str) -> Self {
+        Self::of(source, true)
+    }
+
+    /// Scans the source of a compiled workflow, which may bind its values as text.
+    pub(crate) fn of_definition(definition: &Definition) -> Self {
+        Self::of(&definition.source, *definition.keeps_types)
+    }
+
+    fn of(source: &str, keeps_types: bool) -> Self {
         let (mut usages, mut names) = (Self::default(), Names::default());
         let Ok(root) = document::read(source) else { return usages };
-        usages.binds_types = TYPED_VALUES.is_in_document(&root);
+        // A stored definition of edition 2 or 3 lacks `keeps_types` if it binds only lists and text.
+        let edition = field(&root, |key| key == "edition").and_then(text_of);
+        usages.binds_types = keeps_types || edition.is_some_and(|it| it != "1");
         usages.scan(&root, Usage::PRINTED, &mut names);
         let params = field(&root, |key| FILE.is_key(key, "params"));
         let typed = params.into_iter().flat_map(entries).filter_map(|(key, node)| {

@@ -21,7 +21,7 @@ use crate::task::Draft;
 use crate::task_keys::TASK;
 use crate::template::Role;
 use crate::warning::Warning;
-use crate::{duration, edition, name};
+use crate::{duration, name};
 
 /// Default timeout for a condition that may never hold.
 pub(crate) const TIMEOUT_DEFAULT: DurationMs = DurationMs(7 * 24 * 3_600_000);
@@ -98,7 +98,7 @@ pub(crate) static TERM: Schema = Schema {
             "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9._ª-ￜ-]{0,127}$",
         },
         /// Logical dates of the upstream runs, relative to this run's logical date. Every scheduled
-        /// time in the period is required. Edition 1 requires one run for each hour or day.
+        /// time in the period is required.
         "logical_time": {
             "type": "string",
             "pattern": "^(same|same_hour|last_hour|last_([1-9][0-9]?|1[0-5][0-9]|16[0-8])_hours|same_day|today|last_day|yesterday|last_([1-9]|[1-5][0-9]|6[0-2])_days|(this|last)_(week|month)|last_(mon|tues|wednes|thurs|fri|satur|sun)day|(this|last)_month_(begin|end))$",
@@ -390,12 +390,9 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
         None => "same_day",
     };
     let (wanted, window) = (wanted.unwrap_or_default(), window.to_owned());
-    let place = fields.get("logical_time").unwrap_or(item);
-    let (every_time, decided_by) = if let Some(item) = fields.get("require") {
-        reader.one_of(item, &REQUIRED, "value for `require`")
-    } else {
-        let is_whole = window == "same" || reader.has(edition::EVERY_SCHEDULED_TIME, place);
-        (reader.has(edition::STRICT_WAIT, item) && is_whole, DecidedBy::Date)
+    let (every_time, decided_by) = match fields.get("require") {
+        Some(item) => reader.one_of(item, &REQUIRED, "value for `require`"),
+        None => (true, DecidedBy::Date),
     };
     let (every_time, decided_by) = (Since(every_time), Since(decided_by));
     Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, decided_by }))

@@ -1,7 +1,7 @@
 //! The catalog of warnings and notes. `docs/reference/warnings.md` is generated from it.
 //!
-//! Workflow files refer to the names, so a released row is never renamed or removed, even if nothing
-//! reports it any more. A new remark about files that were valid before is a note, because a
+//! Workflow files refer to the names, so a released row is never renamed, and the name of a deleted
+//! row goes to [`RETIRED`]. A new remark about files that were valid before is a note, because a
 //! warning would fail `validate --strict`.
 
 use std::fmt;
@@ -9,6 +9,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Code, Severity};
+
+/// Names that nothing reports. `accept_warnings` ignores them.
+pub(crate) const RETIRED: [&str; 4] =
+    ["ambiguous-cron", "changed-expression", "missing-edition", "older-edition"];
 
 struct Row {
     name: &'static str,
@@ -119,12 +123,6 @@ catalog! {
         UnorderedSteps = "unordered-steps", Warning, OtherSpelling;
         /// A task can never start.
         UnreachableTask = "unreachable-task", Warning, Unreachable;
-        /// The file has no `edition`, and a newer edition gives it another meaning.
-        MissingEdition = "missing-edition", Note, Edition;
-        /// The file has an older edition, and edition 3 would change or refuse something in it.
-        OlderEdition = "older-edition", Note, Edition;
-        /// An expression has another value than in release 0.3.0.
-        ChangedExpression = "changed-expression", Note, BadValue;
         /// Another tool's template syntax is not evaluated.
         ForeignSyntax = "foreign-syntax", Warning, TemplateSyntax;
         /// A comment in JSON is read as part of a key or a value.
@@ -177,8 +175,6 @@ catalog! {
         UnusedPoll = "unused-poll", Note, Conflict;
         /// A cron step exceeds the range of its field.
         OversizedCronStep = "oversized-cron-step", Warning, BadValue;
-        /// A cron pattern without `dialect` means something else in Quartz or Vixie cron.
-        AmbiguousCron = "ambiguous-cron", Note, BadValue;
         /// Quartz gives a cron pattern an unexpected meaning.
         QuartzCronQuirk = "quartz-cron-quirk", Warning, BadValue;
         /// The time of day of an interval moves when the clocks change.

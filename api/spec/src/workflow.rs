@@ -20,7 +20,6 @@ use crate::section::{Fields, Item, Reader};
 use crate::table::Tag;
 use crate::task::{self, Defaults, Draft};
 use crate::template::{self, Role, Scope};
-use crate::typed::Typed;
 use crate::warning::Warning;
 pub(crate) use crate::workflow_keys::{DEFAULTS, FILE};
 use crate::{
@@ -46,9 +45,7 @@ pub(crate) fn read<'n>(
     }
     let fields = reader.fields(root, &Path::Root, &FILE)?;
     crate::accepted::read(reader, &fields);
-    fields.get("edition").and_then(|item| reader.read_edition(item));
-    // An imported workflow keeps the rules of its origin on purpose.
-    reader.edition.is_told = fields.has("origin") || is_from_airflow(&fields);
+    fields.get("edition").and_then(|item| crate::edition::read(reader, item));
     let name = file_name(reader, &fields, default_name);
     let description = fields.get("description").and_then(|it| reader.text(it)).unwrap_or("").into();
     let env = variable::env(reader, &fields, Role::WorkflowEnv);
@@ -60,7 +57,7 @@ pub(crate) fn read<'n>(
     let zone = timezone.as_deref().and_then(Zone::named).unwrap_or_default();
     let params = fields.get("params").map(|item| params::read(reader, item, &zone));
     let params = params.unwrap_or_default();
-    reader.typed = Typed::new(&params);
+    reader.param_names = params.keys().cloned().collect();
     let of = name.as_ref().map_or("", Name::as_str);
     let schedules = schedules(reader, &fields, of, timezone.as_deref(), &params);
     let triggers = fields.get("triggers").map(|item| trigger::read(reader, item, &params));
@@ -97,7 +94,7 @@ pub(crate) fn read<'n>(
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
         source: source.into(), bundle: Since(None), retention: Since(retention.unwrap_or_default()),
-        keeps_types: Since(reader.typed.is_used), namespace: Since::default(),
+        keeps_types: Since(true), namespace: Since::default(),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
         conventions: Since(conventions), fresh_within: Since(None), converted_from: Since(None),
@@ -106,10 +103,9 @@ pub(crate) fn read<'n>(
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);
     crate::timeline::resolve(reader, &fields, &mut definition);
     crate::type_check::check_all(reader, &definition);
-    crate::changed_expression::check(reader, &definition);
     safeguard::check(reader, &fields, &definition);
     past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
-    concurrency::resolve(reader, &fields, &mut definition);
+    concurrency::resolve(&mut definition);
     schedule::pacing::check(reader, &fields, &definition);
     crate::idle_wait::check_times(reader, &drafts, &definition);
     Some((name?, definition))
@@ -132,20 +128,14 @@ fn link_tasks<'n>(
     needs::check_reach(reader, drafts, tasks);
 }
 
-/// Whether the file has the label that `quorate airflow` gives to the workflow of a DAG.
-fn is_from_airflow(fields: &Fields<'_, '_>) -> bool {
-    let labels = fields.get("labels").map(|item| &item.node.value);
-    matches!(labels, Some(Value::Map(labels)) if labels.iter().any(|(key, _)| key.text == "airflow"))
-}
-
 /// Reads `timezone` and `share_timezone`.
 fn zone_and_conventions<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
 ) -> (Option<String>, Conventions) {
     let conventions = Conventions {
-        checks_types: reader.is_in(&crate::edition::CHECKED_TYPES),
-        shares_timezone: crate::conventions::shares_timezone(reader, fields),
+        checks_types: true,
+        shares_timezone: fields.get("share_timezone").is_none_or(|item| reader.flag(item)),
         ..Conventions::default()
     };
     let schedule = fields.get("schedule").filter(|_| conventions.shares_timezone);
@@ -167,7 +157,7 @@ fn apply_order<'n>(
     match fields.get("order").map(|item| order(reader, item)) {
         Some(Order::Sequential) => {
             needs::in_sequence(drafts, tasks);
-            crate::sequence::pass_over_optional(reader, drafts, tasks);
+            crate::sequence::pass_over_optional(drafts, tasks);
         }
         Some(Order::Dag) => {}
         None => check_order(reader, fields, drafts),
@@ -279,7 +269,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .get("on_lost")
             .map(|item| worker_loss::on_lost(reader, item))
             .unwrap_or_default(),
-        preemptible: fields.get("preemptible").map(|item| reader.flag(item)),
+        preemptible: fields.get("preemptible").is_some_and(|item| reader.flag(item)),
         omits_previews: fields.get("previews").is_some_and(|item| !reader.flag(item)),
         on_master_loss,
         disconnect_grace,
@@ -317,7 +307,6 @@ fn tasks<'n>(
             let draft = Draft {
                 id: ONLY_TASK.into(),
                 place: run.node.place,
-                mapping: fields.place,
                 handles_all: false,
                 needs: Vec::new(),
                 targets: Vec::new(),

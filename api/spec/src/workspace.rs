@@ -8,7 +8,6 @@ use quorate_model::workflow::{PATH_BYTES_MAX, PATH_ENTRIES_MAX, WorkspaceSpec};
 
 use crate::diagnostic::Code;
 use crate::document::Value;
-use crate::edition;
 use crate::input;
 use crate::project::{DeclaredFile, Origin, layout};
 use crate::report::Path;
@@ -87,24 +86,6 @@ pub(crate) fn of_task<'n>(
         ..all
     };
     (workspace != WorkspaceSpec::default()).then(|| Box::new(workspace))
-}
-
-/// Adds the edition's note to a Python script that may have modules of its own.
-pub(crate) fn note_import_order<'n>(
-    reader: &mut Reader<'n>,
-    fields: &Fields<'n, '_>,
-    shell: &serde_json::Value,
-    shared: &WorkspaceSpec,
-) {
-    let may_have_modules = !reader.declared_files.is_empty()
-        || shared.workdir.is_some()
-        || ["inputs", "workdir", "python"].into_iter().any(|key| fields.get(key).is_some());
-    if may_have_modules
-        && crate::is_plain_python(&crate::preload::words_of(shell))
-        && let Some(item) = fields.get("run")
-    {
-        reader.has(edition::SHIPPED_MODULES_FIRST, item);
-    }
 }
 
 /// Reads `python`, `workdir`, `user` and `path`. The entries of `path` go before the shared ones,
@@ -314,14 +295,9 @@ pub(crate) fn literal<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option
     None
 }
 
-/// Shortens `out/**` to `out` in the editions where both mean the same.
-pub(crate) fn whole_folder<'p>(
-    reader: &mut Reader<'_>,
-    item: Item<'_, '_>,
-    path: &'p str,
-) -> &'p str {
-    let folder = path.strip_suffix("/**").filter(|folder| !folder.contains(['*', '?']));
-    folder.filter(|_| reader.has(edition::WHOLE_FOLDER, item)).unwrap_or(path)
+/// Shortens `out/**` to `out`. Both take the whole folder.
+pub(crate) fn whole_folder(path: &str) -> &str {
+    path.strip_suffix("/**").filter(|folder| !folder.contains(['*', '?'])).unwrap_or(path)
 }
 
 /// Reads `artifacts`.
@@ -340,7 +316,7 @@ pub(crate) fn artifacts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Vec<
         } else {
             // After a wildcard, the slash selects folders.
             let path = if path.contains(['*', '?']) { path } else { trimmed };
-            paths.push(whole_folder(reader, item, path).to_owned());
+            paths.push(whole_folder(path).to_owned());
         }
     });
     if paths.len() > ARTIFACTS_MAX {

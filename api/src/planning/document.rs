@@ -100,9 +100,6 @@ impl Document {
             project::compile(text, default_name, files)?;
         let name = namespace.resolve(&name.local());
         definition.place_in(namespace);
-        if !app.backend.cluster_version().has(quorate_model::Feature::Escorts) {
-            quorate_spec::uses::detach_flink(&mut definition);
-        }
         if let Some(error) = script_error(app, &definition) {
             warnings.insert(0, error);
             return Err(warnings);

@@ -215,12 +215,6 @@ pub(crate) fn with_export(action: &Action, mut artifacts: Vec<String>) -> Vec<St
     artifacts
 }
 
-/// Whether an action is a copy with `upsert`, which older workers would refuse.
-pub(crate) fn is_upsert(action: &Action) -> bool {
-    let Action::Work { kind, params } = action else { return false };
-    WorkKind::Copy.is(kind.as_str()) && params.value()["to"].get("upsert").is_some()
-}
-
 /// Reads `copy`.
 fn read<'n>(
     reader: &mut Reader<'n>,

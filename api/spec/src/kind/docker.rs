@@ -1,13 +1,12 @@
 //! The `docker` task kind.
 
 use quorate_expression::is_template;
-use quorate_model::workflow::{Action, SlotKind, WorkKind};
+use quorate_model::workflow::SlotKind;
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Palette, Response, Runs};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
-use crate::edition::STRICT_CONTAINER_SCRIPT;
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::section::{Item, Reader};
 use crate::table::{Schema, key, keys, shape};
@@ -127,23 +126,12 @@ fn read<'n>(
         }
     }
     put("run", fields.get("run").map(|item| reader.script(item, index).into()));
-    let strict = fields.get("run").filter(|item| reader.has(STRICT_CONTAINER_SCRIPT, *item));
-    put("strict", strict.map(|_| true.into()));
+    put("strict", fields.get("run").map(|_| true.into()));
     put("mounts", fields.get("mounts").map(|item| mounts(reader, item, index)));
     put("privileged", fields.get("privileged").map(|item| reader.flag(item).into()));
     let pull = fields.get("pull").map(|item| reader.one_of(item, &PULL_POLICIES, "pull policy"));
     put("pull", pull.map(Json::from));
     params
-}
-
-/// Returns whether a container runs the action's script with the shell of a `run` task.
-pub(crate) fn has_strict_script(action: &Action) -> bool {
-    let Action::Work { kind, params } = action else { return false };
-    match WorkKind::named(kind.as_str()) {
-        Some(WorkKind::Docker) => params.value()["strict"] == true,
-        Some(WorkKind::Kubernetes) => params.value()["run"].is_string(),
-        _ => false,
-    }
 }
 
 /// Reads a template whose value appears on a command line.
@@ -209,23 +197,9 @@ fn mounts<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Json
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::format::{FormatVersion, Since};
+    use quorate_model::format::Since;
 
     use crate::{ahead_of_workers, parse};
-
-    #[test]
-    fn only_a_strict_script_needs_a_new_worker() {
-        for (edition, task, format) in [
-            (1, "docker: {image: a, run: b}", FormatVersion::V2),
-            (2, "docker: {image: a, command: b}", FormatVersion::V2),
-            (2, "docker: {image: a, run: b}", FormatVersion::V3),
-            (1, "kubernetes: {image: a, run: b}", FormatVersion::V3),
-        ] {
-            let text = format!("edition: {edition}\ntasks: [{{id: a, {task}}}]");
-            let definition = parse(&text, Some("w")).unwrap().definition;
-            assert_eq!(FormatVersion::required_by(&definition.tasks), format, "{text}");
-        }
-    }
 
     #[test]
     fn only_a_task_from_an_earlier_release_cannot_run() {

@@ -18,7 +18,7 @@ pub(crate) fn is_own_name(root: &str) -> bool {
     root == RESPONSE || BASELINES.contains(&root)
 }
 
-/// Whether an action has an `expect` that older workers cannot evaluate.
+/// Whether an action has an `expect` that reads more than the response.
 pub(crate) fn is_wide(action: &Action) -> bool {
     !wide_expectations(action).is_empty()
 }

@@ -44,7 +44,6 @@ use crate::template::Role;
 use crate::usage::{Subject, Usage};
 use crate::uses::call::HOOKS_KIND;
 
-pub(crate) use self::docker::has_strict_script;
 pub(crate) use self::ssh::is_openssh_option;
 
 /// The task kinds besides scripts and templates, in canonical order. To add a kind, add a module

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::workflow::ParamKind;
 use serde_json::{Map, Value as Json, json};
 
 use super::sql_readings::{Readings, Setting, Source};
@@ -12,7 +11,6 @@ use super::{
 };
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
-use crate::edition::{NO_SQL_PLACEHOLDERS, SQL_LIST_INEQUALITY, SQL_LITERAL_TYPES};
 use crate::exposure::{Destination, Exposure, Sent};
 use crate::name;
 use crate::report::Path;
@@ -132,26 +130,7 @@ fn read<'n>(
         params.insert("connection".to_owned(), json!(connection));
     }
     let values = fields.get("params").map(|item| (item, values(reader, item, index)));
-    if let Some((item, values)) = &values
-        && dialect.is_none_or(|dialect| dialect == Dialect::Postgres)
-        && values.values().any(|value| value.is_number() || value.is_boolean())
-        && reader.has(SQL_LITERAL_TYPES, *item)
-    {
-        reader.typed.is_used = true;
-    }
     let readings = statements(reader, &fields, dialect, values.as_ref());
-    if let Some(((item, values), readings)) = values.as_ref().zip(readings.as_ref()) {
-        let mut compared = readings.each().flatten().flat_map(Statement::compared_for_inequality);
-        let is_list = |value: &Json| {
-            value.is_array()
-                || value
-                    .as_str()
-                    .is_some_and(|text| reader.typed.result(text) == Some(ParamKind::List))
-        };
-        if compared.any(|name| values.get(name).is_some_and(is_list)) {
-            reader.typed.is_used |= reader.has(SQL_LIST_INEQUALITY, *item);
-        }
-    }
     params.extend(sql_options::read(reader, &fields, readings.as_ref().map(Readings::count)));
     params.extend(readings.map(Readings::into_param));
     params.extend(values.map(|(_, values)| ("params".to_owned(), values.into())));
@@ -237,7 +216,6 @@ pub(super) fn values<'n>(
     for (key, node) in reader.entries(item, "a mapping of names to values").unwrap_or_default() {
         let path = Path::Key(&item.path, &key.text);
         reader.name(name::param(&key.text), key.place, &path);
-        reader.keep_bound_type(Item { node, key: Some(key), path });
         let value = tree(reader, Item { node, key: Some(key), path }, index);
         values.insert(key.text.clone().into_owned(), value);
     }
@@ -259,8 +237,8 @@ pub(super) fn query<'n>(
             let place = item.node.place;
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
             is_rejected = true;
-        } else if sql_placeholder::check(reader, item, (text, setting), &|_| String::new()) {
-            reader.has_at(&NO_SQL_PLACEHOLDERS, item.node.place);
+        } else {
+            sql_placeholder::check(reader, item, (text, setting), &|_| String::new());
         }
         texts.push(text);
     });

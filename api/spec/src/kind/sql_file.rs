@@ -7,11 +7,9 @@ use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{self, Statement};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::DOCUMENT_BYTES_MAX;
-use crate::edition::NO_SQL_PLACEHOLDERS;
 use crate::project::{Origin, READ_BYTES_MAX};
 use crate::section::{Item, Reader};
-use crate::warning::Warning;
-use crate::{foreign_syntax, workspace};
+use crate::workspace;
 
 /// Maximum total size of the SQL files of a workflow. A file counts once for each task that uses it.
 const INLINED_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
@@ -54,19 +52,10 @@ impl SqlFile {
         setting: Setting<'_>,
     ) -> Option<Readings> {
         super::sql_placeholder::check(reader, item, (&self.text, setting), &|at| self.locate(at));
-        let is_warned = reader.checked_sql.is_some() && !reader.is_in(&NO_SQL_PLACEHOLDERS);
-        let mut report = |found: Diagnostic| {
+        let report = |found: Box<Diagnostic>| {
             reader.report.add(found.at(item.node.place.span, item.path.to_string()));
         };
-        let statements = self.split(setting).map_err(|found| report(*found)).ok()?;
-        if let Some(placeholder) = foreign_syntax::placeholder(&self.text).filter(|_| is_warned) {
-            let at = self.locate(self.text.find(placeholder).unwrap_or(0));
-            let message =
-                format!("{at}`{placeholder}` is another tool's syntax and will not be evaluated");
-            let found = Diagnostic::remark(Warning::ForeignSyntax, message);
-            report(found.with_help(format!("{USE_BIND} `file`")));
-        }
-        Some(statements)
+        self.split(setting).map_err(report).ok()
     }
 
     fn split(&self, setting: Setting<'_>) -> Result<Readings, Box<Diagnostic>> {

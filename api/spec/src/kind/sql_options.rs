@@ -1,15 +1,10 @@
-//! The keys of a `sql` task that need a worker of format 3.
+//! The keys `timezone`, `result_from` and `max_rows` of a `sql` task.
 
-use quorate_model::plan::RESPONSE;
-use quorate_model::workflow::{Action, Term, WorkKind};
-use quorate_model::{Json, Name};
 use serde_json::{Map, Value, json};
 
-use super::statement::{DOLPHIN_FIELD, SERVER_ZONE};
+use super::statement::SERVER_ZONE;
 use crate::diagnostic::Code;
 use crate::section::{Fields, Reader};
-
-const KEYS: [&str; 3] = ["timezone", "result_from", "max_rows"];
 
 /// The largest `max_rows`.
 const ROWS_MAX: u32 = 1_000_000;
@@ -46,42 +41,9 @@ pub(super) fn read<'n>(
     params
 }
 
-/// Returns whether a task or a sensor uses one of the keys, or a field of `response` that is as new.
-pub(crate) fn are_used(action: &Action) -> bool {
-    let uses = |kind: &Name, params: &Json| {
-        if !WorkKind::Sql.is(kind.as_str()) {
-            return false;
-        }
-        let params = params.value();
-        let response = params[RESPONSE].to_string();
-        KEYS.iter().any(|key| params.get(key).is_some())
-            || ["columns", DOLPHIN_FIELD]
-                .iter()
-                .any(|field| response.contains(&format!("{RESPONSE}.{field}")))
-    };
-    let mut terms = action.wait().into_iter().flat_map(|wait| wait.terms());
-    matches!(action, Action::Work { kind, params } if uses(kind, params))
-        || terms.any(|term| matches!(term, Term::Look { kind, params } if uses(kind, params)))
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_model::format::FormatVersion;
-
     use crate::parse;
-
-    #[test]
-    fn new_keys_keep_a_workflow_from_older_workers() {
-        for task in ["SQL", "wait: {SQL}", "wait: {all: [{SQL}, {file: /a}]}"] {
-            for key in ["once: false", "timezone: server", "result_from: 1", "max_rows: 5"] {
-                let sql = format!("sql: {{connection: 'mysql://h/d', query: select 1, {key}}}");
-                let file = format!("tasks: [{{id: a, {}}}]", task.replace("SQL", &sql));
-                let definition = parse(&file, Some("w")).unwrap().definition;
-                let is_new = FormatVersion::required_by(&definition) >= FormatVersion::V3;
-                assert_eq!(is_new, key != "once: false", "{file}");
-            }
-        }
-    }
 
     #[test]
     fn rejects_an_unknown_zone_or_statement() {

@@ -1,44 +1,35 @@
 //! Finds the placeholders of other tools in SQL. Nothing fills them, so a statement would compare
 //! with their text and find no row.
 
-use serde_json::json;
-
 use super::sql_readings::Setting;
 use super::sql_token::{Dialect, Kind, tokenize};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::edition::{self, Keep};
 use crate::foreign_syntax;
 use crate::section::{Fields, Item, Reader};
 
 /// Reads `verbatim`, which applies to the statements that are read next.
 pub(super) fn begin<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) {
-    let is_verbatim = fields.get("verbatim").is_some_and(|item| reader.flag(item));
-    reader.checked_sql = (!is_verbatim).then_some(fields.place);
+    reader.is_verbatim_sql = fields.get("verbatim").is_some_and(|item| reader.flag(item));
 }
 
-/// Refuses a placeholder in edition 3. `locate` gives the prefix of the message for a byte offset.
-/// Returns whether an older file has one.
+/// Refuses a placeholder. `locate` gives the prefix of the message for a byte offset.
 pub(super) fn check(
     reader: &mut Reader<'_>,
     item: Item<'_, '_>,
     (text, setting): (&str, Setting<'_>),
     locate: &dyn Fn(usize) -> String,
-) -> bool {
-    let Some(mapping) = reader.checked_sql else { return false };
-    if !["{{", "${", "$["].iter().any(|mark| text.contains(mark)) {
-        return false;
+) {
+    if reader.is_verbatim_sql || !["{{", "${", "$["].iter().any(|mark| text.contains(mark)) {
+        return;
     }
     let code = without_comments(text, setting.dialect.unwrap_or(Dialect::Postgres));
-    let is_declared = |name: &str| setting.bound.contains(&name) || reader.typed.has_param(name);
+    let is_declared =
+        |name: &str| setting.bound.contains(&name) || reader.param_names.contains(name);
     let found = foreign_syntax::placeholder(&code);
     let Some(found) = found.or_else(|| foreign_syntax::named_placeholder(&code, &is_declared))
     else {
-        return false;
+        return;
     };
-    if !reader.is_in(&edition::NO_SQL_PLACEHOLDERS) {
-        reader.keep(|| Keep::key(mapping, "verbatim", json!(true)));
-        return true;
-    }
     let at = locate(code.find(found).unwrap_or(0));
     let message =
         format!("{at}`{found}` is another tool's syntax, and would reach the database as it is");
@@ -47,7 +38,6 @@ pub(super) fn check(
     let span = reader.report.locate(item.node.place, found);
     let error = Diagnostic::error(Code::BadValue, message).with_help(help);
     reader.report.add(error.at(span, item.path.to_string()));
-    false
 }
 
 /// Blanks the comments, and keeps every offset.

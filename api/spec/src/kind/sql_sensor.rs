@@ -5,19 +5,14 @@ use serde_json::{Value as Json, json};
 
 use super::sql_token::{Dialect, Kind, tokenize};
 use super::statement::{HAS_ROWS, source};
-use crate::edition::SENSOR_NEEDS_VALUE;
-use crate::section::{Item, Reader};
 
 /// Adds the default condition to the parameters of a check.
-pub(crate) fn add_condition(reader: &mut Reader<'_>, item: Item<'_, '_>, params: &mut Json) {
+pub(crate) fn add_condition(params: &mut Json) {
     params[RESPONSE]["condition"] = json!(HAS_ROWS);
     let last = params["statements"].as_array().and_then(|all| all.last()).cloned();
     let last = last.and_then(|pieces| serde_json::from_value::<Vec<String>>(pieces).ok());
-    let differs = last.is_none_or(|pieces| can_return_lone_zero(&source(&pieces)));
-    if differs && reader.has(SENSOR_NEEDS_VALUE, item) {
+    if last.is_none_or(|pieces| can_return_lone_zero(&source(&pieces))) {
         params[RESPONSE]["needs_value"] = json!(true);
-        // This keeps the workflow from workers that do not know the field.
-        reader.typed.is_used = true;
     }
 }
 

@@ -3,19 +3,18 @@
 //! A client adds them to the text of each workflow before it compiles or sends it. The stored text
 //! therefore has its meaning without the project. They go at the end, so that no line moves.
 
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use crate::document::{self, Value};
-use crate::format::splice::entry;
 use crate::report::Path;
 use crate::section::{Fields, Reader};
-use crate::workflow;
+use crate::{edition, workflow};
 
 /// The defaults of a project's workflows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Inherited {
-    /// The edition of a workflow that declares none.
+    /// The `edition` key, which tells the server that the workflows are meant as they compile.
     pub edition: Option<u32>,
     /// The time zone of a workflow that names none.
     pub timezone: Option<String>,
@@ -40,7 +39,7 @@ impl Inherited {
 
     pub(super) fn read<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) -> Self {
         let timezone = fields.get("timezone").and_then(|item| workflow::timezone(reader, item));
-        let edition = fields.get("edition").and_then(|item| reader.read_edition(item));
+        let edition = fields.get("edition").and_then(|item| edition::read(reader, item));
         Self { edition, timezone: timezone.map(str::to_owned) }
     }
 
@@ -73,5 +72,15 @@ impl Inherited {
         let lines = added.iter().map(|line| format!("{indent}{line}  # from the project file\n"));
         let newline = if body.ends_with('\n') { "" } else { "\n" };
         format!("{body}{newline}{}{rest}", lines.collect::<String>())
+    }
+}
+
+/// Writes `key: value` for a flow mapping or a block. The value is a number or a zone's name.
+fn entry(key: &str, value: &Json, is_flow: bool) -> String {
+    let is_plain = |text: &&str| text.chars().all(|it| it.is_alphanumeric() || "_/".contains(it));
+    match value.as_str().filter(is_plain) {
+        _ if is_flow => format!("\"{key}\": {value}"),
+        Some(text) => format!("{key}: {text}"),
+        None => format!("{key}: {value}"),
     }
 }

@@ -94,18 +94,8 @@ pub(super) fn place(reader: &mut Reader<'_>, definition: &mut Definition, folder
             reader.report.add(error.with_help("deploy the project with `quorate apply`"));
         }
     }
-    let mut locks = std::collections::BTreeMap::new();
-    let exists = |path: &String| {
-        let read = reader.project_files.map(|files| files.read(path).map_err(|error| error.kind()));
-        read.is_some_and(|read| read != Err(io::ErrorKind::NotFound))
-    };
     for task in &mut definition.tasks {
         let Some(workspace) = task.workspace.0.as_deref_mut() else { continue };
-        let requirements = workspace.requirements.as_deref();
-        // An older worker would ignore the lock.
-        if let Some(lock) = requirements.and_then(|path| beside_python_project(path, "uv.lock")) {
-            task.has_new_action.0 |= *locks.entry(lock).or_insert_with_key(exists);
-        }
         let paths = workspace.workdir.iter_mut().chain(&mut workspace.requirements);
         for path in paths.chain(&mut workspace.path).filter(|path| !path.starts_with('/')) {
             *path = in_bundle(folder, path);

@@ -144,47 +144,49 @@ fn item_hint(field: &Field<'_>, item: &str, syntax: Syntax) -> Option<String> {
     Some(format!("write {split} instead of {item}; ranges wrap around only with `dialect: quartz`"))
 }
 
-/// Finds the parts of a valid pattern that may not mean what its author expects. `dialect` is `None`
-/// if the file does not say where the pattern comes from.
-pub(super) fn warnings(pattern: &str, dialect: Option<Syntax>) -> Vec<(Warning, Advice)> {
-    let fields = fields(pattern, dialect.unwrap_or_default());
+/// Finds the parts of a valid pattern that may not mean what its author expects.
+pub(super) fn warnings(pattern: &str, syntax: Syntax) -> Vec<(Warning, Advice)> {
+    let fields = fields(pattern, syntax);
     let steps = fields.iter().filter_map(oversized_step);
     let mut found: Vec<_> = steps.map(|it| (Warning::OversizedCronStep, it)).collect();
-    let looks_like_quartz = fields.len() == 7 || (fields.len() == 6 && pattern.contains('?'));
-    match dialect {
-        None if looks_like_quartz => {
-            let help = format!(
-                "write `{{cron: {pattern:?}, dialect: quartz}}` if the pattern comes from Quartz; \
-                 `dialect: posix` keeps the current meaning"
-            );
-            let differences = [shifted_weekdays(&fields), year_step(&fields)];
-            let advice = |message| (Warning::AmbiguousCron, (message, help.clone()));
-            found.extend(differences.into_iter().flatten().map(advice));
-        }
-        None if fields.len() == 5 && vixie_needs_both(&fields) => {
-            let (day, weekday) = (text_of(&fields, "day"), text_of(&fields, "weekday"));
-            let message = format!(
-                "this schedule fires when either day {day:?} or weekday {weekday:?} matches; Vixie \
-                 cron and cronie require both"
-            );
-            let help = format!(
-                "write `{{cron: {pattern:?}, dialect: vixie}}` to require both; `dialect: posix` \
-                 keeps the current meaning"
-            );
-            found.push((Warning::AmbiguousCron, (message, help)));
-        }
-        Some(Syntax::Quartz) => {
-            let quirks = fields.iter().filter_map(step_after_name);
-            let quirks = quirks.chain(day_and_weekday(&fields)).chain(missing_nearest_day(&fields));
-            found.extend(quirks.map(|it| (Warning::QuartzCronQuirk, it)));
-        }
-        None | Some(Syntax::Posix | Syntax::Vixie) => {}
+    if syntax == Syntax::Quartz {
+        let quirks = fields.iter().filter_map(step_after_name);
+        let quirks = quirks.chain(day_and_weekday(&fields)).chain(missing_nearest_day(&fields));
+        found.extend(quirks.map(|it| (Warning::QuartzCronQuirk, it)));
     }
     found
 }
 
+/// Explains why a valid pattern needs a `dialect`, if it does.
+pub(super) fn ambiguity(pattern: &str) -> Option<Advice> {
+    let fields = fields(pattern, Syntax::Posix);
+    let looks_like_quartz = fields.len() == 7 || (fields.len() == 6 && pattern.contains('?'));
+    if looks_like_quartz
+        && let Some(message) = shifted_weekdays(&fields).or_else(|| year_step(&fields))
+    {
+        let help = format!(
+            "write `{{cron: {pattern:?}, dialect: quartz}}` if the pattern comes from Quartz; \
+             `dialect: posix` keeps the current meaning"
+        );
+        return Some((message, help));
+    }
+    if fields.len() == 5 && vixie_needs_both(&fields) {
+        let (day, weekday) = (text_of(&fields, "day"), text_of(&fields, "weekday"));
+        let message = format!(
+            "this schedule fires when either day {day:?} or weekday {weekday:?} matches; Vixie \
+             cron and cronie require both"
+        );
+        let help = format!(
+            "write `{{cron: {pattern:?}, dialect: vixie}}` to require both; `dialect: posix` \
+             keeps the current meaning"
+        );
+        return Some((message, help));
+    }
+    either_day(pattern)
+}
+
 /// `0 10 1-7 * MON` reads like the first Monday of a month, but fires ten times.
-pub(super) fn either_day(pattern: &str) -> Option<Advice> {
+fn either_day(pattern: &str) -> Option<Advice> {
     let fields = fields(pattern, Syntax::Posix);
     let (day, weekday) = (text_of(&fields, "day"), text_of(&fields, "weekday"));
     if is_any(day) || is_any(weekday) || weekday.starts_with('+') {

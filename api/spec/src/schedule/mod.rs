@@ -22,7 +22,6 @@ pub(crate) use self::cron_dialect::split_zone;
 use crate::arguments::typed;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{Node, Value};
-use crate::edition::{Keep, STATED_CRON_DAYS};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, keys, shape};
@@ -223,7 +222,7 @@ fn one<'n>(
     };
     if let Value::Scalar(_) = item.node.value {
         declared.timezone = zone_prefix(reader, item, None).or(declared.timezone);
-        declared.timing = pattern(reader, (item, item), None, around)?;
+        declared.timing = pattern(reader, item, None, around)?;
         declared.clock_change = clock_change(&declared.timing);
         check_params(reader, item.node, &item.path, &declared, around);
         return check_fires(reader, item, declared, around);
@@ -289,7 +288,7 @@ fn timing<'n>(
     let dialect = fields.get("dialect").map(|item| reader.one_of(item, &DIALECTS, "dialect"));
     let declared = [fields.get("cron"), fields.get("every"), fields.get("at")];
     match declared {
-        [Some(cron), None, None] => pattern(reader, (item, cron), dialect, around),
+        [Some(cron), None, None] => pattern(reader, cron, dialect, around),
         [None, Some(item), None] => every(reader, item),
         [None, None, Some(item)] => {
             let mut instants = Vec::new();
@@ -331,7 +330,7 @@ fn timing<'n>(
 /// `0 2 * * *`, `@daily` or `@every 10m`. `dialect` is `None` if the file does not set it.
 fn pattern<'n>(
     reader: &mut Reader<'n>,
-    (schedule, item): (Item<'n, '_>, Item<'n, '_>),
+    item: Item<'n, '_>,
     dialect: Option<Syntax>,
     around: WorkflowSettings<'_>,
 ) -> Option<Timing> {
@@ -352,20 +351,10 @@ fn pattern<'n>(
         reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
     });
     let pattern = pattern.ok()?;
-    let mut warnings = cron_advice::warnings(&written, dialect);
-    let is_ambiguous = |(name, _): &(Warning, _)| *name == Warning::AmbiguousCron;
-    let warned = warnings.iter().find(|it| is_ambiguous(it)).map(|(_, advice)| advice.clone());
-    let either = cron_advice::either_day(&written).filter(|_| dialect.is_none());
-    if let Some((message, help)) = warned.clone().or(either) {
-        reader.keep(|| Keep::within(schedule, "cron", "dialect", "posix".into()));
-        if reader.is_in(&STATED_CRON_DAYS) {
-            reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
-            warnings.retain(|it| !is_ambiguous(it));
-        } else if warned.is_none() {
-            reader.has_at(&STATED_CRON_DAYS, place);
-        }
+    if let Some((message, help)) = cron_advice::ambiguity(&written).filter(|_| dialect.is_none()) {
+        reader.report.error_with_help(Code::BadValue, place, &item.path, message, help);
     }
-    for (name, (message, help)) in warnings {
+    for (name, (message, help)) in cron_advice::warnings(&written, syntax) {
         let found = Diagnostic::remark(name, message).with_help(help);
         reader.report.add(found.at(place.span, item.path.to_string()));
     }

@@ -57,7 +57,6 @@ pub(crate) fn send_once(fields: &Fields<'_, '_>, task: &mut TaskDefinition) {
     if !is_email {
         return;
     }
-    task.conduct.0.has_new_params = true;
     task.conduct.0.refuses_preemption |= !fields.has("preemptible");
     if task.on_lost == OnLost::Retry && !fields.has("on_lost") {
         task.on_lost = OnLost::Fail;

@@ -30,7 +30,7 @@ use crate::project::{DeclaredFile, Origin, READ_BYTES_MAX};
 use crate::report::Path;
 use crate::section::{Fields, Item, Reader};
 use crate::template::Role;
-use crate::{edition, name, workspace};
+use crate::{name, workspace};
 use call::{Builtin, Call, HOOKS_KIND, Input, Presence, SCRIPT_KIND};
 use file::DECLARED_MAX;
 
@@ -61,15 +61,6 @@ pub const SHIPPED: [(&str, &str); 9] = [
     ("hive", include_str!("shipped/hive.yaml")),
     ("seatunnel", include_str!("shipped/seatunnel.yaml")),
     ("sqoop", include_str!("shipped/sqoop.yaml")),
-];
-
-/// The shipped templates that have the input `interpret`, each with the input that it governs and
-/// the characters that the tool interprets there.
-const INTERPRETED: [(&str, &str, &str); 4] = [
-    ("datax", "params", "\"\\$"),
-    ("dbt", "vars", "{"),
-    ("seatunnel", "args", " \t\r\n$`\"'\\;&|<>(){}*?~"),
-    ("sqoop", "args", "\""),
 ];
 
 /// The task keys that apply to a template with a script. The last three do not apply with hooks.
@@ -132,28 +123,6 @@ pub(crate) fn keys(kind: &str) -> Option<&'static [&'static str]> {
         Some(WorkKind::Hooks) => Some(&KEYS[..KEYS.len() - 3]),
         _ => None,
     }
-}
-
-/// Gives the tasks that use `flink` the hooks of earlier releases, for a cluster that is not
-/// finalized. Its workers may lack the hook `client`.
-pub fn detach_flink(definition: &mut quorate_model::workflow::Definition) {
-    for task in definition.tasks.iter_mut().filter(|task| has_client(&task.action)) {
-        let quorate_model::workflow::Action::Work { params, .. } = &mut task.action else {
-            continue;
-        };
-        let mut call = params.value();
-        let earlier = shipped("flink-detached").and_then(|text| read_template(text).ok());
-        if let Some(earlier) = earlier.filter(|_| call["template"] == "flink") {
-            call["hooks"] = serde_json::json!(earlier.call.hooks);
-            (*params, task.conduct.0.has_new_params) = (quorate_model::Json::new(&call), false);
-        }
-    }
-}
-
-/// Whether a task's template has the hook `client`, which workers before 0.5.0 lack.
-pub(crate) fn has_client(action: &quorate_model::workflow::Action) -> bool {
-    matches!(action, quorate_model::workflow::Action::Work { kind, params }
-        if WorkKind::Hooks.is(kind.as_str()) && params.value()["hooks"]["client"].is_string())
 }
 
 /// Reads `uses` and `with`. Returns the task's kind and parameters.
@@ -296,7 +265,6 @@ fn with<'n>(
 ) -> bool {
     let entries = reader.entries_up_to(DECLARED_MAX, item, "a mapping of input names to values");
     let mut is_complete = !entries.is_empty() || matches!(item.node.value, Value::Map(_));
-    let sets_interpret = entries.iter().any(|(key, _)| key.text == "interpret");
     for (key, node) in entries {
         let (name, path) = (key.text.as_ref(), Path::Key(&item.path, &key.text));
         let item = Item { node, key: Some(key), path };
@@ -321,33 +289,10 @@ fn with<'n>(
             if let Some(input) = input.filter(|_| !is_single) {
                 check_value(reader, item, (&call.template, input), &value);
             }
-            if !value.is_string() {
-                reader.keep_types(item);
-            }
-            let governed = INTERPRETED.iter().find(|it| it.0 == call.template && it.1 == name);
-            if !sets_interpret
-                && governed.is_some_and(|(_, _, special)| may_contain(&value, special))
-                && !reader.has(edition::EXACT_INPUTS, item)
-            {
-                call.with.insert("interpret".to_owned(), "true".into());
-            }
             call.with.insert(name.to_owned(), value);
         }
     }
     is_complete
-}
-
-/// Whether a string in the value can turn out to be empty, or to have one of these characters.
-fn may_contain(value: &Json, special: &str) -> bool {
-    match value {
-        Json::String(text) => {
-            let text = text.replace("${{ ds }}", "0").replace("${{ ds_nodash }}", "0");
-            text.is_empty() || is_template(&text) || text.contains(|c| special.contains(c))
-        }
-        Json::Array(items) => items.iter().any(|item| may_contain(item, special)),
-        Json::Object(entries) => entries.values().any(|value| may_contain(value, special)),
-        Json::Null | Json::Bool(_) | Json::Number(_) => false,
-    }
 }
 
 /// Checks a value as far as it is known. The worker checks the results of expressions.
@@ -450,8 +395,8 @@ fn tree<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, role: Option<Role>) -> 
 fn entry<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, role: Option<Role>) -> Option<Json> {
     let value = tree(reader, item, role)?;
     let Value::Scalar(scalar) = &item.node.value else { return Some(value) };
-    let differs = role.is_some() && value.is_string() && scalar.json().is_boolean();
-    Some(if differs && reader.has(edition::BOOLEAN_INPUTS, item) { scalar.json() } else { value })
+    let is_boolean = role.is_some() && value.is_string() && scalar.json().is_boolean();
+    Some(if is_boolean { scalar.json() } else { value })
 }
 
 fn has_expression(value: &Json) -> bool {

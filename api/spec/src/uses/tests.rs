@@ -248,14 +248,12 @@ fn broken_template_is_not_taken_for_a_workflow() {
 }
 
 #[test]
-fn capitalized_boolean_in_a_map_depends_on_the_edition() {
-    for (edition, expected) in [(1, json!("False")), (2, json!(false))] {
-        let task = "{id: a, uses: dbt, with: {vars: {a: False, b: 'False'}, args: [False]}}";
-        let parsed = parse(&format!("edition: {edition}\ntasks: [{task}]"), Some("w")).unwrap();
-        let with = call_of(&parsed.definition.tasks[0]).with;
-        assert_eq!(with["vars"], json!({"a": expected, "b": "False"}));
-        assert_eq!(with["args"], json!(["False"]));
-    }
+fn capitalized_boolean_in_a_map_is_a_boolean() {
+    let task = "{id: a, uses: dbt, with: {vars: {a: False, b: 'False'}, args: [False]}}";
+    let parsed = parse(&format!("tasks: [{task}]"), Some("w")).unwrap();
+    let with = call_of(&parsed.definition.tasks[0]).with;
+    assert_eq!(with["vars"], json!({"a": false, "b": "False"}));
+    assert_eq!(with["args"], json!(["False"]));
 }
 
 #[test]
@@ -267,7 +265,6 @@ fn email_is_repeated_only_by_the_choice_of_its_own_task() {
              tasks: [{{id: a, uses: email, connection: m, with: {{to: a@b, subject: s}}, {keys}}}]"
         );
         let task = parse(&text, Some("w")).unwrap().definition.tasks.remove(0);
-        assert!(task.conduct.has_new_params);
         (task.on_lost, task.retry.on.clone(), task.conduct.refuses_preemption)
     };
     let careful = (OnLost::Fail, vec![RetryCause::ExitCode(75)], true);

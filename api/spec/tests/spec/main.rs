@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod changed_expressions;
 mod cron;
 mod exposure;
 mod golden;

@@ -12,9 +12,6 @@ use crate::session::discovery::{self, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::Exit;
 
-/// The edition that `--edition` can move a file to.
-const EDITION: &str = "3";
-
 /// Arguments of `quorate fmt`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -32,9 +29,6 @@ pub struct FmtArgs {
     /// List unformatted files without changing them; exit with 1 if there are any
     #[arg(long)]
     check: bool,
-    /// Move the workflows to this edition, and add the keys that keep their meaning
-    #[arg(long, value_name = "N", value_parser = [EDITION])]
-    edition: Option<String>,
     #[command(flatten)]
     recursion: Recursion,
 }
@@ -49,8 +43,7 @@ pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     let mut exit = Exit::Done;
     let found = discovery::find_yaml(&args.files, args.recursion)?;
     let projects = found.projects.iter().map(|file| (file, project::format_project(&file.source)));
-    let workflows =
-        found.workflows.iter().map(|file| (file, workflow(file, args.edition.is_some())));
+    let workflows = found.workflows.iter().map(|file| (file, workflow(file)));
     let templates = found.templates.iter().map(|file| (file, uses::format_template(&file.source)));
     for (document, formatted) in projects.chain(templates).chain(workflows) {
         let formatted = document.check_text().and(formatted);
@@ -75,27 +68,12 @@ pub(crate) fn fmt(args: &FmtArgs) -> anyhow::Result<Exit> {
     Ok(exit)
 }
 
-fn workflow(document: &Document, is_moved: bool) -> Result<String, Vec<Diagnostic>> {
+fn workflow(document: &Document) -> Result<String, Vec<Diagnostic>> {
     let (text, name) = (document.written(), spec::name_of_file(&document.file));
     // An invalid project file is already a defect of the document.
     let inherited = accepted::inherited(document.dir()).ok().filter(|_| !document.is_stdin);
     let inherited = inherited.unwrap_or_default();
-    if !is_moved {
-        return spec::format_in(text, name.as_deref(), &inherited);
-    }
-    // A bundle with files from above the workflow has another layout than its folder.
-    let is_flat = document.inspection().declared.iter().all(|it| !it.pattern.starts_with("../"));
-    let folder = Folder(document.dir());
-    spec::upgrade(text, name.as_deref(), &inherited, is_flat.then_some(&folder))
-}
-
-/// The files beside a workflow.
-struct Folder<'p>(&'p Path);
-
-impl project::ProjectFiles for Folder<'_> {
-    fn read(&self, path: &str) -> std::io::Result<String> {
-        quorate_runtime::text_file::read(&self.0.join(path))
-    }
+    spec::format_in(text, name.as_deref(), &inherited)
 }
 
 fn report_unchanged(document: &Document, found: &[Diagnostic]) {

@@ -376,8 +376,7 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
         let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
         Failure::new(Exit::Usage, message).hint(help.unwrap_or_default())
     })?;
-    let of_files = [Some(Warning::MissingEdition), Some(Warning::OlderEdition)];
-    for found in parsed.warnings.iter().filter(|found| !of_files.contains(&found.name)) {
+    for found in &parsed.warnings {
         eprint_issue(&found.clone().into());
     }
     Ok(parsed)
