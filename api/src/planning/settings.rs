@@ -318,8 +318,7 @@ fn reads_only_the_run(template: &str) -> bool {
     let is_of_run =
         |path: &String| matches!(path.split('.').next(), Some("run" | "ds" | "ds_nodash"));
     quorate_expression::secrets(template).next().is_none()
-        && quorate_expression::references(template).is_ok()
-        && quorate_expression::inputs(template, false).iter().all(is_of_run)
+        && quorate_expression::references(template).is_ok_and(|paths| paths.iter().all(is_of_run))
 }
 
 /// Returns whether the text was found.

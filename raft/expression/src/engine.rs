@@ -10,9 +10,10 @@ use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior};
 use serde_json::Value;
 
 use crate::checked::{self, Usage};
-use crate::limits::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, RENDERED_BYTES_MAX};
+use crate::limits::{EXPRESSION_BYTES_MAX, FUEL, RENDERED_BYTES_MAX};
 use crate::sandbox::source::{self, Form, Refusal};
-use crate::{Context, ExpressionError, Piece, filter, pieces, sandbox, typing, words};
+use crate::syntax::{SyntaxError, Tree};
+use crate::{Context, ExpressionError, filter, sandbox, typing};
 
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
 const REASON_BYTES_MAX: usize = 4 * 1024;
@@ -26,26 +27,12 @@ const VALUE_SHOWN_MAX: usize = 60;
 pub(crate) const OPEN: &str = "${{";
 pub(crate) const CLOSE: &str = "}}";
 
-/// The path roots that [`plain_paths`] accepts. None of them is a keyword or function of the
-/// engine.
-const PATH_ROOTS: [&str; 6] = ["env", "params", "run", "tasks", "vars", "workflow"];
-
 /// The keywords that open a statement.
 const STATEMENTS: [&str; 9] =
     ["if", "for", "set", "with", "filter", "macro", "call", "raw", "autoescape"];
 
 /// Shared, because building an engine costs more than rendering most templates.
 pub(crate) static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(engine);
-
-/// A template that failed to parse.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
-pub struct SyntaxError {
-    /// The engine's message.
-    pub reason: String,
-    /// The 1-based line number within the template.
-    pub line: usize,
-}
 
 /// Whether a string contains an expression or a statement.
 #[must_use]
@@ -58,7 +45,7 @@ pub fn is_template(text: &str) -> bool {
 pub fn is_one_expression(text: &str) -> bool {
     let inner = text.strip_prefix(OPEN).and_then(|rest| rest.strip_suffix(CLOSE));
     inner.is_some_and(|inner| {
-        !inner.starts_with(['-', '+', '#']) && references_of_condition(inner).is_ok()
+        !inner.starts_with(['-', '+', '#']) && Tree::of_condition(inner).is_ok()
     })
 }
 
@@ -144,46 +131,13 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
 }
 
 /// The variable paths that a template refers to, such as `tasks.fetch.outputs.rows`. Excludes
-/// secret placeholders. A path ends before a subscript, so `tasks["fetch"]` gives `tasks`.
+/// secret placeholders.
 ///
 /// # Errors
 ///
 /// If the template is malformed.
 pub fn references(text: &str) -> Result<BTreeSet<String>, SyntaxError> {
-    let (mut names, mut lines) = (BTreeSet::new(), 0);
-    for piece in pieces(text) {
-        let Piece::Text(text) = piece else { continue };
-        if let Some(plain) = plain_paths(text) {
-            names.extend(plain);
-        } else if is_template(text) {
-            let found = undeclared(text, Form::Template(&ENGINE));
-            names.extend(found.map_err(|error| SyntaxError { line: error.line + lines, ..error })?);
-        }
-        lines += text.matches('\n').count();
-    }
-    Ok(names)
-}
-
-/// The fast path of [`references`], for the common template whose expressions are all plain paths
-/// such as `${{ params.day }}`. It avoids the engine, which would parse the template twice. Returns
-/// `None` for any other template.
-fn plain_paths(text: &str) -> Option<Vec<String>> {
-    let path = |(at, inner): (usize, &str)| {
-        let is_closed = text[at + inner.len()..].starts_with(CLOSE);
-        let path = inner.trim_matches(' ');
-        let (root, _) = path.split_once('.')?;
-        let is_name = |name: &str| {
-            name.starts_with(|c: char| c.is_ascii_alphabetic())
-                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-        };
-        let is_shallow = path.matches('.').count() <= EXPRESSION_DEPTH_MAX;
-        (is_closed && is_shallow && PATH_ROOTS.contains(&root) && path.split('.').all(is_name))
-            .then(|| path.to_owned())
-    };
-    if text.contains("${%") || text.contains("${{#") {
-        return None;
-    }
-    words::blocks(text).into_iter().map(path).collect()
+    Ok(Tree::of_template(text)?.names())
 }
 
 /// Like [`references`], for a condition.
@@ -192,22 +146,7 @@ fn plain_paths(text: &str) -> Option<Vec<String>> {
 ///
 /// If the condition is malformed or too long.
 pub fn references_of_condition(text: &str) -> Result<BTreeSet<String>, SyntaxError> {
-    let text = only_expression(text).unwrap_or(text);
-    if text.len() > EXPRESSION_BYTES_MAX {
-        return Err(SyntaxError { reason: too_long(text), line: 1 });
-    }
-    undeclared(text, Form::Expression)
-}
-
-/// Compiles a source and returns the names that it looks up.
-fn undeclared(text: &str, form: Form<'_>) -> Result<BTreeSet<String>, SyntaxError> {
-    let source = source::prepare(text, form)
-        .map_err(|Refusal { line }| SyntaxError { reason: Refusal::reason(), line })?;
-    let names = sandbox::without_panic(|| match form {
-        Form::Template(_) => Ok(ENGINE.template_from_str(&source)?.undeclared_variables(true)),
-        Form::Expression => Ok(ENGINE.compile_expression(&source)?.undeclared_variables(true)),
-    });
-    names.map(without_functions).map_err(|error| syntax(&error))
+    Ok(Tree::of_condition(text)?.names())
 }
 
 /// The expression inside `${{ }}`, if that is the whole string.
@@ -245,7 +184,7 @@ pub(crate) fn rewritten<'s>(
         .map_err(too_deep)
 }
 
-fn too_long(expression: &str) -> String {
+pub(crate) fn too_long(expression: &str) -> String {
     let bytes = expression.len();
     format!("the expression is too long: {bytes} bytes, limit {EXPRESSION_BYTES_MAX}")
 }
@@ -260,18 +199,6 @@ fn bounded(bytes: usize) -> Result<(), ExpressionError> {
 
 fn names(text: &str) -> BTreeSet<String> {
     references(text).unwrap_or_default()
-}
-
-fn without_functions(names: impl IntoIterator<Item = String>) -> BTreeSet<String> {
-    let mut names: BTreeSet<String> = names.into_iter().collect();
-    for (function, _) in ENGINE.globals() {
-        names.remove(function);
-    }
-    names
-}
-
-fn syntax(error: &Error) -> SyntaxError {
-    SyntaxError { reason: describe(error), line: error.line().unwrap_or(1) }
 }
 
 pub(crate) fn describe(error: &Error) -> String {
@@ -365,7 +292,7 @@ mod tests {
         assert_eq!(names("no template: ${HOME} {{ dbt }} ${#HOME}"), Vec::<String>::new());
         let text = "${{ params.day }} ${{ tasks.a.outputs.n | int + range(3)[0] }}";
         assert_eq!(names(text), ["params.day", "tasks.a.outputs.n"]);
-        assert_eq!(names("${{ tasks['a b'].state }}"), ["tasks"]);
+        assert_eq!(names("${{ tasks['a b'].state }}"), ["tasks.a b.state"]);
         assert_eq!(names("${{ success() or params.x }}"), ["params.x"]);
     }
 
@@ -378,7 +305,6 @@ mod tests {
         assert_eq!(render(text, &context).as_deref(), Ok("今天 4"));
         assert_eq!(evaluate_condition("params.日期 == '今天'", &context), Ok(true));
         assert!(render("${{ params.月份 }}", &context).unwrap_err().to_string().contains("月份"));
-        assert_eq!(words::words("हिन्दी"), [words::Word::Name("हिन्दी")]);
     }
 
     #[test]
@@ -388,33 +314,6 @@ mod tests {
         for other in ["print('${%s}' % name)", "${%", "${%%}", "${% iffy %}"] {
             assert!(!is_template(other), "{other}");
         }
-    }
-
-    /// A leading statement disables the fast path, so that the engine parses the same template.
-    #[test]
-    fn fast_path_agrees_with_engine() {
-        for text in [
-            "${{ params.day }}",
-            "echo ${{params.day}} ${HOME} ${{ tasks.a.outputs.n_1 }}${{ run.id }}",
-            "${{ tasks.a-b.outputs.n }}",
-            "${{ params.a. }}",
-            "${{ params.a.0 }}",
-            "${{ params }} ${{ loop.index }}",
-            "${{ params.not }} ${{ params.a\n}}",
-            "${{ params.a",
-            "${{ params.a }} }} ${{ 'x' }}",
-        ] {
-            let by_engine = format!("${{% if true %}}${{% endif %}}{text}");
-            let reason = |error: SyntaxError| error.reason;
-            assert_eq!(
-                references(text).map_err(reason),
-                references(&by_engine).map_err(reason),
-                "{text}"
-            );
-        }
-        assert!(
-            plain_paths("${{ params.day }} ${{ run.id }}").is_some_and(|paths| paths.len() == 2)
-        );
     }
 
     #[test]

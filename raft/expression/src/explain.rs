@@ -1,10 +1,8 @@
 //! Shows the values that a condition read.
 
-use std::ops::Range;
-
 use serde_json::Value;
 
-use crate::words::{Word, placed};
+use crate::syntax::{Kind, Node, Tree};
 use crate::{Context, evaluate};
 
 /// The most values shown for one condition.
@@ -23,14 +21,12 @@ pub fn with_values(condition: &str, root: &str, context: &Context) -> String {
 /// Like [`with_values`], for several variables.
 #[must_use]
 pub fn with_values_of(condition: &str, roots: &[&str], context: &Context) -> String {
-    let words = placed(condition);
-    let mut paths: Vec<&str> = Vec::new();
-    for (at, (range, word)) in words.iter().enumerate() {
-        let is_field = at > 0 && words[at - 1].1 == Word::Sign('.');
-        let is_root = matches!(word, Word::Name(name) if roots.contains(name));
-        if is_root && !is_field && paths.len() < VALUES_MAX {
-            let path = &condition[range.start..path_end(range.end, &words[at + 1..])];
-            paths.extend((!paths.contains(&path)).then_some(path));
+    let tree = Tree::of_condition(condition).unwrap_or_default();
+    let (mut open, mut paths) = (Vec::from_iter(tree.roots()), Vec::new());
+    while let Some(node) = open.pop().filter(|_| paths.len() < VALUES_MAX) {
+        match lookup(node, roots) {
+            Some(path) => paths.extend((!paths.contains(&path)).then_some(path)),
+            None => open.extend(node.operands.iter().rev()),
         }
     }
     let describe = |path: &&str| match evaluate(&format!("${{{{ {path} }}}}"), context) {
@@ -42,19 +38,14 @@ pub fn with_values_of(condition: &str, roots: &[&str], context: &Context) -> Str
     if values.is_empty() { condition } else { format!("{condition} ({})", values.join(", ")) }
 }
 
-/// Returns where the fields and constant indexes at the start of `words` end.
-fn path_end(mut end: usize, mut words: &[(Range<usize>, Word<'_>)]) -> usize {
-    use Word::{Name, Sign, Text};
-    loop {
-        let next: Vec<Word<'_>> = words.iter().take(4).map(|(_, word)| *word).collect();
-        let count = match next[..] {
-            [Sign('.'), Name(_), ..] if next.get(2) != Some(&Sign('(')) => 2,
-            [Sign('['), Name(_) | Text(_), Sign(']'), ..] => 3,
-            [Sign('['), Sign('-'), Name(_), Sign(']')] => 4,
-            _ => return end,
-        };
-        end = words[count - 1].0.end;
-        words = &words[count..];
+/// The text of an expression that only looks up a value below one of the roots.
+fn lookup<'t>(node: &Node<'t>, roots: &[&str]) -> Option<&'t str> {
+    match (&node.kind, &node.operands[..]) {
+        (Kind::Path(path), _) => roots.contains(&&*path.names[0]).then_some(path.text),
+        (Kind::Item(text), [container, key]) if key.paths().all(|it| it.names.len() == 1) => {
+            lookup(container, roots).and(Some(text))
+        }
+        _ => None,
     }
 }
 
@@ -82,6 +73,7 @@ mod tests {
         context.set("r", &json!({"rows": [{"a b": "x", "r": null}], "all": vec![1; 500]}));
         for (condition, values) in [
             ("r.rows[-1]['a b'] == 'r.all'", "r.rows[-1]['a b'] is \"x\""),
+            ("(r.rows)[0] . r", "(r.rows)[0] . r is null"),
             ("${{ r.rows[0].r or r.rows[0].r }}", "r.rows[0].r is null"),
             (
                 "r.no is defined or r.all | length < 2",

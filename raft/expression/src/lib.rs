@@ -3,7 +3,7 @@
 //!
 //! Templates use Jinja syntax with different delimiters, and run on `minijinja` inside a sandbox.
 //! [`render`], [`evaluate`] and [`evaluate_condition`] take a string and a [`Context`] of named
-//! values. [`references`] and the [`words`] module analyze a template without evaluating it.
+//! values. [`references`] and the [`syntax`] module analyze a template without evaluating it.
 //!
 //! # Invariants
 //!
@@ -44,6 +44,7 @@ mod limits;
 mod sandbox;
 mod secret;
 mod shell;
+pub mod syntax;
 mod time;
 mod typing;
 mod url;
@@ -59,7 +60,7 @@ pub use convert::convert;
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use days::{DaySet, DaysError, WorkingDays};
 pub use engine::{
-    SyntaxError, evaluate, evaluate_condition, is_one_expression, is_template, references,
+    evaluate, evaluate_condition, is_one_expression, is_template, references,
     references_of_condition, render,
 };
 pub use explain::{with_values, with_values_of};
@@ -76,6 +77,7 @@ pub use limits::{
 };
 pub use sandbox::{check_jinja, render_jinja};
 pub use secret::{Piece, literal, pieces, pieces_with, secrets};
+pub use syntax::SyntaxError;
 pub use time::{ZONE_DEFAULT, Zone, read_date, read_date_time};
 #[doc(hidden)]
 pub use url::{leaves_its_root, render_url};

@@ -3,7 +3,7 @@
 //! Only the start counts, because the end is the logical date. A read behind a condition or with a
 //! default is the author's way to handle a run without an interval.
 
-use quorate_expression::words::{Word, blocks, words};
+use quorate_expression::syntax::{Kind, Node, Tree};
 use serde_json::Value;
 
 use super::Reads;
@@ -12,9 +12,6 @@ use crate::types::workflow::{Action, Definition, TaskDefinition, TriggerRule};
 
 /// Every Python task gets this variable, whether or not its code reads it.
 const PYTHON_VARIABLE: &str = "RUN_INTERVAL_START";
-
-/// The words with which an expression can leave a part unevaluated, or test it.
-const GUARDS: [&str; 6] = ["if", "and", "or", "default", "defined", "undefined"];
 
 /// Whether a template may read the start of the data interval.
 #[must_use]
@@ -25,13 +22,13 @@ pub fn mentions_interval(text: &str) -> bool {
 /// Whether a template reads the start of the data interval whenever it is evaluated.
 #[must_use]
 pub fn needs_interval(text: &str) -> bool {
-    let is_guard = |word: &Word<'_>| matches!(word, Word::Name(name) if GUARDS.contains(name));
-    let is_plain = |inner: &str| {
-        !words(inner).iter().any(is_guard) && mentions_interval(&format!("${{{{ {inner} }}}}"))
+    let is_guard =
+        |node: &Node<'_>| matches!(node.kind, Kind::If | Kind::Logic) || node.allows_undefined();
+    let is_certain = |tree: Tree<'_>| {
+        let plain = tree.roots().filter(|root| !root.nodes().any(is_guard));
+        !tree.has_statements && Reads::of_paths(plain.flat_map(Node::paths)).has_interval_start()
     };
-    text.contains("data_interval")
-        && !text.contains("${%")
-        && blocks(text).into_iter().any(|(_, inner)| is_plain(inner))
+    text.contains("data_interval") && Tree::of_template(text).is_ok_and(is_certain)
 }
 
 fn is_needed_in(value: &Value) -> bool {
@@ -102,6 +99,8 @@ mod tests {
             ("a ${{ ds if x else y }} ${{ run.data_interval.start | date }}", true),
             ("${{ run['data_interval']['start'] }}", true),
             ("${{ run.data_interval | json }}", true),
+            ("${{ data_interval_start ~ params.default }}", true),
+            ("${{ run.data_interval['end'] }} ${{# ${{ data_interval_start }} #}}", false),
             ("${{ run.data_interval.end }} ${{ data_interval_end }}", false),
             ("data_interval_start ${{ 'data_interval_start' }}", false),
             ("${{ data_interval_start | default(ds) }}", false),

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_expression::words::{Word, blocks, words};
-use quorate_expression::{inputs, is_template};
+use quorate_expression::is_template;
+use quorate_expression::syntax::{Path, Tree};
 use serde_json::Value;
 
 use crate::types::workflow::{Action, Definition, TaskDefinition};
 
-/// Paths such as `params.day` and `tasks.extract.outputs.rows`, as the template engine reports
-/// them. A bare `params` stands for all parameters.
+/// Paths such as `params.day` and `tasks.extract.outputs.rows`. A bare `params` stands for all
+/// parameters. A malformed template reads nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Reads(BTreeSet<Vec<String>>);
 
@@ -34,14 +34,14 @@ impl Reads {
         let mut tasks: Vec<u32> = task.inputs().iter().map(|input| input.task).collect();
         let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
         for condition in arms.map(|arm| &arm.when).chain(&task.when) {
-            let words = words(condition);
-            reads.add(&words, inputs(condition, true));
-            if words.iter().any(|word| matches!(word, Word::Name("success" | "failure"))) {
+            let tree = Tree::of_condition(condition).unwrap_or_default();
+            reads = reads.merged(Self::of_paths(tree.paths()));
+            if tree.calls(&["success", "failure"]) {
                 tasks.extend(&task.needs);
             }
         }
         for condition in super::expectation::wide_expectations(&task.action) {
-            reads.add(&words(&condition), inputs(&condition, true));
+            reads = reads.merged(Self::of_condition(&condition));
         }
         if has_process || reads.0.iter().any(|path| path[0] == "env") {
             let texts = definition.env.values().chain(&definition.environment);
@@ -67,9 +67,11 @@ impl Reads {
     /// Like [`of_template`](Self::of_template), for a condition.
     #[must_use]
     pub fn of_condition(text: &str) -> Self {
-        let mut reads = Self::default();
-        reads.add(&words(text), inputs(text, true));
-        reads
+        Self::of_paths(Tree::of_condition(text).unwrap_or_default().paths())
+    }
+
+    pub(super) fn of_paths<'p>(paths: impl Iterator<Item = &'p Path<'p>>) -> Self {
+        Self(paths.map(|path| path.names.clone()).collect())
     }
 
     /// Returns what the templates in a tree read.
@@ -153,39 +155,8 @@ impl Reads {
     }
 
     pub(super) fn add_template(&mut self, text: &str) {
-        let words: Vec<_> = blocks(text).into_iter().flat_map(|(_, inner)| words(inner)).collect();
-        self.add(&words, inputs(text, false));
+        self.0.extend(Self::of_paths(Tree::of_template(text).unwrap_or_default().paths()).0);
     }
-
-    fn add(&mut self, words: &[Word<'_>], paths: BTreeSet<String>) {
-        for path in paths {
-            if path.contains('.') {
-                self.0.insert(path.split('.').map(str::to_owned).collect());
-                continue;
-            }
-            // The engine reports `tasks["my-task"].state` as `tasks`.
-            let uses = (0..words.len()).filter(|&at| {
-                words[at] == Word::Name(&path) && words[..at].last() != Some(&Word::Sign('.'))
-            });
-            self.0.extend(uses.map(|at| literal_path(&path, &words[at + 1..])));
-        }
-    }
-}
-
-/// Follows the attributes and literal subscripts after a name.
-fn literal_path(root: &str, mut rest: &[Word<'_>]) -> Vec<String> {
-    let mut path = vec![root.to_owned()];
-    while let [Word::Sign('.'), Word::Name(name), tail @ ..]
-    | [Word::Sign('['), Word::Text(name), Word::Sign(']'), tail @ ..] = rest
-    {
-        // A method, or a literal whose value differs from its text.
-        if tail.first() == Some(&Word::Sign('(')) || name.contains('\\') {
-            break;
-        }
-        path.push((*name).to_owned());
-        rest = tail;
-    }
-    path
 }
 
 #[cfg(test)]
@@ -212,6 +183,7 @@ mod tests {
             "${{ params | json }}",
             "${{ params[item] }}",
             "${{ params['a'] ~ params[item] }}",
+            "${% set params = params %}${{ params.a }}",
             "${% set all = params %}${{ all.a }}",
             "${% for name in params %}${{ name }}${% endfor %}",
         ] {
