@@ -1,16 +1,5 @@
 //! Old names of public items, kept so that existing code compiles. Do not use them in new code.
 
-use std::collections::BTreeMap;
-
-use quorate_model::Notice;
-
-use crate::channel::{AlertPayload, Kind, OutboundRequest};
-
-pub(crate) mod root {
-    #[doc(hidden)]
-    pub use crate::server::auth_mode::AuthMode as Gate;
-}
-
 pub(crate) mod backend {
     #[doc(hidden)]
     pub use crate::backend::ByteStream as Pieces;
@@ -37,29 +26,4 @@ pub(crate) mod channel {
     pub use crate::channel::SignatureScheme as Seal;
     #[doc(hidden)]
     pub use crate::channel::Transport as Way;
-}
-
-impl Kind {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn letters(
-        &self,
-        key: &str,
-        cluster: &str,
-        console: &str,
-        notices: &[Notice],
-        count: u64,
-    ) -> Vec<AlertPayload> {
-        self.payloads(key, cluster, console, notices, count)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn telling(
-        &self,
-        options: &BTreeMap<String, String>,
-        payload: &AlertPayload,
-    ) -> Option<Result<OutboundRequest, String>> {
-        self.outbound_request(options, payload)
-    }
 }

@@ -62,8 +62,6 @@ pub use server::sign_in::{
 pub use v1::{ROUTES, Route};
 
 #[doc(hidden)]
-pub use compat::root::*;
-#[doc(hidden)]
 pub use console::CONSOLE_ROUTES;
 
 use backend::Backend;

@@ -85,7 +85,7 @@ async fn watch(
             starts.poke.notify_one();
         }
         match usage {
-            Ok(usage) => room = usage.room(room),
+            Ok(usage) => room = usage.pressure(room),
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         rests_until = rests_until.filter(|until| *until > Instant::now());

@@ -1,12 +1,10 @@
 //! Variables, environments, secrets and calendars.
 
-use std::collections::BTreeMap;
-
 use quorate_model::{VersionTag, WorkflowPattern};
 use quorate_wire::request::{Empty, SecretReference, SecretScope, SecretValue};
 use quorate_wire::view::{
-    Calendar, Content, Environment, EnvironmentDefinition, Put, Secret, SecretKeyView,
-    SecretTested, SettingView, Variable,
+    Calendar, Content, EnvironmentDefinition, Put, Secret, SecretKeyView, SecretTested,
+    SettingView, Variable,
 };
 use reqwest::Method;
 use serde::Serialize;
