@@ -43,7 +43,7 @@ const PREFER_INSTALLED: &str = r#"def prefer_installed():
             warned.add(name)
             place = found.origin or next(iter(found.submodule_search_locations or ()), name)
             print("quorate: warning: `import %s` finds %s before the project's %s; to use the "
-                  "project's, add `edition: 2` to the workflow or rename the file"
+                  "project's, apply the workflow with `edition: 3` or rename the file"
                   % (name, place, shipped.origin), file=sys.__stderr__, flush=True)
     class InstalledFirst:
         @classmethod
