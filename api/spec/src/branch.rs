@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_expression::words::{self, Word};
+use quorate_expression::syntax::Tree;
 use quorate_model::workflow::validate::{ARMS_MAX, CONDITION_BYTES_MAX};
 use quorate_model::workflow::{Action, Arm, Switch, TaskDefinition, TriggerRule};
 
@@ -69,20 +69,15 @@ pub(crate) fn trigger_rule(
     action: &Action,
     targets: &Targets<'_>,
 ) -> TriggerRule {
+    let tree = |text| Tree::of_condition(text).unwrap_or_default();
     let arms = action.switch().into_iter().flat_map(|switch| &switch.arms);
-    let plain = state::plainly_spelled;
-    let arms = arms.map(|arm| plain(&arm.when));
+    let arms: Vec<Tree<'_>> = arms.map(|arm| tree(&arm.when)).collect();
     // If an arm checks for success, `else` handles the failure.
     let has_else = targets.last().is_some_and(|otherwise| !otherwise.is_empty());
-    let chooses_by_state = has_else && arms.clone().any(|it| state::reads_task_state(&it));
-    let mut conditions = when.into_iter().map(plain).chain(arms);
-    let needs_all_done = |condition: &str| {
-        let pairs = words::words(condition);
-        let calls =
-            |pair: &[Word<'_>]| matches!(pair, [Word::Name("failure" | "always"), Word::Sign('(')]);
-        pairs.windows(2).any(calls) || state::expects_failure(condition)
-    };
-    let needs_all_done = chooses_by_state || conditions.any(|it| needs_all_done(&it));
+    let tests_failure =
+        |it: &Tree<'_>| it.calls(&["failure", "always"]) || state::expects_failure(it);
+    let needs_all_done = has_else && arms.iter().any(state::reads_task_state)
+        || when.map(tree).iter().chain(&arms).any(tests_failure);
     if needs_all_done { TriggerRule::AllDone } else { TriggerRule::default() }
 }
 

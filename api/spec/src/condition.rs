@@ -1,7 +1,10 @@
-//! Hints for conditions written in the syntax of other tools.
+//! Hints for conditions written in the syntax of other tools. Such a text has no syntax tree.
 
-use quorate_expression::words::{self, Word};
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
 use quorate_model::workflow::ParamKind;
+use regex::Regex;
 
 use crate::template::AIRFLOW_WORDS;
 
@@ -11,13 +14,12 @@ const WORDS: [&str; 10] =
 
 /// Returns hints for operators from other languages, such as `&&`.
 pub(crate) fn operator_hints(expression: &str) -> Vec<String> {
-    let words = words::words(expression);
-    let is_twice = |sign| words.windows(2).any(|pair| pair == [Word::Sign(sign), Word::Sign(sign)]);
+    let code = signs(expression);
     let mut found = Vec::new();
-    if is_twice('&') || is_twice('|') || words.contains(&Word::Sign('!')) {
+    if ["&&", "||", "!"].iter().any(|sign| code.contains(sign)) {
         found.push("use `and`, `or` and `not`".to_owned());
     }
-    if words.contains(&Word::Sign('?')) {
+    if code.contains('?') {
         found.push("use `A if CONDITION else B`".to_owned());
     }
     found
@@ -27,7 +29,7 @@ pub(crate) fn operator_hints(expression: &str) -> Vec<String> {
 pub(crate) fn hints(condition: &str) -> Vec<String> {
     let whole = condition.trim().strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
     let inner = whole.filter(|inner| !inner.contains("{{")).unwrap_or(condition);
-    let words = words::words(inner);
+    let code = signs(inner);
     let mut found = Vec::new();
     if inner.contains("{{") {
         let dollar = if inner.contains("${{") { "$" } else { "" };
@@ -38,16 +40,12 @@ pub(crate) fn hints(condition: &str) -> Vec<String> {
             "to read what a task prints, set `capture: stdout` and use `outputs.stdout`".to_owned(),
         );
     }
-    if let Some(name) = shell_variable(&words) {
+    if let Some(name) = shell_variable(&code) {
         let lower = name.to_lowercase();
         found.push(format!("use `params.{lower}` or `vars.{lower}` instead of `${name}`"));
     }
     // Inside parentheses, `=` may be a keyword argument of a filter.
-    if words
-        .iter()
-        .take_while(|word| **word != Word::Sign('('))
-        .any(|word| *word == Word::Sign('='))
-    {
+    if code.split('(').next().is_some_and(|start| start.contains('=')) {
         found.push("use `==` to compare".to_owned());
     }
     found.extend(unquoted(inner).next().map(quote));
@@ -55,13 +53,21 @@ pub(crate) fn hints(condition: &str) -> Vec<String> {
     found
 }
 
+/// Removes the strings and the comparisons, whose signs are not mistakes.
+fn signs(expression: &str) -> Cow<'_, str> {
+    static VALID: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"(?s)"(\\.|[^"\\])*"?|'(\\.|[^'\\])*'?|[=!<>]="#)
+            .expect("the pattern is valid")
+    });
+    VALID.replace_all(expression, " ")
+}
+
 /// Finds a shell variable, such as `$REGION` or `${REGION}`.
-fn shell_variable<'t>(words: &[Word<'t>]) -> Option<&'t str> {
-    (0..words.len()).find_map(|at| match words[at..] {
-        [Word::Sign('$'), Word::Name(name), ..]
-        | [Word::Sign('$'), Word::Sign('{'), Word::Name(name), ..] => Some(name),
-        _ => None,
-    })
+fn shell_variable(code: &str) -> Option<&str> {
+    let rests = code.split('$').skip(1).map(|rest| rest.strip_prefix('{').unwrap_or(rest));
+    let mut names =
+        rests.filter_map(|it| it.split(|c: char| !c.is_alphanumeric() && c != '_').next());
+    names.find(|name| !name.is_empty())
 }
 
 /// Finds unknown words after a comparison that are probably unquoted strings, such as `eu-west`.
@@ -105,6 +111,7 @@ mod tests {
             ("$REGION == 'eu'", "use `params.region` or `vars.region` instead of `$REGION`"),
             ("${REGION} == 'eu'", "use `params.region` or `vars.region` instead of `$REGION`"),
             ("${{ params.a && 1 }}", "use `and`, `or` and `not`"),
+            ("params.a != '$A && ?' +", ""),
             ("params.a | map(attribute='b'", ""),
         ] {
             assert_eq!(hints(condition).join("; "), expected, "{condition}");

@@ -1,6 +1,6 @@
 //! The keys for the shared time zone, the handling of failures, and teardowns.
 
-use quorate_expression::words::{self, Word};
+use quorate_expression::syntax::{Kind, Tree};
 use quorate_model::DurationMs;
 use quorate_model::workflow::{
     Action, AfterStop, Bystands, Definition, TaskDefinition, TriggerRule,
@@ -104,9 +104,10 @@ fn after_stop(task: &TaskDefinition, all: &[TaskDefinition]) -> AfterStop {
     if !works || task.hook.is_some() || task.poll.is_some() || task.judges.iter().any(is_approval) {
         return AfterStop::Never;
     }
-    let calls = |function: &str| {
-        let all = words::words(task.when.as_deref().unwrap_or_default());
-        all.windows(2).any(|pair| pair == [Word::Name(function), Word::Sign('(')])
+    let when = task.when.as_deref().and_then(|text| Tree::of_condition(text).ok());
+    let calls = |function| {
+        let mut nodes = when.iter().flat_map(Tree::signed_nodes);
+        nodes.any(|(node, is_negated)| node.kind == Kind::Call(function) && !is_negated)
     };
     if !task.rules().teardown_of.is_empty() || calls("always") {
         AfterStop::Always
@@ -116,5 +117,29 @@ fn after_stop(task: &TaskDefinition, all: &[TaskDefinition]) -> AfterStop {
         AfterStop::IfFailed
     } else {
         AfterStop::Never
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_call_that_is_not_negated_outlasts_a_stop() {
+        for (when, expected) in [
+            ("always()", AfterStop::Always),
+            ("${{ (always) ( ) and params.a == 'x' }}", AfterStop::Always),
+            ("not (not always())", AfterStop::Always),
+            ("(failure)()", AfterStop::IfFailed),
+            ("not always()", AfterStop::Never),
+            ("not (failure() or params.a == 'x')", AfterStop::Never),
+            ("failure() == false", AfterStop::Never),
+            ("params.a == 'always()'", AfterStop::Never),
+        ] {
+            let last = serde_json::json!({"id": "b", "needs": "a", "run": "x", "when": when});
+            let file = format!("params: {{a: x}}\ntasks: [{{id: a, run: x}}, {last}]");
+            let definition = crate::parse(&file, Some("w")).unwrap().definition;
+            assert_eq!(definition.tasks[1].conduct.after_stop, expected, "{when}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_expression::ExpressionError;
 use serde_json::Value;
 
-use crate::reference::{Reference, references_in};
+use crate::reference::{Reference, references};
 
 /// Whether any string in the default is a template.
 pub(crate) fn is_template(default: &Value) -> bool {
@@ -27,9 +27,7 @@ pub(crate) fn params_of(default: &Value) -> BTreeSet<String> {
 fn collect(value: &Value, params: &mut BTreeSet<String>) {
     match value {
         Value::String(text) => {
-            let names = quorate_expression::references(text).unwrap_or_default();
-            let found = references_in(names, text).into_iter();
-            params.extend(found.filter_map(Reference::param));
+            params.extend(references(text).into_iter().filter_map(Reference::param));
         }
         Value::Array(items) => items.iter().for_each(|item| collect(item, params)),
         Value::Object(fields) => fields.values().for_each(|field| collect(field, params)),

@@ -1,18 +1,16 @@
 //! Warns about script injection: values that are interpolated into a script and could run as code.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
 
-use quorate_expression::{inputs, is_template, words};
+use quorate_expression::is_template;
+use quorate_expression::syntax::{Kind, Node, Tree};
 use quorate_model::Name;
 use quorate_model::workflow::{Action, Definition, Param, ParamKind, TaskDefinition};
-use regex::Regex;
 use serde_json::Value;
 
 use crate::diagnostic::Diagnostic;
 use crate::exposure::{Exposure, strings_at};
 use crate::name;
-use crate::parts::Parts;
 use crate::reference::{Reference, Root, references_in};
 use crate::section::Reader;
 use crate::template::{Scope, Template};
@@ -22,44 +20,26 @@ use crate::warning::Warning;
 #[derive(Debug)]
 pub(crate) struct Quoting {
     is_shell: bool,
-    /// The references that appear without `shell_quote`. `None` if quoting protects nothing.
-    unquoted: Option<BTreeSet<String>>,
+    /// The references that reach the script unprotected.
+    open: BTreeSet<Reference>,
 }
 
 impl Quoting {
-    fn of(task: Option<&TaskDefinition>, script: &str) -> Self {
-        let is_shell = is_given_to_a_shell(task);
-        let unquoted = || names_in(&words::without_quoted(script).replace("${{}}", "x"));
-        Self { is_shell, unquoted: is_shell.then(unquoted).flatten() }
-    }
-
     /// Also trusts a value that is converted to a number, in a script of any language.
-    fn beside_numbers(task: Option<&TaskDefinition>, script: &str) -> Self {
-        static NUMBER: LazyLock<Regex> = LazyLock::new(|| {
-            let pattern =
-                r#"\$\{\{\s*\w+(\.\w+|\[['"][\w-]+['"]\])*\s*\|\s*(int|float|length)\s*\}\}"#;
-            Regex::new(pattern).expect("the pattern is valid")
-        });
-        let rest = NUMBER.replace_all(script, "0");
-        let Self { is_shell, unquoted } = Self::of(task, &rest);
-        Self { is_shell, unquoted: unquoted.or_else(|| names_in(&rest)) }
-    }
-
-    fn protects(&self, reference: &Reference) -> bool {
-        let names = [&reference.text, &reference.root];
-        self.unquoted
-            .as_ref()
-            .is_some_and(|unquoted| !names.iter().any(|&it| unquoted.contains(it)))
+    fn of(task: Option<&TaskDefinition>, script: &Tree<'_>) -> Self {
+        let is_number = |node: &Node<'_>| {
+            matches!(node.kind, Kind::Filter("int" | "float" | "length"))
+                && node.operands.len() == 1
+        };
+        let is_shell = is_given_to_a_shell(task);
+        let open = unquoted(script, is_shell).into_iter().filter(|node| !is_number(node));
+        Self { is_shell, open: references_in(open.flat_map(Node::paths)) }
     }
 }
 
-/// Returns the references of a script, or `None` if a syntax error may hide some.
-fn names_in(script: &str) -> Option<BTreeSet<String>> {
-    let Parts { mut names, faults, .. } = Parts::of(script, false);
-    names.extend(inputs(script, false));
-    let is_complete = faults.iter().all(|fault| fault.block.is_some());
-    let found = references_in(names, script).into_iter();
-    is_complete.then(|| found.map(|reference| reference.text).collect())
+/// The expressions that `shell_quote` does not protect.
+fn unquoted<'s, 't>(script: &'s Tree<'t>, is_shell: bool) -> Vec<&'s Node<'t>> {
+    if is_shell { script.unquoted() } else { script.roots().collect() }
 }
 
 /// Whether a parameter's type or list of values leaves no room for code.
@@ -84,8 +64,8 @@ pub(crate) fn check(
     if !can_inject(scope.params, reference) && !is_open_item(task, &reference.root) {
         return;
     }
-    let quoting = template.quoting.get_or_init(|| Quoting::beside_numbers(task, template.text));
-    if quoting.protects(reference) || is_constrained(scope.params, reference) {
+    let quoting = template.quoting.get_or_init(|| Quoting::of(task, &template.parts.tree));
+    if !quoting.open.contains(reference) || is_constrained(scope.params, reference) {
         return;
     }
     let (text, is_shell) = (&reference.text, quoting.is_shell);
@@ -123,12 +103,11 @@ pub fn pasted_value(definition: &Definition) -> Option<String> {
 }
 
 fn pasted_into(definition: &Definition, task: &TaskDefinition, script: &str) -> Option<String> {
-    let quoting = Quoting::of(Some(task), script);
-    let all = references_in(inputs(script, false), script);
-    let found = all.iter().find(|one| {
-        (can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))
-            && !quoting.protects(one)
-    })?;
+    let script = Tree::of_template(script).ok()?;
+    let open = unquoted(&script, is_given_to_a_shell(Some(task)));
+    let found = references_in(open.into_iter().flat_map(Node::paths))
+        .into_iter()
+        .find(|one| can_inject(&definition.params, one) || is_open_item(Some(task), &one.root))?;
     Some(format!("the value of `{}` is inserted into the script of {}", found.text, task.id))
 }
 
@@ -191,7 +170,9 @@ mod tests {
             ("", true),
             ("# prints params.a", true),
             ("${% set b = params.a | shell_quote %}", false),
+            ("${{ (params['a'] | shell_quote) }} ${{ (params.a) | length }}", true),
             ("${{ params.a }}", false),
+            ("${{ params.a[1:] }}", false),
             ("${{ params['a'] }}", false),
             ("\"${{ params.a | shell_quote }}\"", false),
             ("${% set b = params['a'] %}${{ b }}", false),

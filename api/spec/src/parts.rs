@@ -1,23 +1,15 @@
-//! Splits a template into the parts that are validated. If the template has a syntax error, each
-//! `${{ }}` is parsed separately, so that one mistake does not hide the others.
+//! Parses a template for validation. If the template has a syntax error, each `${{ }}` is parsed
+//! separately, so that one mistake does not hide the others.
 
-use std::collections::BTreeSet;
-
-use quorate_expression::words::{self, Word};
-use quorate_expression::{SyntaxError, references, references_of_condition};
+use quorate_expression::SyntaxError;
+use quorate_expression::syntax::Tree;
 
 use crate::condition;
-use crate::date_formats::DateFormat;
 
-/// The parts of a template.
+/// The valid parts of a template, and its mistakes.
 #[derive(Debug, Default)]
 pub(crate) struct Parts<'t> {
-    /// The names it refers to, as reported by the template engine.
-    pub(crate) names: BTreeSet<String>,
-    /// The filters that it uses.
-    pub(crate) filters: Vec<&'t str>,
-    /// The formats it passes to the `date` filter.
-    pub(crate) formats: Vec<DateFormat<'t>>,
+    pub(crate) tree: Tree<'t>,
     pub(crate) faults: Vec<ParseError<'t>>,
 }
 
@@ -34,34 +26,20 @@ pub(crate) struct ParseError<'t> {
 impl<'t> Parts<'t> {
     /// Parses a condition or a template.
     pub(crate) fn of(text: &'t str, is_condition: bool) -> Self {
-        let read = if is_condition { references_of_condition(text) } else { references(text) };
-        let blocks = if is_condition && !text.contains("${{") {
-            vec![(0, text)]
-        } else {
-            words::blocks(text)
-        };
-        let mut parts = Self::default();
-        let error = match read {
-            Ok(names) => {
-                blocks.into_iter().for_each(|(_, inner)| parts.add(inner));
-                return Self { names, ..parts };
-            }
+        let parsed = if is_condition { Tree::of_condition(text) } else { Tree::of_template(text) };
+        let error = match parsed {
+            Ok(tree) => return Self { tree, faults: Vec::new() },
             Err(error) => error,
         };
-        // Statements can define names, so a template with statements must be parsed as a whole.
-        let can_be_divided = !is_condition && !text.contains("${%");
-        for (at, inner) in blocks.iter().copied().filter(|_| can_be_divided) {
-            let end = at + inner.len();
-            let end = if text[end..].starts_with("}}") { end + "}}".len() } else { end };
-            let block = &text[at - "${{".len()..end];
-            match references(block) {
-                Ok(names) => {
-                    parts.names.extend(names);
-                    parts.add(inner);
-                }
+        let mut parts = Self::default();
+        // Statements can define names, and comments can hold blocks.
+        let can_be_divided = !is_condition && !text.contains("${%") && !text.contains("${{#");
+        for (_, section) in sections(text).filter(|_| can_be_divided) {
+            match Tree::of_template(section) {
+                Ok(tree) => parts.tree.parts.extend(tree.parts),
                 Err(error) => {
-                    let help = condition::operator_hints(inner);
-                    parts.faults.push(ParseError { block: Some(block), error, help });
+                    let help = condition::operator_hints(block(section));
+                    parts.faults.push(ParseError { block: Some(block(section)), error, help });
                 }
             }
         }
@@ -69,31 +47,35 @@ impl<'t> Parts<'t> {
             let help = if is_condition {
                 condition::hints(text)
             } else {
-                blocks
-                    .iter()
-                    .map(|(_, inner)| condition::operator_hints(inner))
-                    .find(|help| !help.is_empty())
-                    .unwrap_or_default()
+                let mut all = blocks(text).map(|(_, block)| condition::operator_hints(block));
+                all.find(|help| !help.is_empty()).unwrap_or_default()
             };
             parts.faults.push(ParseError { block: None, error, help });
         }
         parts
     }
+}
 
-    /// Adds the filters and date formats of a valid expression.
-    fn add(&mut self, inner: &'t str) {
-        self.filters.extend(words::filters_of(inner));
-        if !inner.contains("date") {
-            return;
-        }
-        let words = words::words(inner);
-        let formats = words.windows(5).filter_map(|words| match words {
-            [Word::Sign('|'), Word::Name("date"), Word::Sign('('), Word::Text(text), next]
-            | [Word::Sign('('), Word::Text("date"), Word::Sign(','), Word::Text(text), next] => {
-                Some(DateFormat { text, has_zone: matches!(next, Word::Sign(',')) })
-            }
-            _ => None,
-        });
-        self.formats.extend(formats);
-    }
+/// Finds the blocks of a text that has no tree, each after its byte offset. It ignores quotes, so it
+/// is only good for placing a diagnostic.
+pub(crate) fn blocks(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    sections(text).map(|(at, section)| (at, block(section))).filter(|(_, it)| !it.is_empty())
+}
+
+/// Splits a text before each block.
+fn sections(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let starts = text.match_indices("${").map(|(at, _)| at);
+    let ends = starts.filter(|at| text[at + "${".len()..].starts_with(['{', '%']));
+    let ends = ends.chain([text.len()]);
+    ends.scan(0, |from, end| Some((*from, &text[std::mem::replace(from, end)..end])))
+}
+
+/// The block at the start of a section, with its delimiters.
+fn block(section: &str) -> &str {
+    let close = match section.get(.."${{".len()) {
+        Some("${{") => "}}",
+        Some("${%") => "%}",
+        _ => return "",
+    };
+    section.split_inclusive(close).next().unwrap_or(section)
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_expression::syntax::{Path, Tree};
+
 /// A top-level name in templates. The safeguards match on it, so they must handle a new one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Root {
@@ -48,53 +50,22 @@ impl Reference {
     }
 }
 
-/// The references in a template, given the names that the template engine found in it.
-pub(crate) fn references_in(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
-    references(names, expressions(text).flat_map(subscripts).collect())
+/// The distinct references among some paths.
+pub(crate) fn references_in<'p>(paths: impl Iterator<Item = &'p Path<'p>>) -> BTreeSet<Reference> {
+    let reference = |Path { text, names }: &Path<'_>| Reference {
+        text: (*text).to_owned(),
+        root: names[0].clone(),
+        fields: names[1..].to_vec(),
+    };
+    paths.map(reference).collect()
 }
 
-/// Like [`references_in`], for a condition.
-pub(crate) fn references_of_condition(names: BTreeSet<String>, text: &str) -> BTreeSet<Reference> {
-    references(names, subscripts(text).into_iter().collect())
+/// The references of a template. A malformed one has none, because it is never evaluated.
+pub(crate) fn references(template: &str) -> BTreeSet<Reference> {
+    references_in(Tree::of_template(template).unwrap_or_default().paths())
 }
 
-fn references(names: BTreeSet<String>, mut found: BTreeSet<Reference>) -> BTreeSet<Reference> {
-    for name in names {
-        let mut parts = name.split('.').map(str::to_owned);
-        let root = parts.next().unwrap_or_default();
-        let fields: Vec<String> = parts.collect();
-        // The engine reports `tasks["load"]` as a bare `tasks`.
-        if !fields.is_empty() || !found.iter().any(|other| other.root == root) {
-            found.insert(Reference { text: name, root, fields });
-        }
-    }
-    found
-}
-
-/// The contents of each `${{ }}`.
-fn expressions(text: &str) -> impl Iterator<Item = &str> {
-    text.split("${{").skip(1).map(|rest| rest.split("}}").next().unwrap_or(rest))
-}
-
-/// `params["x"]` and `tasks['y'].state` in an expression.
-fn subscripts(expression: &str) -> Vec<Reference> {
-    let mut found = Vec::new();
-    for root in ["params", "tasks"] {
-        for (at, _) in expression.match_indices(root) {
-            let rest = &expression[at + root.len()..];
-            let Some(rest) = rest.strip_prefix('[') else { continue };
-            let Some(quote) = rest.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
-                continue;
-            };
-            let Some((key, rest)) = rest[1..].split_once(quote) else { continue };
-            let text = format!("{root}[{quote}{key}{quote}");
-            let is_word = |c: char| c.is_alphanumeric() || c == '_';
-            let field =
-                rest.strip_prefix("].").and_then(|rest| rest.split(|c: char| !is_word(c)).next());
-            let mut fields = vec![key.to_owned()];
-            fields.extend(field.map(str::to_owned));
-            found.push(Reference { text, root: root.to_owned(), fields });
-        }
-    }
-    found
+/// Like [`references`], for a condition.
+pub(crate) fn references_of_condition(condition: &str) -> BTreeSet<Reference> {
+    references_in(Tree::of_condition(condition).unwrap_or_default().paths())
 }

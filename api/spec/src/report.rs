@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use quorate_expression::words;
-
 use crate::accepted::AcceptedWarnings;
 use crate::diagnostic::{Code, Diagnostic, Severity, Span};
 use crate::document::Place;
@@ -145,8 +143,8 @@ impl<'t> Report<'t> {
     /// plain text.
     pub(crate) fn locate_reference(&self, place: Place, word: &str) -> Span {
         self.locate_by(place, word, |text| {
-            let blocks = words::blocks(text);
-            let found = blocks.iter().find_map(|(from, inner)| Some(from + whole(inner, word)?));
+            let mut blocks = crate::parts::blocks(text);
+            let found = blocks.find_map(|(from, block)| Some(from + whole(block, word)?));
             found.or_else(|| whole(text, word))
         })
     }

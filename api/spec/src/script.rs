@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_expression::syntax::Tree;
 use quorate_model::workflow::validate::ENV_BYTES_MAX;
 use serde_json::json;
 
@@ -160,12 +161,10 @@ fn shell_reference(text: &str) -> Option<&str> {
         let is_name = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         is_name.then(|| length.unwrap_or(text.len()))
     };
-    let mut blocks = quorate_expression::words::blocks(text).into_iter().peekable();
-    text.match_indices('$').find_map(|(at, _)| {
-        while blocks.next_if(|(from, inner)| from + inner.len() <= at).is_some() {}
-        if blocks.peek().is_some_and(|(from, _)| *from <= at) {
-            return None;
-        }
+    let tree = Tree::of_template(text).ok()?;
+    let mut signs =
+        tree.literals().flat_map(|(from, it)| it.match_indices('$').map(move |(at, _)| from + at));
+    signs.find_map(|at| {
         let rest = &text[at + 1..];
         let length = match rest.strip_prefix('{') {
             Some(inner) => {

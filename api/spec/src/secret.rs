@@ -1,7 +1,10 @@
 //! Rejects secrets in templates whose result would be visible.
 
-use quorate_expression::words;
-use quorate_model::workflow::{Action, ParamKind};
+use std::collections::BTreeMap;
+
+use quorate_expression::{Piece, pieces_with};
+use quorate_model::Name;
+use quorate_model::workflow::{Action, Param, ParamKind};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::name;
@@ -52,12 +55,22 @@ fn is_container_argument(template: &Template<'_>) -> bool {
     matches!(key, Some("image" | "command" | "args"))
 }
 
-/// Finds a secret parameter that is alone in a `${{ }}`, where it evaluates to the secret's value.
-fn secret_in_script<'t>(scope: &Scope<'_>, template: &Template<'t>) -> Option<&'t str> {
-    if !matches!(template.role, Role::Script(_) | Role::Shell(_)) {
-        return None;
-    }
-    let blocks = words::blocks(template.text).into_iter();
-    let mut params = blocks.filter_map(|(_, inner)| inner.trim().strip_prefix("params."));
-    params.find(|param| scope.kind_of(param) == Some(ParamKind::Secret))
+fn secret_in_script<'s>(scope: &Scope<'s>, template: &Template<'s>) -> Option<&'s str> {
+    let is_script = matches!(template.role, Role::Script(_) | Role::Shell(_));
+    is_script.then(|| first_secret(scope.params, template.text)).flatten()
+}
+
+/// Finds a placeholder as the renderer does: a secret, or a secret parameter alone in a `${{ }}`.
+pub(crate) fn first_secret<'t>(
+    params: &'t BTreeMap<Name, Param>,
+    text: &'t str,
+) -> Option<&'t str> {
+    let named = |expression: &str| {
+        let (name, param) = params.get_key_value(expression.strip_prefix("params.")?)?;
+        (param.kind == ParamKind::Secret).then_some(name.as_str())
+    };
+    pieces_with(text, named).into_iter().find_map(|piece| match piece {
+        Piece::Secret(name) => Some(name),
+        Piece::Text(_) => None,
+    })
 }

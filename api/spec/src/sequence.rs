@@ -231,8 +231,7 @@ impl<'d, 'n> Walk<'d, 'n> {
     /// The tasks whose state the condition of a task reads.
     fn judged(&self, at: usize) -> BTreeSet<usize> {
         let Some(when) = &self.tasks[at].when else { return BTreeSet::new() };
-        let names = quorate_expression::references_of_condition(when).unwrap_or_default();
-        let read = references_of_condition(names, when).into_iter().filter_map(|it| {
+        let read = references_of_condition(when).into_iter().filter_map(|it| {
             let [id, field, ..] = &it.fields[..] else { return None };
             self.places.get(id.as_str()).copied().filter(|_| it.root == "tasks" && field == "state")
         });

@@ -1,7 +1,7 @@
 //! Checks the task states used in conditions. A comparison with a state that does not exist would
 //! silently never be true.
 
-use quorate_expression::words::{self, Word};
+use quorate_expression::syntax::{Kind, Node, Tree};
 
 use crate::name;
 
@@ -35,99 +35,49 @@ const SPELLINGS: [(&str, &str); 7] = [
     ("removed", "cancelled"),
 ];
 
-/// The invalid state names that the expression compares a task's state with, each with a hint.
-pub(crate) fn unknown(expression: &str) -> Vec<(&str, String)> {
-    let compared = state_uses(expression).into_iter().flat_map(|usage| usage.states);
+/// The invalid state names that a template compares a task's state with, each with a hint.
+pub(crate) fn unknown<'n>(tree: &'n Tree<'_>) -> Vec<(&'n str, String)> {
+    let compared = tree.nodes().filter_map(compared_values).flatten().filter_map(Node::text);
     let unknown = compared.filter(|text| !STATES.contains(text));
     unknown.map(|text| (text, suggestion(text))).collect()
 }
 
 /// Whether a condition reads the state of a task.
-pub(crate) fn reads_task_state(expression: &str) -> bool {
-    !state_uses(expression).is_empty()
+pub(crate) fn reads_task_state(condition: &Tree<'_>) -> bool {
+    condition.nodes().any(is_state)
 }
 
 /// Whether a condition may be true because a task failed. False for `tasks.a.state == "succeeded"`.
-pub(crate) fn expects_failure(expression: &str) -> bool {
-    state_uses(expression).iter().any(|StateUse { states, is_other }| {
-        let names = |some: &[&str]| states.iter().any(|state| some.contains(state));
-        states.is_empty() || names(if *is_other { &["succeeded"][..] } else { &FAILURES })
-    })
+pub(crate) fn expects_failure(condition: &Tree<'_>) -> bool {
+    let excludes_failure = |(node, is_negated): (&Node<'_>, bool)| {
+        let telling = if is_negated { &["succeeded"][..] } else { &FAILURES };
+        let is_other = |value: &Node<'_>| value.text().is_some_and(|it| !telling.contains(&it));
+        compared_values(node).is_some_and(|values| values.iter().all(is_other))
+    };
+    // Each such comparison accounts for one read.
+    let harmless = condition.signed_nodes().filter(|&it| excludes_failure(it)).count();
+    condition.nodes().filter(|node| is_state(node)).count() > harmless
 }
 
-/// Spells each read of a state as `.state`, so that equivalent conditions get the same rule.
-pub(crate) fn plainly_spelled(expression: &str) -> String {
-    const OTHERS: [&str; 4] = ["['state']", "[\"state\"]", ".state | string", ".state|string"];
-    OTHERS.iter().fold(expression.to_owned(), |text, other| text.replace(other, ".state"))
+fn is_state(node: &Node<'_>) -> bool {
+    let names = node.path().map(|path| &path.names[..]);
+    matches!(names, Some([root, _, field, ..]) if root == "tasks" && field == "state")
 }
 
-/// One use of a task's state in a condition.
-struct StateUse<'t> {
-    /// The states it is compared with. Empty if it is used in another way.
-    states: Vec<&'t str>,
-    /// Whether the comparison is negated.
-    is_other: bool,
-}
-
-fn state_uses(expression: &str) -> Vec<StateUse<'_>> {
-    if !expression.contains("state") {
-        return Vec::new();
-    }
-    let words = words::words(expression);
-    let mut found = Vec::new();
-    for at in 0..words.len() {
-        let Some(length) = length_of_state(&words[at..]) else { continue };
-        let (before, after) = (&words[..at], &words[at + length..]);
-        let (states, is_other, before) = match (before, after) {
-            (_, [Word::Comparison(how @ ("==" | "!=")), Word::Text(text), ..]) => {
-                (vec![*text], *how == "!=", before)
-            }
-            ([before @ .., Word::Text(text), Word::Comparison(how @ ("==" | "!="))], _) => {
-                (vec![*text], *how == "!=", before)
-            }
-            (_, [Word::Name("in"), Word::Sign('[' | '('), list @ ..]) => {
-                (texts(list).collect(), false, before)
-            }
-            (_, [Word::Name("not"), Word::Name("in"), Word::Sign('[' | '('), list @ ..]) => {
-                (texts(list).collect(), true, before)
-            }
-            _ => (Vec::new(), false, before),
-        };
-        found.push(StateUse { states, is_other: is_other != is_negated(before) });
-    }
-    found
-}
-
-/// Whether the expression after these tokens is negated: it follows `not`, or is inside parentheses
-/// that follow `not`.
-fn is_negated(before: &[Word<'_>]) -> bool {
-    let is_not = |word: Option<&Word<'_>>| word == Some(&Word::Name("not"));
-    let (mut is_negated, mut closed) = (is_not(before.last()), 0);
-    for (at, word) in before.iter().enumerate().rev() {
-        match word {
-            Word::Sign(')') => closed += 1,
-            Word::Sign('(') if closed > 0 => closed -= 1,
-            Word::Sign('(') => is_negated ^= at > 0 && is_not(before.get(at - 1)),
-            Word::Name(_) | Word::Text(_) | Word::Comparison(_) | Word::Sign(_) => {}
+/// The values that an `==` or an `in` compares a task's state with.
+fn compared_values<'n, 't>(node: &'n Node<'t>) -> Option<&'n [Node<'t>]> {
+    let is_state = |side: &Node<'_>| {
+        is_state(if side.kind == Kind::Filter("string") { &side.operands[0] } else { side })
+    };
+    match (&node.kind, &node.operands[..]) {
+        (Kind::Equal, [state, value] | [value, state]) if is_state(state) => {
+            Some(std::slice::from_ref(value))
         }
-    }
-    is_negated
-}
-
-/// The number of tokens in a leading `tasks.ID.state` reference, if there is one.
-fn length_of_state(words: &[Word<'_>]) -> Option<usize> {
-    use Word::{Name, Sign, Text};
-    match words {
-        [Name("tasks"), Sign('.'), Name(_), Sign('.'), Name("state"), ..] => Some(5),
-        [Name("tasks"), Sign('['), Text(_), Sign(']'), Sign('.'), Name("state"), ..] => Some(6),
+        (Kind::In, [state, list]) if is_state(state) && list.kind == Kind::List => {
+            Some(&list.operands)
+        }
         _ => None,
     }
-}
-
-/// The strings in a list literal.
-fn texts<'w, 't>(words: &'w [Word<'t>]) -> impl Iterator<Item = &'t str> + use<'w, 't> {
-    let items = words.iter().take_while(|word| matches!(word, Word::Text(_) | Word::Sign(',')));
-    items.filter_map(|word| if let Word::Text(text) = word { Some(*text) } else { None })
 }
 
 fn suggestion(text: &str) -> String {
@@ -144,9 +94,13 @@ fn suggestion(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn tree(condition: &str) -> Tree<'_> {
+        Tree::of_condition(condition).unwrap()
+    }
+
     #[test]
     fn finds_invalid_state_names() {
-        let found = |text| unknown(text).into_iter().map(|(text, _)| text).collect::<Vec<_>>();
+        let found = |text| Vec::from_iter(unknown(&tree(text)).iter().map(|it| it.0.to_owned()));
         assert_eq!(
             found("tasks.a.state == 'success' or tasks['b'].state != \"ok\""),
             ["success", "ok"]
@@ -157,6 +111,7 @@ mod tests {
             ["error"]
         );
         assert_eq!(found("tasks.a.state not in ('fail', 'lost')"), ["fail"]);
+        assert_eq!(found("(tasks['a']['state']) == 'ok'"), ["ok"]);
         let fine =
             "tasks.a.state == 'failed' and params.b == 'success' and tasks.a.state == params.c";
         assert_eq!(found(fine), Vec::<&str>::new());
@@ -169,6 +124,9 @@ mod tests {
             "'timed_out' == tasks['a'].state",
             "tasks.a.state in ['succeeded', 'failed']",
             "tasks.a.state != 'succeeded'",
+            "tasks [ 'a' ] [ 'state' ] == 'failed'",
+            "(tasks.a.state == 'succeeded') == false",
+            "tasks.a.state in ['succeeded', params.other]",
             "tasks.a.state not in ['succeeded', 'skipped']",
             "not tasks.a.state == 'succeeded'",
             "tasks.a.state == params.wanted",
@@ -178,11 +136,15 @@ mod tests {
             "not (params.x or tasks.a.state == 'succeeded')",
             "not (params.x or not (tasks.a.state == 'failed'))",
         ] {
-            assert!(expects_failure(condition), "{condition}");
+            assert!(expects_failure(&tree(condition)), "{condition}");
         }
         for other in [
             "tasks.a.state == 'succeeded'",
             "tasks.a.state != 'failed'",
+            "(tasks.a.state) == ('succeeded')",
+            "tasks['a']['state']  |  string == 'succeeded'",
+            "not not tasks.a.state == 'succeeded'",
+            "params.tasks.a.state == 'failed'",
             "not (tasks.a.state == 'failed')",
             "not (tasks.a.state == 'failed' or tasks.b.state == 'failed')",
             "tasks.a.state == 'succeeded' and not params.dry",
@@ -191,7 +153,7 @@ mod tests {
             "tasks.a.outputs.state == 'failed'",
             "params.a == 'failed'",
         ] {
-            assert!(!expects_failure(other), "{other}");
+            assert!(!expects_failure(&tree(other)), "{other}");
         }
     }
 }

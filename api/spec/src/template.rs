@@ -3,9 +3,10 @@
 mod output;
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use quorate_expression::syntax::Kind;
 use quorate_expression::{FILTERS, SyntaxError, is_template};
 use quorate_model::Name;
 use quorate_model::workflow::{Hook, Param, ParamKind, TaskDefinition};
@@ -17,7 +18,7 @@ use crate::document::{Node, Place, Style, Value};
 use crate::kind::expectation;
 use crate::needs::Positions;
 use crate::parts::{ParseError, Parts};
-use crate::reference::{Reference, Root, references_in, references_of_condition};
+use crate::reference::{Reference, Root, references_in};
 use crate::section::{Item, Reader};
 use crate::warning::Warning;
 use crate::{condition, date_formats, foreign_syntax, injection, name, nested, secret, state};
@@ -43,6 +44,7 @@ pub(crate) const AIRFLOW_WORDS: [&str; 4] =
 #[derive(Debug)]
 pub(crate) struct Template<'n> {
     pub(crate) text: &'n str,
+    pub(crate) parts: Parts<'n>,
     node: &'n Node<'n>,
     pub(crate) pointer: String,
     pub(crate) role: Role,
@@ -95,19 +97,18 @@ impl<'n> Reader<'n> {
     pub(crate) fn template(&mut self, item: Item<'n, '_>, text: &'n str, role: Role) {
         foreign_syntax::check(self, item, text);
         if is_template(text) {
-            self.templates.push(Template::new(&item, text, role));
+            self.templates.push(Template::new(&item, text, role, false));
         }
     }
 
     /// Records a condition of the task at this index for checking.
     pub(crate) fn condition(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
-        self.templates.push(Template::new(&item, text, Role::Condition(task)));
+        self.templates.push(Template::new(&item, text, Role::Condition(task), false));
     }
 
     /// Records an `expect`, which has the same names as the other values of its task.
     pub(crate) fn expectation(&mut self, item: Item<'n, '_>, text: &'n str, task: usize) {
-        let template = Template::new(&item, text, Role::Env(task));
-        self.templates.push(Template { is_expectation: true, ..template });
+        self.templates.push(Template::new(&item, text, Role::Env(task), true));
     }
 }
 
@@ -149,17 +150,16 @@ pub(crate) fn check(reader: &mut Reader<'_>, scope: &Scope<'_>) {
     let templates = std::mem::take(&mut reader.templates);
     for template in &templates {
         secret::check(reader, scope, template);
-        let parts = Parts::of(template.text, template.is_condition());
-        for reference in template.all(parts.names) {
+        for reference in references_in(template.parts.tree.paths()) {
             check_one(reader, scope, template, &reference);
             record_state_read(reader, scope, template.role, &reference);
             check_disabled(reader, scope, template, &reference);
         }
         check_bare_param(reader, scope, template);
-        check_filters(reader, template, &parts.filters);
-        date_formats::check(reader, template, &parts.formats, scope.timezone);
+        check_filters(reader, template);
+        date_formats::check(reader, template, scope.timezone);
         check_states(reader, template);
-        for fault in &parts.faults {
+        for fault in &template.parts.faults {
             report_fault(reader, template, fault);
         }
     }
@@ -191,8 +191,11 @@ fn check_disabled(
     };
     let task = scope.positions.get(id.as_str()).map(|&at| &scope.tasks[at]);
     let is_disabled = task.is_some_and(|task| task.disabled) && field == "outputs";
-    let is_provided_for = |word: &&str| template.text.contains(*word);
-    if is_disabled && !["default", "defined", ".state"].iter().any(is_provided_for) {
+    let tree = &template.parts.tree;
+    if is_disabled
+        && !tree.nodes().any(|it| it.allows_undefined())
+        && !state::reads_task_state(tree)
+    {
         let message = format!("`{id}` is disabled, so it has no outputs");
         let found = Diagnostic::remark(Warning::DisabledTaskOutput, message);
         template.report(reader, found.with_help("add `| default(\"\")`"), &reference.text);
@@ -201,11 +204,10 @@ fn check_disabled(
 
 /// Rejects a condition that consists only of a non-boolean parameter.
 fn check_bare_param(reader: &mut Reader<'_>, scope: &Scope<'_>, template: &Template<'_>) {
-    let text = template.text.trim();
-    let inner = text.strip_prefix("${{").and_then(|rest| rest.strip_suffix("}}"));
-    let text = inner.unwrap_or(text).trim();
-    let Some(param) = text.strip_prefix("params.") else { return };
-    let kind = scope.kind_of(param).filter(|_| template.is_condition());
+    let root = template.parts.tree.roots().next().filter(|_| template.is_condition());
+    let Some(path) = root.and_then(|root| root.path()) else { return };
+    let (text, &["params", param]) = (path.text, &path.names()[..]) else { return };
+    let kind = scope.kind_of(param);
     if let Some(question) = kind.and_then(|kind| condition::comparison_for(param, kind)) {
         let message = format!("`{text}` is not a boolean");
         let found = Diagnostic::error(Code::WrongType, message);
@@ -236,15 +238,20 @@ fn record_state_read(
 
 /// Rejects comparisons with a task state that does not exist.
 fn check_states(reader: &mut Reader<'_>, template: &Template<'_>) {
-    for (text, suggestion) in state::unknown(template.text) {
+    for (text, suggestion) in state::unknown(&template.parts.tree) {
         let message = format!("unknown task state {text:?}");
         let found = Diagnostic::error(Code::UnknownReference, message);
         template.report(reader, found.with_help(suggestion), text);
     }
 }
 
-fn check_filters(reader: &mut Reader<'_>, template: &Template<'_>, filters: &[&str]) {
-    for filter in filters.iter().copied().filter(|filter| !FILTERS.contains(filter)) {
+fn check_filters(reader: &mut Reader<'_>, template: &Template<'_>) {
+    let filters = template
+        .parts
+        .tree
+        .nodes()
+        .filter_map(|node| if let Kind::Filter(name) = node.kind { Some(name) } else { None });
+    for filter in filters.filter(|filter| !FILTERS.contains(filter)) {
         let message = format!("unknown filter `{filter}`");
         let mut found = Diagnostic::error(Code::UnknownReference, message);
         found.help = name::nearest(filter, FILTERS.iter().copied())
@@ -267,9 +274,10 @@ fn span_of_error(reader: &Reader<'_>, template: &Template<'_>, error: &SyntaxErr
 }
 
 impl<'n> Template<'n> {
-    fn new(item: &Item<'n, '_>, text: &'n str, role: Role) -> Self {
+    fn new(item: &Item<'n, '_>, text: &'n str, role: Role, is_expectation: bool) -> Self {
         let (node, pointer) = (item.node, item.path.to_string());
-        Self { text, node, pointer, role, is_expectation: false, quoting: OnceCell::new() }
+        let parts = Parts::of(text, is_expectation || matches!(role, Role::Condition(_)));
+        Self { text, parts, node, pointer, role, is_expectation, quoting: OnceCell::new() }
     }
 
     pub(crate) fn place(&self) -> Place {
@@ -289,15 +297,6 @@ impl<'n> Template<'n> {
             self.node.place.span
         };
         reader.report.add(found.at(span, self.pointer.clone()));
-    }
-
-    /// Returns all references, including those that the template engine does not report.
-    fn all(&self, names: BTreeSet<String>) -> BTreeSet<Reference> {
-        if self.is_condition() {
-            references_of_condition(names, self.text)
-        } else {
-            references_in(names, self.text)
-        }
     }
 }
 

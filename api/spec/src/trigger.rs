@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_expression::words::{self, Word};
+use quorate_expression::syntax::{self, Kind};
 use quorate_model::format::Since;
 use quorate_model::workflow::validate::{CONDITION_BYTES_MAX, PERIOD_MIN, TRIGGERS_MAX};
 use quorate_model::workflow::{EventSource, ExpectedResult, Param, TERMS_MAX, TriggerDefinition};
@@ -181,9 +181,9 @@ fn when<'n>(
         reader.bad_value(item, Code::Limit, message);
         return None;
     }
-    let problem = match quorate_expression::references_of_condition(text) {
-        Ok(names) => check_headers(text, scope)
-            .or_else(|| unknown_in_condition(text, &names, scope.source))
+    let problem = match syntax::Tree::of_condition(text) {
+        Ok(tree) => check_headers(&tree, scope)
+            .or_else(|| unknown_in_condition(text, &tree.names(), scope.source))
             .map(|(message, help)| (Code::UnknownReference, message, help)),
         Err(error) => {
             let mut hints = condition::hints(text);
@@ -227,27 +227,20 @@ fn unknown_in_condition(
 
 /// Notes whether an expression reads `event.headers`, and finds a header that can never be there.
 /// Returns a message and a hint.
-fn check_headers(expression: &str, scope: &mut EventScope<'_>) -> Option<(String, String)> {
-    use Word::{Name, Sign, Text};
+fn check_headers(tree: &syntax::Tree<'_>, scope: &mut EventScope<'_>) -> Option<(String, String)> {
     if !matches!(scope.source, EventSource::Webhook { .. }) {
         return None;
     }
-    let words = words::words(expression);
-    (0..words.len()).find_map(|at| {
-        let ([Name(EVENT), Sign('.'), Name("headers"), rest @ ..]
-        | [Name(EVENT), Sign('['), Text("headers"), Sign(']'), rest @ ..]) = &words[at..]
-        else {
-            return None;
-        };
+    tree.nodes().find_map(|node| {
+        let is_subtracted = node.kind == Kind::Minus && node.operands.len() == 2;
+        let path = if is_subtracted { &node.operands[0] } else { node }.path()?;
+        let [EVENT, "headers", ref rest @ ..] = path.names()[..] else { return None };
         scope.reads_headers = true;
-        let header = match rest {
-            [Sign('.'), Name(_), Sign('-'), Name(_), ..] => {
-                let message = "a header name with `-` cannot follow a dot".to_owned();
-                return Some((message, "write `event.headers['x-github-event']`".to_owned()));
-            }
-            [Sign('['), Text(header), Sign(']'), ..] | [Sign('.'), Name(header), ..] => *header,
-            _ => return None,
-        };
+        let header = *rest.first()?;
+        if is_subtracted && !path.text.ends_with(']') {
+            let message = "a header name with `-` cannot follow a dot".to_owned();
+            return Some((message, "write `event.headers['x-github-event']`".to_owned()));
+        }
         let lower = header.to_ascii_lowercase();
         if !Event::shows_header(&lower) {
             let message = format!("header {header} is not available: it may hold a credential");
@@ -391,8 +384,8 @@ fn check_templates(
         }
         Tree::Null | Tree::Bool(_) | Tree::Number(_) => return,
     };
-    let names = match quorate_expression::references(text) {
-        Ok(names) => names,
+    let tree = match syntax::Tree::of_template(text) {
+        Ok(tree) => tree,
         Err(error) => {
             let message = format!("invalid template: {}", error.reason);
             reader.bad_value(item, Code::TemplateSyntax, message);
@@ -400,13 +393,12 @@ fn check_templates(
         }
     };
     crate::type_check::check_item(reader, item, text, false);
-    let mut blocks = words::blocks(text).into_iter();
-    if let Some((message, help)) = blocks.find_map(|(_, inner)| check_headers(inner, scope)) {
+    if let Some((message, help)) = check_headers(&tree, scope) {
         let place = item.node.place;
         reader.report.error_with_help(Code::UnknownReference, place, &item.path, message, help);
         return;
     }
-    let unknown = names.iter().find(|name| name.split('.').next() != Some(EVENT));
+    let unknown = tree.paths().find(|path| path.names[0] != EVENT).map(|path| path.text);
     if let Some(unknown) = unknown {
         let message =
             format!("`{unknown}` is not available here, because the run has not started yet");

@@ -1,6 +1,6 @@
 //! Checks the types in expressions.
 
-use quorate_expression::words::{self, Word};
+use quorate_expression::syntax::{Node, Path, Tree};
 use quorate_expression::{TypeError, Types, check_types};
 use quorate_model::plan::DeclaredTypes;
 use quorate_model::workflow::Definition;
@@ -28,7 +28,7 @@ pub(crate) fn check_all(reader: &mut Reader<'_>, definition: &Definition) {
     let mut types = None;
     for template in &templates {
         let is_condition = template.is_condition();
-        if !is_condition && has_only_names(template.text) {
+        if !is_condition && has_only_names(&template.parts.tree) {
             continue;
         }
         let types = types.get_or_insert_with(|| DeclaredTypes::indexed(definition));
@@ -52,19 +52,14 @@ pub(crate) fn check_item(
 
 /// Whether each expression is a path that ends at a parameter, a variable or an output. Most are,
 /// and such a path has no operation to check.
-fn has_only_names(text: &str) -> bool {
-    words::blocks(text).iter().all(|(_, inner)| {
-        let all = words::words(inner);
-        let names_max = if all.first() == Some(&Word::Name("tasks")) { 4 } else { 2 };
-        let is_path = all.iter().skip(1).step_by(2).all(|word| *word == Word::Sign('.'));
-        is_path
-            && all.len() < 2 * names_max
-            && matches!(
-                all.first(),
-                Some(Word::Name("params" | "vars" | "env" | "tasks" | "secrets" | "ds"))
-            )
-            && all.get(..2) != Some(&[Word::Name("ds"), Word::Sign('.')])
-    })
+fn has_only_names(tree: &Tree<'_>) -> bool {
+    let is_plain = |path: &Path<'_>| {
+        matches!(
+            path.names()[..],
+            ["ds"] | ["params" | "vars" | "env", _] | ["tasks", _, _] | ["tasks", _, "outputs", _]
+        )
+    };
+    tree.roots().map(Node::path).all(|path| path.is_some_and(is_plain))
 }
 
 fn check(reader: &mut Reader<'_>, written: Written<'_>, types: &dyn Types) {

@@ -1,12 +1,11 @@
 //! Finds out whether a workflow uses a parameter, a variable or an item as text or as a number.
 //!
 //! [`crate::number`] needs this only for numbers such as `3.10`, so most files are never scanned.
-//! The scan reads tokens and does not parse. In doubt a value counts as a number, which keeps
-//! arithmetic working and causes a warning.
+//! In doubt a value counts as a number, which keeps arithmetic working and causes a warning.
 
 use std::collections::HashMap;
 
-use quorate_expression::words::{self, Word};
+use quorate_expression::syntax::{self, Kind, Part, Tree};
 use quorate_model::workflow::{Definition, KindFacts, ParamKind};
 
 use crate::document::{self, Key, Node, Value};
@@ -159,7 +158,7 @@ impl Usages {
                         && KindFacts::of(&key.text).has_session
                         && text_of(node).is_none();
                     match text_of(node).filter(|text| is_condition && !text.contains("${{")) {
-                        Some(condition) => own.expression(condition, Usage::ANY),
+                        Some(condition) => own.condition(condition),
                         None if TASK.is_key(&key.text, "for_each") => each = Some(node),
                         None if binds || key.text == "json" => {
                             self.scan(node, result.min(Usage::JSON), &mut own);
@@ -195,106 +194,70 @@ impl Names {
     }
 
     fn template(&mut self, text: &str, result: Usage) {
-        let blocks = words::blocks(text);
-        let is_single = blocks.len() == 1 && text.trim().len() == blocks[0].1.len() + "${{}}".len();
-        let blocks = blocks.iter().map(|(_, block)| {
-            // Strip the whitespace control markers.
-            let block = block.strip_prefix(['-', '+']).unwrap_or(block);
-            block.strip_suffix(['-', '+']).unwrap_or(block)
-        });
+        let tree = Tree::of_template(text).unwrap_or_default();
+        let is_blank =
+            |part: &&Part<'_>| matches!(part, Part::Literal(_, it) if it.trim().is_empty());
+        let is_single = tree.parts.iter().filter(|part| !is_blank(part)).count() == 1;
         // A statement can give the value another name, so any computation may involve it.
-        let renames = |block: &str| {
-            matches!(block.split_whitespace().next(), Some("set" | "for" | "with" | "macro"))
+        let renames = tree.roots().any(|root| matches!(root.kind, Kind::Loop | Kind::Bind));
+        let result = match is_single && !tree.has_statements {
+            _ if renames && tree.roots().any(computes) => Usage::Computed,
+            true => result,
+            false => Usage::PRINTED,
         };
-        let is_computed = blocks.clone().any(renames)
-            && blocks.clone().any(|block| computes(&words::words(block)));
-        let result = if is_single { result } else { Usage::PRINTED };
-        for block in blocks {
-            self.expression(block, if is_computed { Usage::Computed } else { result });
-        }
+        tree.roots().for_each(|root| self.expression(root, result));
     }
 
-    fn expression(&mut self, text: &str, result: Usage) {
-        let words = words::words(text);
-        let result = if computes(&words) { Usage::Computed } else { result };
-        let is_loop = words.first() == Some(&Word::Name("for"));
-        for (at, word) in words.iter().enumerate() {
-            let (Word::Name(root), before) = (word, &words[..at]) else { continue };
-            if matches!(before, [.., Word::Sign('.' | '|')]) {
-                continue;
+    fn condition(&mut self, text: &str) {
+        let tree = Tree::of_condition(text).unwrap_or_default();
+        tree.roots().for_each(|root| self.expression(root, Usage::ANY));
+    }
+
+    fn expression(&mut self, root: &syntax::Node<'_>, result: Usage) {
+        let result = if computes(root) { Usage::Computed } else { result };
+        let result = if root.kind == Kind::Loop { result.around(1) } else { result };
+        let mut open = vec![(root, result)];
+        while let Some((node, usage)) = open.pop() {
+            if let Some(path) = node.path() {
+                let is_entry = matches!(path.names()[..], ["params" | "vars", _, ..]);
+                let (name, rest) = path.names.split_at(if is_entry { 2 } else { 1 });
+                self.add(name.join("."), usage.around(rest.len()));
             }
-            let (fields, after) = path(&words[at + 1..]);
-            let usage = match after {
-                [Word::Sign('|'), Word::Name("int" | "float" | "length" | "count"), ..] => {
-                    Usage::ANY
-                }
-                [Word::Sign('|'), Word::Name("json"), ..] => result.min(Usage::JSON),
-                [Word::Sign('|'), Word::Name("join" | "first" | "last"), ..] => result.around(1),
-                _ if is_loop => result.around(1),
-                _ if is_index(before) || is_truth_value(before, after) => Usage::Computed,
+            let of_operand = |at| match (&node.kind, at) {
+                (Kind::Filter("int" | "float" | "length" | "count"), 0) => Usage::ANY,
+                (Kind::Filter("json"), 0) => result.min(Usage::JSON),
+                (Kind::Filter("join" | "first" | "last"), 0) => result.around(1),
+                (Kind::Item(_), 0) if is_simple(&node.operands[1]) => usage.around(1),
+                // An index, or a test for truth: the number `0.00` is false, but the string is true.
+                (Kind::Item(_) | Kind::Slice, 1..)
+                | (Kind::Logic | Kind::Not, _)
+                | (Kind::If, 0) => Usage::Computed,
                 _ => result,
             };
-            match (*root, fields.split_first()) {
-                ("params" | "vars", Some((Some(name), rest))) => {
-                    self.add(format!("{root}.{name}"), usage.around(rest.len()));
-                }
-                _ => self.add((*root).to_owned(), usage.around(fields.len())),
-            }
+            open.extend(node.operands.iter().zip((0_usize..).map(of_operand)));
         }
     }
 }
 
-/// Reads attributes and simple subscripts. Returns their names, with `None` for a subscript that is
-/// not a string, and the tokens after them.
-fn path<'w, 't>(mut words: &'w [Word<'t>]) -> (Vec<Option<&'t str>>, &'w [Word<'t>]) {
-    let mut fields = Vec::new();
-    loop {
-        let (field, rest) = match words {
-            [Word::Sign('.'), Word::Name(name), rest @ ..]
-            | [Word::Sign('['), Word::Text(name), Word::Sign(']'), rest @ ..] => {
-                (Some(*name), rest)
-            }
-            [Word::Sign('['), Word::Name(_), Word::Sign(']'), rest @ ..] => (None, rest),
-            _ => return (fields, words),
-        };
-        fields.push(field);
-        words = rest;
-    }
+/// Whether a subscript is a literal or a single name.
+fn is_simple(key: &syntax::Node<'_>) -> bool {
+    key.operands.is_empty() && key.path().is_none_or(|path| path.names.len() == 1)
 }
 
 /// Whether an expression has an operation that treats a string differently from a number.
-fn computes(words: &[Word<'_>]) -> bool {
-    let is_loop = words.first() == Some(&Word::Name("for"));
-    let has_string = words.iter().any(|word| matches!(word, Word::Text(_)));
-    let is_literal = |word: Option<&Word<'_>>| matches!(word, Some(Word::Name(name)) if name.starts_with(|c: char| c.is_ascii_digit()));
-    words.iter().enumerate().any(|(at, word)| match word {
-        Word::Sign(sign) => matches!(sign, '+' | '-' | '*' | '/' | '%'),
-        Word::Comparison("==" | "!=") | Word::Text(_) => false,
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others treat both alike")]
+fn computes(root: &syntax::Node<'_>) -> bool {
+    let has_string = root.nodes().any(|node| node.text().is_some());
+    root.nodes().any(|node| match node.kind {
+        Kind::Minus | Kind::Arithmetic => true,
         // A string that is compared with a number is converted first.
-        Word::Comparison(_) => !is_literal(words[..at].last()) && !is_literal(words.get(at + 1)),
-        Word::Name("in") => !is_loop && !has_string,
-        Word::Name(name) => {
-            words[..at].last() != Some(&Word::Sign('.'))
-                && (NUMERIC_NAMES.contains(name) || name.starts_with("add_"))
+        Kind::Order => node.operands.iter().all(|operand| operand.kind != Kind::Number),
+        Kind::In => !has_string,
+        Kind::Call(name) | Kind::Filter(name) | Kind::Test(name) => {
+            NUMERIC_NAMES.contains(&name) || name.starts_with("add_")
         }
-    })
-}
-
-fn is_index(before: &[Word<'_>]) -> bool {
-    matches!(before, [.., Word::Name(_) | Word::Sign(']' | ')'), Word::Sign('[')])
-}
-
-/// Whether an operand is tested for truth. The number `0.00` is false, but the string is true.
-fn is_truth_value(before: &[Word<'_>], after: &[Word<'_>]) -> bool {
-    match (before.last(), after.first()) {
-        (Some(Word::Comparison(_)), _) => false,
-        (_, Some(Word::Name("and" | "or")))
-        | (
-            Some(Word::Name("if" | "elif" | "not" | "and" | "or")),
-            None | Some(Word::Name("else") | Word::Sign(')')),
-        ) => true,
         _ => false,
-    }
+    })
 }
 
 fn text_of<'n>(node: &'n Node<'_>) -> Option<&'n str> {

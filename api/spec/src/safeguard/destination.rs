@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_expression::{is_template, secrets, words};
+use quorate_expression::is_template;
 use quorate_model::Settings;
 use quorate_model::plan::{CONNECTION, connection_names};
-use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, Term, WorkKind};
+use quorate_model::workflow::{Action, Definition, TaskDefinition, Term, WorkKind};
 use serde_json::Value;
 
 use super::inputs::{Tracer, is_web_url, origin};
@@ -67,12 +67,7 @@ fn environment<'a>(of: &'a Definition, task: &'a TaskDefinition, stored: &'a Set
 
 /// Whether a template contains a secret, by name or through a parameter.
 fn has_secret(definition: &Definition, text: &str) -> bool {
-    let is_secret = |(_, inner): (usize, &str)| {
-        let param = inner.trim().strip_prefix("params.");
-        let param = param.and_then(|name| definition.params.get(name));
-        param.is_some_and(|param| param.kind == ParamKind::Secret)
-    };
-    secrets(text).next().is_some() || words::blocks(text).into_iter().any(is_secret)
+    crate::secret::first_secret(&definition.params, text).is_some()
 }
 
 fn holds_secret(definition: &Definition, value: &Value) -> bool {

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_expression::words::{Word, blocks, words};
+use quorate_expression::syntax::{Node, Part, Tree};
 use quorate_model::workflow::{EventSource, TriggerDefinition};
 
-use crate::reference::Reference;
+use crate::reference::{Reference, references_in};
 
 /// Whether the start of an address or a path includes all of its host, bucket or top folder.
 fn fixes_host(start: &str) -> bool {
@@ -24,58 +24,37 @@ pub fn may_set_option(path: &str) -> bool {
 }
 
 /// Whether all expressions of a template are in the path of one address.
-fn is_under_fixed_host(text: &str) -> bool {
-    let literal = blocks(text).iter().fold(text.to_owned(), |rest, it| rest.replacen(it.1, "", 1));
-    text.split("${").next().is_some_and(fixes_host)
-        && !literal.contains(|c: char| c.is_whitespace() || "?,;@".contains(c))
+fn is_under_fixed_host(tree: &Tree<'_>) -> bool {
+    let is_separator = |c: char| c.is_whitespace() || "?,;@".contains(c);
+    let Some(Part::Literal(0, start)) = tree.parts.first() else { return false };
+    start.split("${").next().is_some_and(fixes_host)
+        && !tree.literals().any(|(_, text)| text.contains(is_separator))
 }
 
-/// Splits a name with its attributes off the start of an expression.
-fn leading_names<'w, 't>(words: &'w [Word<'t>]) -> Option<(Vec<&'t str>, &'w [Word<'t>])> {
-    let (&Word::Name(root), mut rest) = words.split_first()? else { return None };
-    let mut names = vec![root];
-    while let [Word::Sign('.'), Word::Name(name), tail @ ..]
-    | [Word::Sign('['), Word::Text(name), Word::Sign(']'), tail @ ..] = rest
-    {
-        names.push(name);
-        rest = tail;
+/// Returns the references from which a template may compute a host.
+pub(super) fn computed_references(tree: &Tree<'_>) -> BTreeSet<Reference> {
+    if is_under_fixed_host(tree) {
+        return BTreeSet::new();
     }
-    Some((names, rest))
-}
-
-/// Returns the names in an expression such as `event.path`, or `None` if it computes anything.
-fn lookup(expression: &str) -> Option<Vec<&str>> {
-    let words = words(expression);
-    let (names, rest) = leading_names(&words)?;
-    // `text.3` is one character of a string.
-    (rest.is_empty() && names.iter().all(|it| it.parse::<u64>().is_err())).then_some(names)
-}
-
-/// Returns the references from which a template may compute a host. It reads the tokens, because
-/// the engine does not report a value that is sliced.
-pub(super) fn computed_references(text: &str) -> BTreeSet<Reference> {
-    let mut found = BTreeSet::new();
-    if is_under_fixed_host(text) {
-        return found;
-    }
-    let is_computed = |it: &(usize, &str)| text.contains("${%") || lookup(it.1).is_none();
-    for words in blocks(text).into_iter().filter(is_computed).map(|(_, inner)| words(inner)) {
-        for at in (0..words.len()).filter(|&at| words[..at].last() != Some(&Word::Sign('.'))) {
-            let Some((names, _)) = leading_names(&words[at..]) else { continue };
-            let fields = names[1..].iter().map(|&name| name.to_owned()).collect();
-            found.insert(Reference { text: names.join("."), root: names[0].to_owned(), fields });
-        }
-    }
-    found
+    // `text['3']` is one character of a string.
+    let is_name = |name: &String| name.starts_with(|c: char| c.is_alphabetic() || c == '_');
+    let is_whole = |node: &Node<'_>| node.path().is_some_and(|it| it.names.iter().all(is_name));
+    let computed = tree.roots().filter(|node| tree.has_statements || !is_whole(node));
+    references_in(computed.flat_map(Node::paths))
 }
 
 /// Returns the inputs that a file trigger sets to a path whose start the author has written.
 pub(super) fn path_inputs(trigger: &TriggerDefinition) -> BTreeSet<String> {
     let EventSource::File { path, .. } = &trigger.source else { return BTreeSet::new() };
     let is_rooted = path.split(['*', '?', '[']).next().is_some_and(fixes_host);
+    let is_whole = |part: &Part<'_>| match part {
+        Part::Literal(..) => true,
+        Part::Output(_, node) => node.path().is_some_and(|it| it.names == ["event", "path"]),
+        Part::Secret | Part::Statement(_) => false,
+    };
     let is_path = |text: &str| {
-        let is_whole = |it: &(usize, &str)| lookup(it.1).is_some_and(|it| it == ["event", "path"]);
-        is_under_fixed_host(text) || (is_rooted && blocks(text).iter().all(is_whole))
+        Tree::of_template(text)
+            .is_ok_and(|it| is_under_fixed_host(&it) || is_rooted && it.parts.iter().all(is_whole))
     };
     let given = trigger.params.value();
     let paths = given.as_object().into_iter().flatten();
@@ -104,6 +83,8 @@ mod tests {
             ("${{ params.p }}", true),
             ("file://${{ params['p'] }}", true),
             ("${{ params.copy }}.done", true),
+            ("${{- (params.p) -}}", true),
+            ("${{ params.p['9'] }}", false),
             ("s3://out/${{ params.p[9:] }}", true),
             ("https://${{ params.p[9:] }}/", false),
             ("${{ params.part }}", false),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_expression::{is_template, words};
+use quorate_expression::syntax::{Part, Tree};
 use quorate_model::Settings;
 use quorate_model::workflow::{Call, Definition, ParamKind, TaskDefinition};
 use serde_json::Value;
@@ -14,34 +14,20 @@ use super::written::strings_behind;
 use super::{INHERITED_ENV, Sensitive, WHOLE_ENV, allowed};
 use crate::reference::{Reference, Root, references_in, references_of_condition};
 
-/// Returns the references of a template or condition.
-pub(super) fn references(text: &str, is_condition: bool) -> BTreeSet<Reference> {
-    if is_condition {
-        references_of_condition(quorate_expression::inputs(text, true), text)
-    } else if is_template(text) {
-        references_in(quorate_expression::inputs(text, false), text)
-    } else {
-        BTreeSet::new()
-    }
-}
-
 /// Returns the start of an HTTP URL template, up to the literal character that ends its host and
 /// port. Returns the whole template if there is no such character.
 pub(super) fn origin(url: &str) -> &str {
-    if url.contains("${%") || url.trim_start().starts_with('/') {
+    // A statement or a comment can split the `://`.
+    if url.contains("${%") || url.contains("${{#") || url.trim_start().starts_with('/') {
         return url;
     }
-    let mut from = 0;
-    let blocks = words::blocks(url).into_iter();
-    for (start, end) in blocks.map(|(at, inner)| (at, at + inner.len())) {
-        let literal = url.get(from..start).unwrap_or_default();
+    for (from, literal) in Tree::of_template(url).unwrap_or_default().literals() {
         let host = literal.find("://").filter(|&at| !literal[..at].contains(['/', '?', '#']));
         let host = host.map_or(0, |at| at + "://".len());
         if let Some(at) = literal[host..].find(['/', '?', '#']) {
             // Extra slashes after the scheme are ignored, so the host is still to come.
             return if host > 0 && at == 0 { url } else { &url[..from + host + at] };
         }
-        from = end;
     }
     url
 }
@@ -103,7 +89,7 @@ impl<'d> Tracer<'d> {
     pub(super) fn conditions(&mut self, at: u32, task: &TaskDefinition) {
         let arms = task.action.switch().into_iter().flat_map(|switch| &switch.arms);
         for text in task.when.iter().chain(arms.map(|arm| &arm.when)) {
-            self.open.extend(references(text, true).into_iter().map(|it| (it, false)));
+            self.open.extend(references_of_condition(text).into_iter().map(|it| (it, false)));
         }
         self.follow(at);
     }
@@ -115,25 +101,27 @@ impl<'d> Tracer<'d> {
             self.template(task, text);
             return true;
         }
-        let urls_behind = |template: &str| {
+        let tree = Tree::of_template(text).unwrap_or_default();
+        let urls_behind = |read| {
             let spec = &self.definition.tasks[task as usize];
-            let mut all = strings_behind(self.definition, &self.variables, spec, template);
+            let mut all = strings_behind(self.definition, &self.variables, spec, read);
             all.retain(|one| is_url(one));
             all
         };
-        if urls_behind(text).is_empty() {
+        if urls_behind(references_in(tree.paths())).is_empty() {
             return false;
         } else if text.contains("${%") {
             self.template(task, text);
             return true;
         }
         let mut hosts = Vec::new();
-        for (at, inner) in words::blocks(text) {
-            let (urls, rest) = (urls_behind(&["${{", inner, "}}"].concat()), at - "${{".len());
+        for part in &tree.parts {
+            let Part::Output(at, node) = part else { continue };
+            let urls = urls_behind(references_in(node.paths()));
             if !urls.is_empty() {
                 // The text that follows a URL can extend its host.
                 let is_web = urls.iter().all(|url| is_web_url(url));
-                hosts.push(if is_web { origin(&text[rest..]) } else { &text[rest..] });
+                hosts.push(if is_web { origin(&text[*at..]) } else { &text[*at..] });
             }
         }
         for host in hosts {
@@ -186,9 +174,10 @@ impl<'d> Tracer<'d> {
 
     fn push_text(&mut self, text: &str) {
         let text = if self.is_for_hosts && is_web_url(text) { origin(text) } else { text };
-        self.open.extend(references(text, false).into_iter().map(|it| (it, self.skips_whole)));
+        let tree = Tree::of_template(text).unwrap_or_default();
+        self.open.extend(references_in(tree.paths()).into_iter().map(|it| (it, self.skips_whole)));
         if self.skips_whole {
-            self.open.extend(computed_references(text).into_iter().map(|it| (it, false)));
+            self.open.extend(computed_references(&tree).into_iter().map(|it| (it, false)));
         }
     }
 
@@ -267,9 +256,27 @@ mod tests {
             "${{ vars.api | trim('/') }}${{ params.path }}",
             "https:///${{ params.host }}",
             "/${{ params.path }}",
+            "https://${{# a/b #}}${{ params.host }}",
             "${% if params.a %}https://a/${% endif %}${{ params.b }}",
         ] {
             assert_eq!(origin(whole), whole);
+        }
+    }
+
+    #[test]
+    fn no_spelling_hides_an_input() {
+        let file = "params: {a: x, host: y}\nrun: x";
+        let definition = crate::parse(file, Some("w")).unwrap().definition;
+        for text in [
+            "${{ params['a'] }}${{ params['ho' ~ 'st'] }}",
+            "${{ params['ho' 'st'] }}",
+            "${% set params = params.host %}${{ params }}",
+            "${% filter replace('x', params.host) %}x${% endfilter %}",
+            "https://${{# a/b #}}${{ params.host }}",
+        ] {
+            let mut tracer = Tracer::for_hosts(&definition, Settings::default());
+            tracer.template(0, text);
+            assert!(tracer.finish().iter().any(|it| it.input == "params.host"), "{text}");
         }
     }
 }

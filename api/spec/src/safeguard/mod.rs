@@ -27,6 +27,7 @@ use inputs::Tracer;
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::{self, Value};
+use crate::reference::{references, references_of_condition};
 use crate::section::{Fields, Item, Reader};
 use crate::template::Template;
 use crate::warning::Warning;
@@ -300,14 +301,14 @@ pub fn has_success_hook(definition: &Definition) -> bool {
 /// Returns the tasks that a template reads, by ID. `None` stands for all tasks.
 #[must_use]
 pub fn tasks_read_by(template: &str) -> Vec<Option<String>> {
-    let read = inputs::references(template, false).into_iter();
+    let read = references(template).into_iter();
     read.filter(|one| one.root == "tasks").map(|one| one.fields.into_iter().next()).collect()
 }
 
 /// Whether a condition or template can be evaluated from the parameters and variables alone.
 #[must_use]
 pub fn is_known_at_start(text: &str, is_condition: bool) -> bool {
-    let read = inputs::references(text, is_condition);
+    let read = if is_condition { references_of_condition(text) } else { references(text) };
     read.iter().all(|one| matches!(one.root.as_str(), "params" | "vars"))
 }
 

@@ -6,19 +6,18 @@ use quorate_model::workflow::{Definition, TaskDefinition};
 use quorate_model::{Json, Name, SettingValue, Settings};
 use serde_json::Value;
 
-use super::inputs::references;
-use crate::reference::{Reference, Root};
+use crate::reference::{Reference, Root, references};
 
-/// Returns the strings that a template of a task reads if the caller overrides nothing: variables,
+/// Returns the strings that some references of a task read if the caller overrides nothing: variables,
 /// defaults, the parameters of schedules, `env` and `for_each` items.
 pub(super) fn strings_behind(
     definition: &Definition,
     variables: &Settings,
     task: &TaskDefinition,
-    template: &str,
+    read: BTreeSet<Reference>,
 ) -> Vec<String> {
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    let mut open = Vec::from_iter(references(template, false));
+    let mut open = Vec::from_iter(read);
     while let Some(Reference { root, fields, .. }) = open.pop() {
         if !seen.insert((root.clone(), fields.clone())) {
             continue;
@@ -36,7 +35,7 @@ pub(super) fn strings_behind(
         while let Some(value) = values.pop() {
             match value {
                 Value::String(text) => {
-                    open.extend(references(&text, false));
+                    open.extend(references(&text));
                     found.push(text);
                 }
                 Value::Array(items) => values.extend(items),
