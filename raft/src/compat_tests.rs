@@ -28,7 +28,7 @@ fn public_types_keep_their_bytes() {
     pinned.check::<State>("State");
     pinned.check::<Hello>("Hello");
     pinned.check::<HelloResponse>("Greeting");
-    pinned.check::<ProposeError>("ProposeError");
+    pinned.check_message::<ProposeError>("ProposeError");
     pinned.finish();
 }
 
@@ -38,10 +38,11 @@ fn stored_types_and_peer_messages_keep_their_bytes() {
     pinned.check::<Section>("Section");
     pinned.check::<Record>("HistoryRecord");
     pinned.check::<ChallengeResponse>("ChallengeAnswer");
+    // These samples also cover the entries of the log.
     pinned.check::<PeerRequest>("PeerAsk");
-    pinned.check::<PeerResponse>("PeerTold");
-    pinned.check::<ForwardRequest>("What");
-    pinned.check::<ForwardResponse>("Told");
-    pinned.check::<Result<ForwardResponse, ProposeError>>("ForwardResult");
+    pinned.check_message::<PeerResponse>("PeerTold");
+    pinned.check_message::<ForwardRequest>("What");
+    pinned.check_message::<ForwardResponse>("Told");
+    pinned.check_message::<Result<ForwardResponse, ProposeError>>("ForwardResult");
     pinned.finish();
 }

@@ -11,6 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_api::spec::migrate;
+use quorate_model::workflow::Workflow;
 use quorate_model::{FormatVersion, State};
 use quorate_pinned::{Release, releases};
 use quorate_test_support::environment::{binary, isolate};
@@ -111,6 +113,14 @@ impl Sandbox {
         unpacked.expect("the backup is intact").state
     }
 
+    /// Reads the server's state.
+    pub(crate) fn state(&self) -> State {
+        let folder = tempfile::tempdir_in(self.dir.path()).expect("a temporary directory");
+        let backup = format!("{}/now.snapshot", folder.path().display());
+        self.run(&format!("snapshot save {backup}"));
+        self.state_in(&backup)
+    }
+
     pub(crate) fn address(&self) -> &str {
         self.address.as_deref().expect("the server is started first")
     }
@@ -125,10 +135,19 @@ impl Sandbox {
         fs::read_to_string(log).expect("the log is text")
     }
 
-    /// Raises the cluster version to the latest.
+    /// Raises the cluster version to the latest, and waits for the conversion of the workflows.
     pub(crate) fn finalize(&self) {
         let view = self.json("cluster upgrade finalize -o json");
         assert_eq!(view["cluster_version"], FormatVersion::LATEST.0);
+        until("the conversion", || {
+            let state = self.state();
+            let is_settled = |workflow: &Workflow| {
+                let definition = state.definition(workflow.latest().1.definition);
+                !definition.is_older()
+                    || (workflow.pause.is_some() && migrate::convert(definition).is_err())
+            };
+            state.workflows().values().all(is_settled).then_some(())
+        });
     }
 
     /// Starts a server without a worker on the folder `data`, on a free port.

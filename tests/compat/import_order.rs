@@ -1,12 +1,36 @@
-//! Without `edition: 2`, inline Python imports an installed package ahead of a shipped script, as
-//! in 0.2.0. `format_3.rs` checks stored definitions.
+//! In a workflow that was stored in edition 1, inline Python imports an installed package ahead of a
+//! shipped script. `format_3.rs` checks the definitions that a release stored.
 
 use std::fs;
 use std::path::PathBuf;
 
+use quorate_model::Command;
+use quorate_model::command::PutWorkflow;
+use quorate_model::format::Since;
+use quorate_model::workflow::Definition;
+use quorate_raft::{Node, Options, Start};
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, missing, skipped};
-use quorate_test_support::user::{Ran, Running, User};
+use quorate_test_support::user::{Ran, Running, Server, User, signal};
+
+use crate::harness::DEADLINE;
+
+/// Stores the only workflow of a stopped server again, as if converted from edition 1. The compiler
+/// no longer accepts such a file.
+async fn mark_as_converted(data: PathBuf) {
+    // The only node of a cluster connects to no other, and nothing listens on port 1.
+    let node = Node::open(Options::new(data, "127.0.0.1:1", Start::Resume)).await.expect("a node");
+    node.catch_up(DEADLINE).await.expect("the node elects itself");
+    let put = node.with_state(|state| {
+        let (name, workflow) = state.workflows().first_key_value().expect("a workflow");
+        let mut definition = Definition::clone(state.definition(workflow.latest().1.definition));
+        definition.converted_from = Since(Some(1));
+        PutWorkflow { name: name.clone(), definition, expected: None, commit: Since::default() }
+    });
+    let stored = node.propose(Command::PutWorkflow(put).into(), DEADLINE).await;
+    assert!(stored.expect("the entry is committed").answer.reply.is_ok());
+    node.shutdown().await;
+}
 
 /// A project, and a virtual environment outside it.
 struct Site(User);
@@ -39,22 +63,36 @@ impl Site {
         Running::of(command.args(words).current_dir(self.path("project"))).ends().exits(0);
     }
 
-    /// Runs a CLI command on a workflow with one task. `VENV` stands for the virtual environment.
-    fn quorate(&self, verb: &str, keys: &str, script: &str) -> Ran {
+    /// Runs a workflow with one task, and returns its log. `VENV` stands for the virtual
+    /// environment. The workflow counts as converted from edition 1, unless `keys` has `edition: 3`.
+    fn run(&self, keys: &str, script: &str) -> String {
         let keys = keys.replace("VENV", &self.path("venv").to_string_lossy());
         let script = serde_json::Value::from(script);
-        let is_top = |line: &&str| line.starts_with("edition") || line.starts_with("files");
-        let (top, own): (Vec<_>, Vec<_>) = keys.lines().partition(is_top);
+        let (top, own): (Vec<_>, Vec<_>) = keys.lines().partition(|it| it.starts_with("edition"));
         let task = [&own[..], &["id: a", &format!("run: {script}")]].concat().join("\n    ");
-        self.write("project/w.yaml", &format!("{}\ntasks:\n  - {task}", top.join("\n")));
-        let mut command = self.0.command(&format!("quorate {verb} w.yaml"));
-        Running::of(command.current_dir(self.path("project"))).ends().exits(0)
+        self.write("project/w.yaml", &format!("{}\nfiles: .\ntasks:\n  - {task}", top.join("")));
+        let quorate = |user: &User, line: &str| {
+            Running::of(user.command(line).current_dir(self.path("project"))).ends().exits(0)
+        };
+        let mut user = User::new();
+        let mut server = Server::start_with(&mut user, &["--no-worker"]);
+        quorate(&user, "quorate apply -f w.yaml");
+        signal(&server.child, "TERM");
+        server.child.wait().expect("the server exits");
+        if top.is_empty() {
+            let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+            runtime.block_on(mark_as_converted(user.home.path().join("data")));
+        }
+        let _server = Server::start(&mut user);
+        let run = quorate(&user, "quorate submit w --wait -q").word();
+        let Ran { out, err, .. } = quorate(&user, &format!("quorate logs {run} a"));
+        out + &err
     }
 
     #[track_caller]
     fn prints(&self, keys: &str, script: &str, expected: &str) {
-        let ran = self.quorate("run", &format!("files: .\n{keys}"), script);
-        assert!(ran.out.contains(&format!("found {expected}\n")), "{keys}: {ran:#?}");
+        let log = self.run(keys, script);
+        assert!(log.contains(&format!("found {expected}\n")), "{keys}: {log}");
     }
 }
 
@@ -71,13 +109,13 @@ fn edition_selects_the_import_order() {
     site.write("project/clash.py", "BY = 'shipped'");
     for keys in [
         IN_VENV,
-        "edition: 1\nshell: [VENV/bin/python3, -u]",
+        "shell: [VENV/bin/python3, -u]",
         "path: VENV/bin\nshell: python3\npreload: [clash, own]",
     ] {
         site.prints(keys, BOTH, "installed shipped");
     }
-    site.prints(&format!("edition: 2\n{IN_VENV}"), BOTH, "shipped shipped");
-    site.prints(&format!("edition: 2\n{IN_VENV}\npreload: clash"), BOTH, "shipped shipped");
+    site.prints(&format!("edition: 3\n{IN_VENV}"), BOTH, "shipped shipped");
+    site.prints(&format!("edition: 3\n{IN_VENV}\npreload: clash"), BOTH, "shipped shipped");
 }
 
 #[test]
@@ -98,11 +136,9 @@ fn log_warns_once_about_each_module_that_the_edition_decides() {
         ("", "import clash, csv, data, own", 1),
         ("", spawn, 1),
         ("preload: clash", "import clash", 1),
-        ("edition: 2", "import clash", 0),
+        ("edition: 3", "import clash", 0),
     ] {
-        let Ran { out, err, .. } =
-            site.quorate("run", &format!("files: .\n{IN_VENV}\n{keys}"), script);
-        let log = out + &err;
+        let log = site.run(&format!("{IN_VENV}\n{keys}"), script);
         assert_eq!(log.matches("quorate: warning: `import ").count(), warnings, "{keys}: {log}");
         assert_eq!(log.contains("site-packages/clash.py before the project's"), warnings > 0);
     }
@@ -119,8 +155,7 @@ fn log_warns_about_a_hidden_module_in_a_namespace_package() {
         site.write(&format!("project/ns/deep/{name}.py"), "BY = 'shipped'");
     }
     let script = "from ns.deep import clash, own; print('found', clash.BY, own.BY)";
-    let Ran { out, err, .. } = site.quorate("run", &format!("files: .\n{IN_VENV}"), script);
-    let log = out + &err;
+    let log = site.run(IN_VENV, script);
     assert!(log.contains("found installed shipped\n"), "{log}");
     assert!(log.contains("warning: `import ns.deep.clash` finds "), "{log}");
     assert_eq!(log.matches("quorate: warning: `import ").count(), 1, "{log}");
@@ -199,23 +234,5 @@ fn locked_project_follows_the_edition() {
     );
     let script = format!("import deep; {BOTH}");
     site.prints(&keys, &script, "installed shipped");
-    site.prints(&format!("edition: 2\n{keys}"), &script, "shipped shipped");
-}
-
-#[test]
-fn validate_notes_the_order_where_it_can_matter() {
-    if lacks(Need::Program("python3")) {
-        return skipped();
-    }
-    let site = Site::new();
-    for (keys, has_note) in [
-        ("files: own.py\nshell: python", true),
-        ("workdir: /srv\nshell: [python3, -u]", true),
-        ("shell: python", false),
-        ("files: own.py", false),
-        ("edition: 1\nfiles: own.py\nshell: python", false),
-    ] {
-        let Ran { out, err, .. } = site.quorate("validate --strict", keys, "true");
-        assert_eq!((out + &err).contains("prefers an installed package"), has_note, "{keys}");
-    }
+    site.prints(&format!("edition: 3\n{keys}"), &script, "shipped shipped");
 }

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::thread;
 
 use quorate_model::FormatVersion;
-use quorate_pinned::{Release, releases};
+use quorate_pinned::{Release, newest_release, releases};
 use quorate_test_support::user::{Ran, Running, User};
 use serde_json::{Value, json};
 
@@ -15,10 +15,6 @@ const NEWER: u8 = FormatVersion::LATEST.0 + 1;
 /// The position of the format in a file, and of the first frame.
 const FORMAT_AT: usize = 8;
 const FRAMES_AT: usize = 12;
-
-fn newest_release() -> Release {
-    releases().last().expect("a release")
-}
 
 fn released_backup(release: Release) -> Vec<u8> {
     fs::read(release.path("backup.snapshot")).expect("a backup")

@@ -19,32 +19,31 @@ use serde::{Deserialize, Serialize};
 #[test]
 fn stored_types_and_worker_messages_keep_their_bytes() {
     let mut pinned = Pinned::open("worker.txt");
+    // Only the samples of these three messages reach all variants of the stored types below.
     pinned.check::<FromWorker>("FromWorker");
     pinned.check::<ToWorker>("ToWorker");
     pinned.check::<FileRequest>("Question");
-    pinned.check::<Result<Chunk, ReadError>>("OriginalAnswer");
-    pinned.check::<Option<Chunk>>("CopyAnswer");
-    pinned.check::<Vec<Peer>>("NeighboursAnswer");
-    pinned.check::<Result<(), String>>("KeepAnswer");
+    pinned.check_message::<Result<Chunk, ReadError>>("OriginalAnswer");
+    pinned.check_message::<Option<Chunk>>("CopyAnswer");
+    pinned.check_message::<Vec<Peer>>("NeighboursAnswer");
+    pinned.check_message::<Result<(), String>>("KeepAnswer");
     pinned.check::<Vec<pack::Entry>>("PackIndex");
     pinned.check::<KeeperRequest>("Order");
     pinned.check::<KeeperEvent>("Note");
     pinned.check::<attempt::Memo>("AttemptMemo");
     pinned.check::<outbox::journal::Record>("OutboxRecord");
-    let v2 = FormatVersion::V2;
-    pinned.check_since::<CredentialProof>(v2, "CredentialProof");
-    pinned.check_since::<CredentialResponse>(v2, "CredentialResponse");
-    pinned.check_since::<Result<FilePart, ReadError>>(v2, "FilePartResponse");
-    pinned.check_since::<Result<Vec<InputFile>, ReadError>>(v2, "InputsResponse");
-    pinned.check_since::<Result<Verdicts, String>>(v2, "RetentionResponse");
-    let v3 = FormatVersion::V3;
-    pinned.check_since::<Result<FilePart, Miss>>(v3, "CopyReadResponse");
-    pinned.check_since::<Presence>(v3, "Presence");
-    pinned.check_since::<(u64, Vec<Holding>)>(v3, "InspectResponse");
-    pinned.check_since::<Result<(), ReadError>>(v3, "RepairResponse");
-    pinned.check_since::<Result<Vec<u8>, ReadError>>(v3, "ResumeResponse");
-    pinned.check_since::<CopiesView>(v3, "CountResponse");
-    pinned.check_since::<Vec<ListedFile>>(v3, "Manifest");
+    pinned.check_message::<CredentialProof>("CredentialProof");
+    pinned.check_message::<CredentialResponse>("CredentialResponse");
+    pinned.check_message::<Result<FilePart, ReadError>>("FilePartResponse");
+    pinned.check_message::<Result<Vec<InputFile>, ReadError>>("InputsResponse");
+    pinned.check_message::<Result<Verdicts, String>>("RetentionResponse");
+    pinned.check_message::<Result<FilePart, Miss>>("CopyReadResponse");
+    pinned.check_message::<Presence>("Presence");
+    pinned.check_message::<(u64, Vec<Holding>)>("InspectResponse");
+    pinned.check_message::<Result<(), ReadError>>("RepairResponse");
+    pinned.check_message::<Result<Vec<u8>, ReadError>>("ResumeResponse");
+    pinned.check_message::<CopiesView>("CountResponse");
+    pinned.check_since::<Vec<ListedFile>>(FormatVersion::V3, "Manifest");
     pinned.finish();
 }
 

@@ -21,7 +21,8 @@ def render(facts: Facts) -> list[str]:
 
 def read_help(line: str) -> str:
     """Returns the short help of a command line, or nothing if the parser rejects the line."""
-    args = [str(BINARY), *line.split(), "-h"]
+    # At the top level, only the long help lists all commands.
+    args = [str(BINARY), *line.split(), "-h" if line else "--help"]
     done = subprocess.run(args, env=env, cwd=WORK, text=True, capture_output=True, check=False)
     return done.stdout if done.returncode == 0 else ""
 

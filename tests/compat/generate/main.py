@@ -5,15 +5,14 @@ import sys
 from pathlib import Path
 
 from interfaces import write_interfaces
-from library import write_library
 from python_api import write_python_api
-from released import BINARY, WORK, find_release
-from stored import write_cluster, write_examples
+from released import BINARY, WORK, list_releases
+from stored import write_cluster
+from stored_examples import write_examples
 
 PARTS = {
     "examples": write_examples,
     "interfaces": write_interfaces,
-    "library": write_library,
     "python": write_python_api,
     "stored": write_cluster,
 }
@@ -30,9 +29,8 @@ def main() -> None:
     out.mkdir()
     WORK.mkdir()
     shutil.copy(binary, BINARY)
-    release = find_release(version)
-    # The Python package came with format 3.
-    for part in parts or [it for it in PARTS if it != "python" or release.format >= 3]:
+    release = list_releases()[version]
+    for part in parts or PARTS:
         PARTS[part](release, out)
     shutil.rmtree(WORK)
 

@@ -32,10 +32,10 @@ class Release:
     commit: str
 
 
-def find_release(version: str) -> Release:
+def list_releases() -> dict[str, Release]:
     lines = (REPOSITORY / "tests/pinned/releases.txt").read_text().splitlines()
     rows = [line.split() for line in lines if not line.startswith("#")]
-    return next(Release(int(number), commit) for number, name, commit in rows if name == version)
+    return {name: Release(int(number), commit) for number, name, commit in rows}
 
 
 def git(*args: str) -> str:

@@ -1,11 +1,10 @@
-"""Writes the stored data of a release: folders, a backup, API responses and definition ids."""
+"""Writes the stored data of a release: folders, a backup and API responses."""
 
 import contextlib
 import datetime
 import json
 import shutil
 import struct
-import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 import format_2
 import format_3
 import format_4
+import format_5
 from released import (
     WORK,
     Release,
@@ -20,7 +20,6 @@ from released import (
     apply,
     env,
     get,
-    git,
     pack,
     quorate,
     server,
@@ -32,7 +31,7 @@ from released import (
 )
 
 # One module for each format after the first. A release stores the additions of all its formats.
-ADDITIONS = [format_2, format_3, format_4]
+ADDITIONS = [format_2, format_3, format_4, format_5]
 
 # Timers use the longest duration that a workflow accepts, so that they do not fire in a test.
 WORKFLOWS = {
@@ -267,38 +266,3 @@ def write_cluster(release: Release, out: Path) -> None:
     pack("worker", out)
     for addition in additions:
         addition.save(out)
-
-
-def only_definition_id() -> str:
-    """Return the id of the only stored definition. The API does not show it, but a backup does."""
-    quorate("snapshot", "save", "example.snapshot")
-    rest = state_bytes(WORK / "example.snapshot")
-    # The state starts with the time, the index, an id counter and the map of definitions.
-    for _ in range(4):
-        count, rest = read_varint(rest)
-    if count != 1:
-        sys.exit(f"expected one stored definition, found {count}")
-    return f"{read_varint(rest)[0]:032x}"
-
-
-def write_examples(release: Release, out: Path) -> None:
-    git("archive", "--output", str(WORK / "examples.tar"), release.commit, "examples")
-    shutil.unpack_archive(WORK / "examples.tar", WORK)
-    shutil.rmtree(WORK / "examples/monitoring", ignore_errors=True)
-    pack("examples", out)
-    ids = {}
-    with server("--dev --no-worker --data examples-data --listen 127.0.0.1:0"):
-        # Some examples refer to these settings.
-        for line in (
-            "channel set ops log",
-            "channel set night log",
-            "pool set reports 2",
-            "calendar set business-days --include MON-FRI",
-        ):
-            quorate(*line.split())
-        for file in sorted((WORK / "examples").rglob("*.quorate.yaml")):
-            path = str(file.relative_to(WORK))
-            name = quorate("apply", "-f", path, "-q")
-            ids[path] = only_definition_id()
-            quorate("delete", name, "--yes")
-    write_json(out / "definition-ids.json", ids)

@@ -1,4 +1,4 @@
-//! Facts about an interface, as listed in the `interfaces` folder of each release.
+//! Facts about an interface, as listed in the `interfaces` folder of the newest release.
 //!
 //! A list has one subject per line, followed by facts about it. Every listed fact must still hold.
 //! New subjects and new facts pass, except a newly required input.
@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::release::{Release, releases};
+use crate::release::newest_release;
 
 /// Marks an input that the caller must provide. It may disappear, but must not appear.
 pub const REQUIRED: &str = "required";
@@ -16,14 +16,14 @@ pub const REQUIRED: &str = "required";
 pub struct Facts(BTreeMap<String, BTreeSet<String>>);
 
 impl Facts {
-    /// Reads a list of a release.
+    /// Reads a list of the newest release.
     ///
     /// # Panics
     ///
     /// If the list is missing or malformed.
     #[must_use]
-    pub fn released(release: Release, name: &str) -> Self {
-        Self::parse(&release.text(&format!("interfaces/{name}")))
+    pub fn released(name: &str) -> Self {
+        Self::parse(&newest_release().text(&format!("interfaces/{name}")))
     }
 
     /// Reads the text of a list.
@@ -73,24 +73,14 @@ impl Facts {
         found
     }
 
-    /// Lists the breaking changes against the list `name` of every release.
-    #[must_use]
-    pub fn breaks_of_releases(&self, name: &str) -> Vec<String> {
-        let of_release = |release: Release| {
-            let breaks = self.breaks(&Self::released(release, name));
-            breaks.into_iter().map(move |found| format!("{}: {found}", release.version))
-        };
-        releases().flat_map(of_release).collect()
-    }
-
-    /// Checks the facts against the list `name` of every release.
+    /// Checks the facts against the released list `name`.
     ///
     /// # Panics
     ///
     /// If a change would break a user.
     #[track_caller]
     pub fn assert_keeps(&self, name: &str) {
-        let breaks = self.breaks_of_releases(name);
+        let breaks = self.breaks(&Self::released(name));
         assert!(breaks.is_empty(), "{name}:\n{}", breaks.join("\n"));
     }
 }

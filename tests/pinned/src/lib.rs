@@ -10,6 +10,6 @@ mod schema;
 mod variants;
 
 pub use facts::{Facts, REQUIRED};
-pub use release::{Release, releases};
+pub use release::{Release, newest_release, releases};
 pub use schema::{api_facts, input_facts};
 pub use variants::{Pinned, compare, samples};

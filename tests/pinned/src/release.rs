@@ -15,7 +15,7 @@ pub struct Release {
     pub version: &'static str,
 }
 
-/// Lists the releases, oldest first.
+/// Lists the releases whose data must open, oldest first.
 ///
 /// # Panics
 ///
@@ -27,6 +27,16 @@ pub fn releases() -> impl Iterator<Item = Release> {
         let [format, version, _commit] = words[..] else { panic!("malformed release: {line}") };
         Release { format: FormatVersion(format.parse().expect("a format number")), version }
     })
+}
+
+/// Returns the release before today's code. Only its programs and its peers are supported.
+///
+/// # Panics
+///
+/// If the list is empty or malformed.
+#[must_use]
+pub fn newest_release() -> Release {
+    releases().last().expect("a release")
 }
 
 impl Release {

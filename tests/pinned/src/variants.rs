@@ -12,7 +12,7 @@ use quorate_model::FormatVersion;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::release::{Release, releases};
+use crate::release::{Release, newest_release, releases};
 use crate::{render, sample};
 
 /// The fixtures of one name, one for each release.
@@ -40,6 +40,11 @@ impl Pinned {
         for fixture in self.0.iter_mut().filter(|fixture| fixture.format >= added) {
             fixture.format.scope(|| fixture.check::<T>(label));
         }
+    }
+
+    /// Like [`Self::check`], for a message that is never stored. Only the newest release sends it.
+    pub fn check_message<T: Serialize + DeserializeOwned>(&mut self, label: &'static str) {
+        self.check_since::<T>(newest_release().format, label);
     }
 
     /// Reports the results. Samples for a type that has none go to a temporary file, never to the

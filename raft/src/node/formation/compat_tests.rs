@@ -1,6 +1,5 @@
 //! The released bytes of the message that candidates exchange.
 
-use quorate_model::FormatVersion;
 use quorate_pinned::Pinned;
 
 use super::survey::Candidate;
@@ -8,6 +7,6 @@ use super::survey::Candidate;
 #[test]
 fn candidate_keeps_its_bytes() {
     let mut pinned = Pinned::open("formation.txt");
-    pinned.check_since::<Candidate>(FormatVersion::V2, "Candidate");
+    pinned.check_message::<Candidate>("Candidate");
     pinned.finish();
 }
