@@ -9,7 +9,6 @@ import os
 import random
 import signal
 import socket
-import struct
 import subprocess
 import time
 from collections.abc import Callable
@@ -70,8 +69,9 @@ class Binary:
         return self.supported_version >= 2
 
     @property
-    def has_namespaces(self) -> bool:
-        return self.supported_version >= 3
+    def editions(self) -> range:
+        """The editions in which this release can store a workflow."""
+        return range(1, 2 + (self.supported_version >= 3) + (self.supported_version >= 5))
 
     @property
     def packs_versions(self) -> bool:
@@ -165,24 +165,9 @@ class Server(Process):
         # The node id. The cluster assigns it at the first start.
         self.id = 0
         options = ["--listen", self.address, "--lease", LEASE, "--election-timeout", "2s"]
-        options += ["--snapshot-after", str(SNAPSHOT_AFTER), "--insecure"]
+        options += ["--snapshot-after", str(SNAPSHOT_AFTER)]
+        options.append("--tls" if binary.has_tls else "--insecure")
         super().__init__(root, name, binary, ["server", *options, *args])
-
-    def require_tls(self) -> None:
-        """Makes the next start require TLS. Off loopback, dropping `--insecure` would be enough."""
-        self.args[self.args.index("--insecure")] = "--tls"
-
-    def refuses_plaintext(self) -> bool:
-        """Greets the server as a worker of 0.1.0 does, and checks for a refusal."""
-        host, port = self.address.split(":")
-        # Protocol 4, no cluster id, and the worker service.
-        hello = bytes([4, 0, 2])
-        frame = struct.pack("<II", len(hello), crc32c(hello)) + hello
-        with socket.create_connection((host, int(port)), DEADLINE) as connection:
-            connection.sendall(b"QUORATE1" + frame)
-            with connection.makefile("rb") as answer:
-                length, _ = struct.unpack("<II", answer.read(8))
-                return b"requires TLS" in answer.read(length)
 
 
 class Cluster:
@@ -195,7 +180,6 @@ class Cluster:
         self.token = ""
         self.key = root / "cluster.key"
         self.is_closed = False
-        self.starts_with_tls = False
         # Keepers outlive their servers. As a subreaper we inherit them, so `close` finds them.
         arguments = map(ctypes.c_ulong, (1, 0, 0, 0))
         require(ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *arguments) == 0, "prctl failed")
@@ -206,8 +190,6 @@ class Cluster:
         if self.servers:
             join = ["--join", self.servers[0].address, "--cluster-key", str(self.key)]
         server = Server(self.root, name, binary, join)
-        if self.starts_with_tls:
-            server.require_tls()
         self.processes.append(server)
         return server
 
@@ -318,6 +300,14 @@ class Cluster:
     def wait_for_worker(self, process: Process) -> None:
         self.wait(f"{process} to register", lambda: self.worker(process))
 
+    def wait_for_version(self, workflow: str, version: int) -> None:
+        def check() -> None:
+            found = self.get(f"/v1/workflows/{workflow}")["version"]
+            require(found <= version, f"{workflow} has version {found}, not {version}")
+            expect(found == version, f"it has version {found}")
+
+        self.wait(f"version {version} of {workflow}", check)
+
     def try_cli(
         self, binary: Binary, *args: str, via: Server | None = None
     ) -> subprocess.CompletedProcess[str]:
@@ -403,16 +393,6 @@ class Cluster:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
             time.sleep(0.05)
-
-
-def crc32c(payload: bytes) -> int:
-    """Computes the checksum of a frame."""
-    value = 0xFFFFFFFF
-    for byte in payload:
-        value ^= byte
-        for _ in range(8):
-            value = (value >> 1) ^ (0x82F63B78 if value & 1 else 0)
-    return value ^ 0xFFFFFFFF
 
 
 def child_pids() -> list[int]:

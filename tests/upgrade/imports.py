@@ -5,16 +5,12 @@ import venv
 
 from cluster import Binary, Cluster, Process, require
 
-# The format of 0.3.0, the only release that imports a shipped module ahead of an installed one.
-SHIPPED_FIRST = 3
-
 
 class Imports:
     """A workflow with one task for each worker, whose module is both shipped and installed."""
 
     def __init__(self, cluster: Cluster, old: Binary, workers: list[Process]) -> None:
         self.cluster = cluster
-        self.old = old
         self.workers = workers
         project = cluster.root / "imports"
         venv.create(project / "venv", symlinks=True)
@@ -26,15 +22,10 @@ class Imports:
         (project / "imports.json").write_text(json.dumps({"files": "clash.py", "tasks": tasks}))
         cluster.cli(old, "apply", "-f", str(project / "imports.json"))
 
-    def check(self, leader: Process) -> None:
-        run = self.cluster.cli(self.old, "submit", "imports", "-q").strip()
-        self.cluster.cli(self.old, "wait", run)
+    def check(self, cli: Binary) -> None:
+        run = self.cluster.cli(cli, "submit", "imports", "-q").strip()
+        self.cluster.cli(cli, "wait", run)
         for worker in self.workers:
-            own, leaders = worker.binary.supported_version, leader.binary.supported_version
-            is_shipped = own == SHIPPED_FIRST or own > leaders == SHIPPED_FIRST
-            log = self.cluster.cli(self.old, "logs", run, worker.name).splitlines()
+            log = self.cluster.cli(cli, "logs", run, worker.name).splitlines()
             found = "\n".join(it for it in log if not it.startswith("quorate: warning: `import "))
-            require(
-                found == ("shipped" if is_shipped else "installed"),
-                f"{worker} under {leader} imported the {found} module",
-            )
+            require(found == "installed", f"{worker} imported the {found} module")

@@ -1,12 +1,11 @@
-"""Tests a rolling upgrade from one release. Run it with `scripts/upgrade-test`.
+"""Tests an upgrade from one release. Run it with `scripts/upgrade-test`.
 
-The arguments are the binaries of that release, of each later release, and of the current code.
+The arguments are the binaries of that release and of the current code.
 
-`Scenario.run` lists the steps. `cluster.py` manages the processes, and `workload.py` generates
-the load and checks it.
+`Scenario.roll` and `Scenario.stop_and_start` list the steps. `cluster.py` manages the processes,
+and `workload.py` generates the load and checks it.
 """
 
-import contextlib
 import json
 import os
 import re
@@ -23,15 +22,13 @@ from cluster import (
     Binary,
     Cluster,
     Failure,
-    NotYet,
     Process,
     Server,
     expect,
     require,
 )
-from imports import SHIPPED_FIRST, Imports
+from imports import Imports
 from namespaces import Team
-from predictions import Predictions
 from versions import OldVersions
 from workload import Workload
 
@@ -46,43 +43,91 @@ FINALIZE_POLL = 5
 # Nodes compare state digests at multiples of this log index.
 DIGEST_EVERY = 4096
 
-# A panic, a message that its receiver's format cannot hold, or diverged states. The log target of
-# the last differs between releases.
+# A panic, a message that its receiver's format cannot hold, or diverged states.
 TROUBLE = "panicked at|cannot hold a value|ERROR quorate_raft::(agreement|node::tasks::divergence)"
+
+# No conversion can tell whether `+` adds numbers or joins text.
+AMBIGUOUS = """
+edition: 2
+tasks:
+  - {id: a, run: echo n=x >> "$QUORATE_OUTPUT"}
+  - {id: b, needs: a, when: 'tasks.a.outputs.n + tasks.a.outputs.n == "xx"', run: "true"}
+"""
 
 
 class Scenario:
-    """Upgrades three servers and a separate worker, with a rollback on the way."""
+    """Upgrades three servers and a separate worker."""
 
-    def __init__(self, cluster: Cluster, binaries: list[Binary]) -> None:
-        old, *self.between, new = binaries
-        cluster.starts_with_tls = old.has_tls
+    def __init__(self, cluster: Cluster, old: Binary, new: Binary) -> None:
+        self.is_rolling = old.supported_version == new.supported_version - 1
         self.cluster = cluster
         self.old = old
         self.new = new
         self.started = time.monotonic()
         self.step("start three servers and a worker on the old binary")
         cluster.add_server("server-1", old)
-        # Writes are cheapest now. The mixed cluster then soon reaches a digest comparison.
-        cluster.grow_log(DIGEST_EVERY - 1200)
+        if self.is_rolling:
+            # Writes are cheapest now. The mixed cluster then soon reaches a digest comparison.
+            cluster.grow_log(DIGEST_EVERY - 1200)
         cluster.add_server("server-2", old)
         cluster.add_server("server-3", old)
         self.worker = cluster.add_worker("worker", old)
         self.load = Workload(cluster, old, new)
-        self.team = Team(cluster, new, self.load.workers)
+        self.load.store()
         self.imports = Imports(cluster, old, self.load.workers) if old.has_projects else None
 
     def step(self, title: str) -> None:
         print(f"{self.old.version} {time.monotonic() - self.started:4.0f}s  {title}", flush=True)
 
     def run(self) -> str:
+        summary = self.roll() if self.is_rolling else self.stop_and_start()
+        self.check_replicas()
+        if self.old.has_projects:
+            self.step("upgrade a node with many workflow versions")
+            OldVersions(self.cluster.root / "versions", self.old).run(self.new)
+        return summary
+
+    def stop_and_start(self) -> str:
+        """Upgrades a release that is too old to share a cluster with the current code."""
+        cluster, old, new, load = self.cluster, self.old, self.new, self.load
+        load.start(old)
+        load.check_progress(*load.workers)
+
+        self.step("drain the workers, and leave runs in the queue")
+        for worker in load.workers:
+            cluster.cli(old, "worker", "drain", worker.name)
+        load.stop()
+        for worker in load.workers:
+            self.wait_for_tasks(worker, 0)
+        for edition in old.editions:
+            load.submit(old, f"short-{edition}")
+
+        self.step("stop everything, and start it on the new binary")
+        for process in reversed(load.workers):
+            process.stop()
+        for process in load.workers:
+            process.start(new)
+        cluster.wait_until_caught_up()
+        for worker in load.workers:
+            cluster.cli(new, "worker", "eligible", worker.name)
+        load.start(new)
+        load.check_progress(*load.workers)
+
+        self.step("finalize, and check the runs, the ledger, the schedule and the logs")
+        self.upgrade_command("finalize", held=False, is_final=True)
+        self.check_converted()
+        return load.finish()
+
+    def roll(self) -> str:
+        """Upgrades one process at a time, with a rollback on the way."""
         cluster, old, new = self.cluster, self.old, self.new
         first, second, third = cluster.servers
-        self.load.start()
+        team = Team(cluster, new, self.load.workers)
+        self.load.start(old, new)
 
         self.step("use the new CLI against the old cluster, and hold the upgrade")
         self.check_cli(new, first)
-        self.check_forecast()
+        self.check_forecast(cluster)
         self.check_versions(held=False)
         self.upgrade_command("hold", held=True)
         self.check_versions(held=True)
@@ -92,14 +137,6 @@ class Scenario:
         self.restart(first, new)
         self.lead_mixed_cluster(second)
         self.lead_mixed_cluster(first)
-        if not old.has_namespaces:
-            self.team.check_refused()
-
-        for binary in self.between:
-            self.step(f"run {binary.version} on server-2, so that each server has another release")
-            self.restart(second, binary)
-            for leader in (second, third, first):
-                self.lead_mixed_cluster(leader)
 
         self.step("upgrade server-2, which catches up from a snapshot of the old leader")
         self.restart_from_snapshot(second, new, leader=third)
@@ -123,66 +160,62 @@ class Scenario:
         self.check_versions(held=True)
         self.upgrade_command("finalize", held=False, is_final=True)
         self.check_versions(held=False, is_final=True)
-        self.load.check_progress(self.worker)
+        self.check_converted()
         self.load.check_reasons(self.worker)
         self.check_cli(old, third)
-        self.check_forecast()
+        self.check_forecast(cluster)
 
         self.step("check that old servers are refused")
         self.check_rollback_refused(third)
         self.check_join_refused()
 
-        self.step("use a namespace beside the old worker and the old CLIs")
-        self.use_namespace()
+        self.step("use a namespace beside the old worker and the old CLI")
+        self.use_namespace(team)
 
         self.step("upgrade the worker")
         self.restart(self.worker, new)
         self.check_versions(held=False, is_final=True)
 
-        if not cluster.starts_with_tls:
-            self.step("turn TLS on, one server at a time")
-            self.turn_tls_on()
-
         self.step("rotate the cluster key")
         self.rotate_key()
 
-        self.step("check the runs, the ledger, the schedule, the logs and the replicas")
+        self.step("check the runs, the ledger, the schedule and the logs")
         summary = self.load.finish()
-        self.team.finish()
-        self.check_replicas()
-
-        if old.has_projects:
-            self.step("upgrade a node with many workflow versions")
-            OldVersions(cluster.root / "versions", old).run(new)
-
-        self.step("compare `cluster upgrade check` with the effects of an upgrade")
-        Predictions(cluster.root / "predictions", old).run(new)
+        team.finish()
         return summary
 
-    def check_forecast(self) -> None:
-        """Runs `cluster upgrade check` while at least the worker is old."""
+    def check_forecast(self, cluster: Cluster, *names: str) -> None:
+        """Checks that `cluster upgrade check` finds exactly these workflows."""
 
         def check() -> None:
-            done = self.cluster.try_cli(self.new, "cluster", "upgrade", "check", "-o", "json")
+            done = cluster.try_cli(self.new, "cluster", "upgrade", "check", "-o", "json")
             expect(done.stdout, f"it failed: {done.stderr}")
             report = json.loads(done.stdout)
             expect(report["complete"], f"it could not read {report['unread']}")
-            expected = {"imports"} if self.old.supported_version == SHIPPED_FIRST else set()
-            found = report["from"], {it["name"] for it in report["findings"]}
-            require(found == (self.old.version, expected), f"the check reports {report}")
+            found = [(it["kind"], it["name"]) for it in report["findings"]]
+            require(found == [("workflow", it) for it in names], f"the check reports {report}")
+            require(all(it["reason"] and it["fix"] for it in report["findings"]), str(report))
+            require(done.returncode == bool(names), f"exit code {done.returncode} for {report}")
 
-        self.cluster.wait("`cluster upgrade check`", check)
+        cluster.wait("`cluster upgrade check`", check)
 
-    def use_namespace(self) -> None:
-        self.team.start(self.worker)
-        with contextlib.suppress(NotYet):
-            self.team.run_on(self.cluster.servers[0])
-        for binary in (self.old, *self.between):
-            self.check_cli(binary, self.cluster.servers[0])
-            self.team.check_old_cli(binary)
-        self.restart(self.cluster.servers[0], self.new)
+    def check_converted(self) -> None:
+        """Waits for the conversion, and runs converted workflows on every worker."""
+        self.load.check_converted()
+        self.load.check_progress(*self.load.workers)
+        if self.imports:
+            self.cluster.wait_for_version("imports", 2)
+            self.imports.check(self.load.clis[0])
+
+    def use_namespace(self, team: Team) -> None:
+        first = self.cluster.servers[0]
+        team.start(self.worker)
+        team.run_on(first)
+        self.check_cli(self.old, first)
+        team.check_old_cli(self.old)
+        self.restart(first, self.new)
         self.load.check_progress(self.worker)
-        self.team.check_old_worker(self.worker)
+        team.check_old_worker()
 
     def restart(self, process: Process, binary: Binary) -> None:
         process.stop()
@@ -193,19 +226,6 @@ class Scenario:
         process.start(binary)
         self.cluster.wait_until_caught_up()
         self.load.check_progress(process)
-
-    def turn_tls_on(self) -> None:
-        """Checks each mix of servers under a leader that requires TLS and one that does not."""
-        servers = self.cluster.servers
-        for index, server in enumerate(servers):
-            require(not server.refuses_plaintext(), f"{server} refuses plaintext with --insecure")
-            server.require_tls()
-            self.restart(server, self.new)
-            require(server.refuses_plaintext(), f"{server} accepts plaintext with --tls")
-            for leader in servers[index : index + 2]:
-                self.cluster.make_leader(leader)
-                self.check_https()
-                self.load.check_progress(*self.load.workers)
 
     def check_https(self) -> None:
         """Writes through every server, with HTTPS and with HTTP from loopback."""
@@ -287,7 +307,7 @@ class Scenario:
         self.load.check_progress(*self.load.workers)
         self.load.check_reasons(self.worker)
         if self.imports:
-            self.imports.check(leader)
+            self.imports.check(self.old)
         self.check_versions(held=True)
         done = self.cluster.try_cli(self.new, "cluster", "upgrade", "finalize", via=leader)
         require(done.returncode != 0, f"finalize succeeded with old members, led by {leader}")
@@ -350,6 +370,9 @@ class Scenario:
         control = Cluster(self.cluster.root / "no-hold")
         control.root.mkdir()
         server = control.add_server("server", self.old)
+        (control.root / "ambiguous.yaml").write_text(AMBIGUOUS)
+        control.cli(self.old, "apply", "-f", str(control.root / "ambiguous.yaml"))
+        self.check_forecast(control, "ambiguous")
         server.stop()
         upgraded_at = time.monotonic()
         server.start(self.new)
@@ -362,6 +385,10 @@ class Scenario:
         control.wait("a cluster without a hold to finalize", check)
         delay = time.monotonic() - upgraded_at
         require(delay >= FINALIZE_AFTER, f"a cluster without a hold finalized after {delay:.0f} s")
+        control.wait(
+            "the workflow that cannot be converted to be paused",
+            lambda: expect(control.get("/v1/workflows/ambiguous").get("pause"), "it is not"),
+        )
         server.stop()
         # The two leaders do not poll their members at the same moments.
         time.sleep(max(0, upgraded_at + FINALIZE_AFTER + 2 * FINALIZE_POLL - time.monotonic()))
@@ -370,7 +397,7 @@ class Scenario:
 
     def check_cli(self, binary: Binary, server: Server) -> None:
         """Runs common commands of one version against a server of the other version."""
-        run = self.load.submit(binary, "short", via=server)
+        run = self.load.submit(binary, "short-3", via=server)
         commands = [
             (["wait", run], ""),
             (["describe", run], "succeeded"),
@@ -379,7 +406,7 @@ class Scenario:
             (["ls", "runs", "--workflow", "long"], "running"),
             (["ls", "workflows"], "scheduled"),
             (["ls", "workers"], "server-3"),
-            (["apply", "-f", str(self.cluster.root / "short.json")], "v1"),
+            (["apply", "-f", str(self.cluster.root / "short-3.json")], "v1"),
             (["schedule", "history", "scheduled"], ""),
             (["variable", "set", "written_by", binary.version], ""),
             (["variable", "ls"], "written_by"),
@@ -407,14 +434,17 @@ class Scenario:
 
         self.cluster.wait(f"the digests at entry {index} to be compared", check)
 
+    def wait_for_tasks(self, worker: Process, count: int) -> None:
+        self.cluster.wait(
+            f"{worker} to run {count} tasks",
+            lambda: expect(self.cluster.worker(worker)["running"] == count, "it runs more"),
+        )
+
     def check_rollback_refused(self, server: Server) -> None:
         cluster = self.cluster
         # Short tasks would write to the data folder while the server is down.
         cluster.cli(self.new, "worker", "drain", server.name)
-        cluster.wait(
-            f"the short tasks on {server} to end",
-            lambda: expect(cluster.worker(server)["running"] == 1, "some are still running"),
-        )
+        self.wait_for_tasks(server, 1)
         server.stop()
 
         def settled_checksums() -> dict[str, str]:
@@ -506,10 +536,9 @@ def main() -> int:
     cluster = Cluster(root)
     passed = False
     try:
-        binaries = [install(path, root / f"quorate-{n}") for n, path in enumerate(sys.argv[1:])]
-        old, new = binaries[0], binaries[-1]
-        require(binaries[-2].version != new.version, f"two binaries have version {new.version}")
-        scenario = Scenario(cluster, binaries)
+        old, new = [install(path, root / f"quorate-{n}") for n, path in enumerate(sys.argv[1:])]
+        require(old.version != new.version, f"two binaries have version {new.version}")
+        scenario = Scenario(cluster, old, new)
         summary = scenario.run()
         elapsed = time.monotonic() - scenario.started
         print(f"passed: upgraded {old.version} to {new.version} in {elapsed:.0f} s\n{summary}")

@@ -1,19 +1,18 @@
-"""Uses a namespace in a cluster that was upgraded, beside old workers and old CLIs."""
+"""Uses a namespace in a cluster that was upgraded, beside a worker and a CLI of the old release."""
 
 import json
 import shlex
 import tempfile
-from functools import partial
 from pathlib import Path
 
-from cluster import Binary, Cluster, NotYet, Process, expect, require
+from cluster import Binary, Cluster, Process, expect, require
 
 NAME = "销售"
 
 # A worker that joins after the upgrade.
 FRESH = "fresh-worker"
 
-# These show data of the whole cluster, which then has names that an old CLI cannot decode.
+# These show data of the whole cluster.
 OLD_COMMANDS = [
     *(f"ls {kind}" for kind in ("runs", "workflows", "workers", "queue", "tokens")),
     *(f"{noun} ls" for noun in ("schedule", "backfill", "pool", "variable", "secret", "channel")),
@@ -58,23 +57,6 @@ class Team:
         (self.project / "quorate.project.yaml").write_text(json.dumps(settings))
         self.apply = ["apply", str(self.project), "--target", "dev", "--prune", "--yes"]
 
-    def check_refused(self) -> None:
-        """Checks that no server of an unfinished upgrade takes the namespace for `default`."""
-        commands = [
-            ["namespace", "create", NAME],
-            ["namespace", "set", "default", "--schedules", "off"],
-            self.apply,
-            ["delete", "short", "--yes", "--namespace", NAME],
-            ["delete", f"{NAME}::short", "--yes"],
-            ["token", "create", "team", "--role", "admin", "--namespace", NAME],
-            ["token", "create", "team", "--role", "admin", "--namespace", f"{NAME},other"],
-        ]
-        for server in self.cluster.servers:
-            for args in commands:
-                done = self.cluster.try_cli(self.new, *args, via=server)
-                require(done.returncode not in (0, 2), f"{args} on {server}: {done}")
-        require(self.cluster.get("/v1/workflows/short")["version"] == 1, "`short` has changed")
-
     def cli(self, *args: str) -> str:
         return self.cluster.cli(self.new, *args, "--namespace", NAME, "--token", self.token).strip()
 
@@ -102,29 +84,19 @@ class Team:
         for command in OLD_COMMANDS:
             self.cluster.cli(binary, *command.split())
 
-    def check_old_worker(self, worker: Process) -> None:
-        """Checks that the old worker gets the team's task only if it knows namespaces."""
-        if worker.binary.has_namespaces:
-            self.cli("wait", self.queued_run)
-            self.succeeded.append(self.queued_run)
-            return
-        (task,) = json.loads(self.cli("ls", "tasks", self.queued_run, "-o", "json"))["items"]
-        require(task["state"] == "queued", f"the task for the old worker is {task}")
-        self.cli("cancel", self.queued_run)
+    def check_old_worker(self) -> None:
+        self.cli("wait", self.queued_run)
+        self.succeeded.append(self.queued_run)
 
     def run_on(self, worker: Process) -> None:
-        """Runs a task. A worker may refuse it only while its old keeper cannot isolate it."""
         run = self.cli("submit", f"on-{worker.name}", "-q")
-        if self.cluster.try_cli(self.new, "wait", run).returncode != 0:
-            reason = self.cli("why", run)
-            require("keeper of an older release" in reason, f"a task on {worker} failed: {reason}")
-            raise NotYet(reason)
+        self.cli("wait", run)
         self.succeeded.append(run)
 
     def finish(self) -> None:
         """Runs a task on each upgraded worker, which must be idle by now, and checks the ledger."""
         for worker in self.workers:
-            self.cluster.wait(f"a task of the team on {worker}", partial(self.run_on, worker))
+            self.run_on(worker)
         (self.ledger.parent / "release").touch()
         self.cli("wait", self.long_run)
         expected = sorted(f"{run} {NAME} dev hidden" for run in [self.long_run, *self.succeeded])

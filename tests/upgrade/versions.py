@@ -58,6 +58,7 @@ class OldVersions:
         server.stop()
         server.start(new)
         cluster.wait("the upgrade", lambda: self.cli("cluster", "upgrade", "finalize"))
+        cluster.wait_for_version("etl", VERSIONS + 1)
 
         def check_size() -> None:
             after = self.snapshot_bytes()
@@ -66,7 +67,8 @@ class OldVersions:
         cluster.wait("the snapshots to shrink", check_size)
         server.stop()
         server.start(new)
-        require(cluster.get("/v1/workflows/etl/versions")["items"] == listed, "the list changed")
+        converted, *kept = cluster.get("/v1/workflows/etl/versions")["items"]
+        require(converted["version"] == VERSIONS + 1 and kept == listed, "the list changed")
         self.check_uses()
         self.check_copies()
 

@@ -22,19 +22,13 @@ SUBMIT_EVERY = 0.7
 # The only workflow whose runs must not succeed. Its tasks are not in the ledger.
 CANCELLED = "cancelled"
 
-# The tasks of each workflow that is not pinned to a worker, with their dependencies.
-GRAPHS: dict[str, dict[str, list[str]]] = {
-    "short": {"first": [], "left": ["first"], "right": ["first"], "last": ["left", "right"]},
-    "scheduled": {"only": []},
-}
-
 
 def seconds(timestamp: str) -> float:
     return datetime.fromisoformat(timestamp).timestamp()
 
 
 class Workload:
-    """Short runs, a schedule, and one long task on each worker."""
+    """Short runs of each edition, a schedule, and one long task on each worker."""
 
     def __init__(self, cluster: Cluster, old: Binary, new: Binary) -> None:
         self.cluster = cluster
@@ -49,7 +43,8 @@ class Workload:
         self.long_run = ""
         self.keys = itertools.count()
         self.stopping = threading.Event()
-        self.submitter = threading.Thread(target=self.submit_steadily, daemon=True)
+        self.clis: tuple[Binary, ...] = ()
+        self.submitter = threading.Thread()
         self.submitter_error: Exception | None = None
         self.schedule_start = 0.0
 
@@ -66,8 +61,20 @@ class Workload:
         file.write_text(json.dumps({"name": name, "tasks": tasks, **options}))
         self.cluster.cli(self.old, "apply", "-f", str(file))
 
-    def start(self) -> None:
-        """Stores the workflows and starts the load. Returns once the long tasks are running."""
+    def apply_short(self, edition: int) -> None:
+        """Stores a graph whose condition reads an output, which is text, as a number."""
+        rows = "tasks.first.outputs.rows" + (" | int" if edition == 3 else "")
+        tasks = [
+            self.task("first", 'sleep 0.3; echo rows=10 >> "$QUORATE_OUTPUT"'),
+            self.task("left", "sleep 0.3", needs=["first"], when=f"{rows} > 9"),
+            self.task("right", "sleep 0.3", needs=["first"]),
+            self.task("last", "sleep 0.3", needs=["left", "right"]),
+        ]
+        # Releases before 0.3.0 refuse the key.
+        self.apply(f"short-{edition}", tasks, **({"edition": edition} if edition > 1 else {}))
+
+    def store(self) -> None:
+        """Stores the workflows with the old release. Those without the key are of edition 1."""
         self.ledger.touch()
         wait = f"until [ -e {shlex.quote(str(self.release))} ]; do sleep 0.5; done"
         names = [worker.name for worker in self.workers]
@@ -77,22 +84,39 @@ class Workload:
         body = "test -s shipped.txt" if files else "true"
         for name in names:
             self.apply(f"on-{name}", [self.task("only", body, runs_on={"name": name})], **files)
-        tasks = {
-            workflow: [self.task(name, "sleep 0.3", needs=needs) for name, needs in graph.items()]
-            for workflow, graph in GRAPHS.items()
-        }
-        self.apply("short", tasks["short"])
-        self.apply("scheduled", tasks["scheduled"], schedule={"every": f"{SCHEDULE_EVERY}s"})
+        for edition in self.old.editions:
+            self.apply_short(edition)
+        schedule = {"every": f"{SCHEDULE_EVERY}s"}
+        self.apply("scheduled", [self.task("only", "sleep 0.3")], schedule=schedule, catchup="all")
         self.schedule_start = time.time()
-        self.long_run = self.submit(self.old, "long")
+
+    def start(self, *clis: Binary) -> None:
+        """Starts the load, which the CLIs submit in turn. Returns once the long tasks run."""
+        self.clis = clis
+        self.release.unlink(missing_ok=True)
+        self.long_run = self.submit(clis[0], "long")
 
         def check() -> None:
             events = self.events()
-            waiting = [name for name in names if not events[self.long_run, name]]
+            waiting = [it.name for it in self.workers if not events[self.long_run, it.name]]
             expect(not waiting, f"no task has started on {waiting}")
 
         self.cluster.wait("the long tasks to start", check)
+        self.stopping.clear()
+        self.submitter = threading.Thread(target=self.submit_steadily, daemon=True)
         self.submitter.start()
+
+    def stop(self) -> None:
+        """Submits no more runs, and lets the long tasks end."""
+        self.stopping.set()
+        self.submitter.join()
+        require(self.submitter_error is None, f"the load stopped: {self.submitter_error}")
+        self.release.touch()
+
+    def check_converted(self) -> None:
+        """Checks that each workflow of edition 1 or 2 gets one new version, and no other."""
+        for name in self.tasks.keys() - {CANCELLED}:
+            self.cluster.wait_for_version(name, 1 if name == "short-3" else 2)
 
     def submit(self, binary: Binary, workflow: str, via: Server | None = None) -> str:
         """Starts a run. Retries use the same idempotency key, so they must not add a run."""
@@ -106,31 +130,31 @@ class Workload:
 
     def submit_steadily(self) -> None:
         try:
-            for binary in itertools.cycle([self.old, self.new]):
+            for edition, binary in itertools.cycle(itertools.product(self.old.editions, self.clis)):
                 if self.stopping.wait(SUBMIT_EVERY):
                     return
-                self.submit(binary, "short")
+                self.submit(binary, f"short-{edition}")
         except (Failure, OSError, ValueError, KeyError) as error:
             self.submitter_error = error
 
     def check_progress(self, *workers: Process) -> None:
         """Runs a task on each of the workers, and checks that the long tasks are unharmed."""
         require(self.submitter.is_alive(), f"the load stopped: {self.submitter_error}")
-        for run in [self.submit(self.old, f"on-{worker.name}") for worker in workers]:
+        for run in [self.submit(self.clis[0], f"on-{worker.name}") for worker in workers]:
             self.wait_for_success(run)
         for task in self.cluster.get(f"/v1/runs/{self.long_run}/tasks")["items"]:
             unharmed = task["state"] == "running" and task["attempts_begun"] == 1
             require(unharmed, f"the long task on {task['id']} was interrupted: {task}")
 
     def check_reasons(self, worker: Process) -> None:
-        """Ends tasks by a worker, a timer and a user. Every release must replicate the reasons."""
+        """Ends tasks by a worker, a timer and a user. Both releases must replicate the reasons."""
         cluster, reason = self.cluster, "postponed until Monday"
         tasks: list[dict[str, object]] = [
             {"id": "exits", "run": "exit 3", "runs_on": {"name": worker.name}},
             {"id": "stuck", "run": "true", "group": "nowhere", "dispatch_timeout": "100ms"},
             {"id": "waits", "run": "true", "delay": "1h"},
         ]
-        self.apply(CANCELLED, tasks)
+        self.apply(CANCELLED, tasks, edition=3)
         run = cluster.cli(self.new, "submit", CANCELLED, "-q").strip()
 
         def check_failed() -> None:
@@ -172,9 +196,7 @@ class Workload:
 
     def finish(self) -> str:
         """Ends the load, checks all of it, and returns a summary."""
-        self.stopping.set()
-        self.submitter.join()
-        require(self.submitter_error is None, f"the load stopped: {self.submitter_error}")
+        self.stop()
         schedule_end = time.time()
 
         def check_decided() -> None:
@@ -183,7 +205,6 @@ class Workload:
 
         self.cluster.wait("the schedule to fire", check_decided)
         self.cluster.cli(self.new, "schedule", "pause", "scheduled")
-        self.release.touch()
         runs = self.runs()
         for run in runs:
             if run["state"] != "succeeded":
@@ -193,8 +214,8 @@ class Workload:
         times = self.check_schedule(runs, schedule_end)
         self.check_logs(runs)
         return (
-            f"{len(runs)} runs succeeded; {tasks} tasks ran exactly once, {len(self.workers)} of "
-            f"them through the whole upgrade; {times} scheduled times fired exactly once"
+            f"{len(runs)} runs succeeded; {tasks} tasks ran exactly once; "
+            f"{times} scheduled times fired exactly once"
         )
 
     def check_runs(self, runs: list[Any]) -> None:
@@ -231,7 +252,7 @@ class Workload:
     def check_logs(self, runs: list[Any]) -> None:
         """Reads the logs of the long run and of a sample of runs from all stages."""
         sample = [run for run in runs if run["id"] == self.long_run] + runs[:: len(runs) // 12 + 1]
-        readers = itertools.cycle(itertools.product([self.old, self.new], self.cluster.servers))
+        readers = itertools.cycle(itertools.product(self.clis, self.cluster.servers))
         for run, (binary, server) in zip(sample, readers, strict=False):
             log = self.cluster.cli(binary, "logs", run["id"], via=server)
             for task, event in itertools.product(self.tasks[run["workflow"]], ["start", "end"]):
