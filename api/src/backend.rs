@@ -170,14 +170,6 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns this node's view of the cluster.
     fn cluster(&self) -> Cluster;
 
-    /// Returns the newest format that a request may use. A new cluster accepts the latest one
-    /// before its state says so.
-    fn cluster_version(&self) -> quorate_model::FormatVersion {
-        let mut version = quorate_model::FormatVersion::V1;
-        self.with_state(&mut |state| version = state.cluster_version());
-        version
-    }
-
     /// The release that each member runs right now. By default none is known.
     async fn member_versions(&self) -> Vec<MemberVersion> {
         let unknown = |Member { id, address, .. }| MemberVersion { id, address, release: None };

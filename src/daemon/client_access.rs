@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use quorate_api::backend::Backend;
 use quorate_api::client::Fingerprint;
 use quorate_api::{NodeTls, ProxyOptions};
 use quorate_raft::codec::Security;
@@ -59,15 +58,10 @@ impl ClientAccess {
     }
 
     /// Adds the DolphinScheduler API to a node's router, if it is on.
-    pub(super) fn with_dolphinscheduler(
-        &self,
-        config: &Config,
-        app: Router,
-        backend: Arc<dyn Backend>,
-    ) -> Router {
+    pub(super) fn with_dolphinscheduler(&self, config: &Config, app: Router) -> Router {
         // Loading the configuration has checked the options.
         let Ok(Some(options)) = config.dolphinscheduler(&self.advertised_url) else { return app };
-        quorate_dolphin::router(app, options, move || backend.cluster_version())
+        quorate_dolphin::router(app, options)
     }
 
     /// Returns the fingerprint for clients to pin, if `url` is verified by the cluster's CA.

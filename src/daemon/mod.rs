@@ -234,7 +234,7 @@ impl Server {
         let options =
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
         let app = quorate_api::router_with_directory(api_backend, tokens.gate(), options, ldap);
-        let app = access.with_dolphinscheduler(&config, app, backend.clone());
+        let app = access.with_dolphinscheduler(&config, app);
         let https = access.https.as_ref().map(|https| https.server_config());
         tasks.spawn(backups::run(&config, None, Arc::clone(&backend), stop.clone()));
         object_store::spawn(&config, bucket, (&backend, &files), &tasks, &stop);
@@ -267,6 +267,8 @@ impl Server {
         artifacts: SavedArtifacts,
     ) -> Result<(), String> {
         self.saved.get_or_init(|| artifacts);
+        // A proposal reports the reason if this takes too long.
+        drop(tokio::time::timeout(LAUNCH_MAX, self.node.until_serving()).await);
         for command in commands {
             let committed = self.node.propose(command.into(), LAUNCH_MAX).await;
             let reply = committed.map_err(|error| error.to_string())?.answer.reply;

@@ -3,6 +3,7 @@
 mod credential;
 mod jobs;
 mod logs;
+mod old_cluster;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::ConnectInfo;
+use axum::extract::{ConnectInfo, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -16,7 +17,9 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_api::Encrypted;
-use quorate_api::error::{PROBLEM_JSON, Problem};
+use quorate_api::backend::ProposeError;
+use quorate_api::error::{Code, PROBLEM_JSON, Problem};
+use quorate_model::FormatVersion;
 use quorate_raft::Node;
 use quorate_raft::codec::{self, Accepted, Connection, FrameError, Hello, Service, Unverified};
 use quorate_raft::platform::Stream;
@@ -56,6 +59,12 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// unanswered probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
+/// How long a request waits for a state that this release serves.
+const SERVING_WITHIN: Duration = Duration::from_secs(5);
+
+/// The paths that describe only this node, and so respond at every cluster version.
+const DIAGNOSTICS: [&str; 4] = ["/healthz", "/metrics", "/v1/cluster", "/v1/version"];
+
 /// The first byte of a TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -88,6 +97,7 @@ impl Acceptor {
         app: axum::Router,
         https: Option<Arc<ServerConfig>>,
     ) -> Self {
+        let app = app.layer(middleware::from_fn_with_state(node.clone(), require_current_state));
         Self {
             node,
             sessions,
@@ -253,6 +263,43 @@ impl Acceptor {
         }
         Ok(())
     }
+}
+
+/// Holds a request back while the state is below the version of the previous release. That is the
+/// case until a leader has raised an old cluster, and until a new member has caught up.
+async fn require_current_state(
+    State(node): State<Node>,
+    request: axum::extract::Request,
+    next: Next,
+) -> Response {
+    if node.can_serve()
+        || DIAGNOSTICS.contains(&request.uri().path())
+        || timeout(SERVING_WITHIN, node.until_serving()).await.is_ok()
+    {
+        return next.run(request).await;
+    }
+    let detail = if node.status().quorate {
+        format!(
+            "this node serves nothing until it has reached cluster version {}; if the leader \
+             runs the previous release, run `quorate cluster upgrade finalize` there",
+            FormatVersion::PREVIOUS
+        )
+    } else {
+        ProposeError::NoLeader.to_string()
+    };
+    let code = if request.uri().path() == "/readyz" { Code::NotReady } else { Code::NoLeader };
+    let problem = Problem {
+        kind: format!("urn:quorate:problem:{}", code.text()),
+        title: code.title().to_owned(),
+        status: code.status().as_u16(),
+        detail,
+        code: code.text().to_owned(),
+        retryable: code.is_retryable(),
+        instance: request.uri().path().to_owned(),
+        ..Problem::default()
+    };
+    let headers = [(header::CONTENT_TYPE, PROBLEM_JSON), (header::RETRY_AFTER, "1")];
+    (code.status(), headers, axum::Json(problem)).into_response()
 }
 
 /// Whether to serve unencrypted HTTP. A strict node serves it only to its own machine.

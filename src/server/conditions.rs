@@ -12,7 +12,7 @@ use quorate_api::view::ConditionView;
 use quorate_model::command::RecordCondition;
 use quorate_model::workflow::EventSource;
 use quorate_model::{
-    BlockedReason, Command, Condition, DurationMs, Feature, SettingKind, State, Token, UnixMs,
+    BlockedReason, Command, Condition, DurationMs, SettingKind, State, Token, UnixMs,
 };
 use quorate_raft::{Node, platform};
 use tracing::warn;
@@ -141,8 +141,7 @@ impl Conditions {
             if round == 0 && !sourced.is_empty() {
                 self.remember_webhook_secrets();
             }
-            if !self.node.status().quorate || !self.node.cluster_version().has(Feature::Conditions)
-            {
+            if !self.node.status().quorate {
                 continue;
             }
             let this = self.clone();

@@ -14,9 +14,7 @@ use quorate_model::command::SetRetention;
 use quorate_model::format::Since;
 use quorate_model::plan::{Dependents, RetentionLimits, RetentionPolicy};
 use quorate_model::workflow::{RetentionSettings, RetentionSpec};
-use quorate_model::{
-    Command, DurationMs, Feature, LogIndex, NESTING_MAX, Name, Run, RunId, UnixMs,
-};
+use quorate_model::{Command, DurationMs, LogIndex, NESTING_MAX, Name, Run, RunId, UnixMs};
 use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
 use quorate_runtime::output::replicas::ReplicaStore;
 use quorate_runtime::output::retention::{
@@ -104,7 +102,6 @@ impl Retainer {
         let recorded = || self.node.with_state(|state| state.retention().get(&node).copied());
         let is_due = || {
             recorded().unwrap_or_default() != settings
-                && self.node.with_state(|state| state.has(Feature::RetentionSettings))
                 && self.node.status().members.iter().any(|member| member.id == node)
         };
         loop {
@@ -132,17 +129,9 @@ impl Retainer {
         loop {
             tokio::time::sleep(self.interval()).await;
             let mut others = self.recorded().nodes().to_vec();
-            let is_old = self.node.with_state(|state| !state.has(Feature::RetentionSettings));
             // This node's own record may still be on its way.
-            others.retain(|&(id, settings)| settings != own && (is_old || id != self.node.id()));
-            if others.is_empty() || others == reported {
-                // Nothing has changed.
-            } else if is_old {
-                warn!(
-                    "other nodes ignore this node's retention settings until the cluster version \
-                     is 2; run `quorate cluster upgrade finalize`"
-                );
-            } else {
+            others.retain(|&(id, settings)| settings != own && id != self.node.id());
+            if !others.is_empty() && others != reported {
                 let line = |&(id, it): &(u64, _)| format!("node {id}: {}", describe(it));
                 warn!(
                     own = describe(own),

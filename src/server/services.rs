@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use quorate_raft::Node;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -56,24 +57,36 @@ impl Services {
         tasks.spawn(self.samples.watch(node.clone(), Arc::clone(&sessions), stop.clone()));
         let uploads = self.files.retainer.uploads.clone();
         let storage = crate::storage_watch::run(node.clone(), Arc::clone(&sessions), uploads);
-        tasks.spawn(stop.clone().run_until_cancelled_owned(storage));
-        tasks.spawn(self.files.maintain(stop.clone()));
         let (keyring, allowed) = (Arc::clone(&notifier.keyring), notifier.allowed.clone());
         let lister = file_triggers::Lister { keyring, allowed };
-        tasks.spawn(file_triggers::watch(
+        let triggers = file_triggers::watch(
             node.clone(),
             Arc::clone(&caps),
             lister,
             self.hidden,
             stop.clone(),
-        ));
-        tasks
-            .spawn(stop.clone().run_until_cancelled_owned(self.backend.conditions.clone().watch()));
+        );
+        let conditions = self.backend.conditions.clone().watch();
+        let acting = [
+            stop.clone().run_until_cancelled_owned(storage).map(drop).boxed(),
+            stop.clone().run_until_cancelled_owned(conditions).map(drop).boxed(),
+            self.files.maintain(stop.clone()).boxed(),
+            triggers.boxed(),
+        ];
+        // These services act on the state, so they wait until it has a version that they know.
+        for service in acting {
+            let (node, stop) = (node.clone(), stop.clone());
+            tasks.spawn(async move {
+                if stop.run_until_cancelled(node.until_serving()).await.is_some() {
+                    service.await;
+                }
+            });
+        }
         if let Some(cursor) = self.audit_cursor {
             tasks.spawn(crate::audit_log::run(node.clone(), cursor, stop.clone()));
         }
         let alerts = Arc::clone(&notifier);
-        tasks.spawn(leader::run_with_caps(node.clone(), sessions, alerts, caps, stop.clone()));
+        tasks.spawn(leader::run(node.clone(), sessions, alerts, caps, stop.clone()));
         tasks.spawn(health_monitor::run(node, notifier, self.election_timeout, stop.clone()));
     }
 }

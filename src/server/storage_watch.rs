@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_api::view::{MachineView, NamespaceFiles, rounded_size};
 use quorate_model::command::RaiseAlert;
 use quorate_model::format::Since;
-use quorate_model::{AlertKind, Command, Feature, Name, Namespace, State, Subject, WorkerId};
+use quorate_model::{AlertKind, Command, Name, Namespace, State, Subject, WorkerId};
 use quorate_raft::{DiskUsage, Node, StorageState};
 use tokio::time::Instant;
 use tracing::warn;
@@ -165,8 +165,7 @@ pub(crate) async fn run(node: Node, sessions: Arc<Sessions>, uploads: UploadStat
         tokio::time::sleep(CHECK_EVERY).await;
         let (now, outage) = (Instant::now(), uploads.problem());
         store_worked = if outage.is_none() { now } else { store_worked };
-        if !node.leadership().borrow().leads || !node.cluster_version().has(Feature::StorageAlerts)
-        {
+        if !node.leadership().borrow().leads {
             open = None;
             continue;
         }

@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use quorate_model::Name;
 use quorate_model::workflow::Resources;
-use quorate_model::{Feature, Name};
 use quorate_raft::codec::{self, Credentials, Endpoint, FrameError, Service};
 use quorate_raft::{ClusterId, platform};
 use quorate_runtime::output::replicas::FileConnection;
 use quorate_runtime::protocol::link;
-use quorate_runtime::protocol::messages::{FromWorker, fit_report};
 
 use crate::capacity::default_slots;
 use crate::identity::Profile;
@@ -102,30 +101,8 @@ impl Servers for SeedServers {
 /// Starts to exchange session messages over an authenticated connection.
 pub(super) fn session_link(connection: FileConnection) -> Link {
     let cluster = connection.cluster;
-    let link = link::from_connection_with(connection, |message: &mut FromWorker, format| {
-        if let FromWorker::Report { report, .. } = message {
-            fit_report(report, format);
-        }
-        if let FromWorker::Register { kinds, .. } | FromWorker::Renew { kinds, .. } = message
-            && !format.has(Feature::RemoteJobs)
-        {
-            *kinds = Default::default();
-        }
-        if matches!(message, FromWorker::FindUnusedJobs { .. }) && !format.has(Feature::RemoteJobs)
-            || matches!(message, FromWorker::Restarting(())) && !format.has(Feature::RestartLease)
-        {
-            // The leader is of an older release, during an upgrade or in another cluster. The
-            // question cannot be encoded, and a leader ignores the answer to a read it never made.
-            let result = Err(quorate_wire::read::ReadError::Unavailable(String::new()));
-            *message = FromWorker::ReadDone { request: u64::MAX, result };
-        }
-        if let FromWorker::Renew { isolation, version, .. } = message
-            && !format.has(Feature::WorkerDetails)
-        {
-            (isolation.0, version.0) = (None, None);
-        }
-    });
-    Link { to_leader: link.outgoing, from_leader: link.incoming, format: link.format, cluster }
+    let link = link::from_connection(connection);
+    Link { to_leader: link.outgoing, from_leader: link.incoming, cluster }
 }
 
 /// Builds a worker's profile. The name defaults to the hostname, and the default number of slots

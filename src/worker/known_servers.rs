@@ -138,10 +138,6 @@ impl KnownServers {
         }
     }
 
-    pub(crate) fn has_members(&self) -> bool {
-        !self.lock().members.is_empty()
-    }
-
     /// Records the address of a new session.
     pub(crate) fn set_connected(&self, address: &str) {
         self.lock().connected = Some(address.to_owned());

@@ -314,7 +314,6 @@ impl Worker {
             commands: commands.clone(),
             leaving: is_leaving,
             release: is_released,
-            is_early_report_refused: false,
         };
         let session = platform::spawn(session.run());
         let replicator = platform::spawn(replicator.run());

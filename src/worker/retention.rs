@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use quorate_model::{Containment, Feature, RunId};
+use quorate_model::{Containment, RunId};
 use quorate_raft::{ClusterId, platform};
 use quorate_runtime::output::replicas::{FileRequest, ask};
 use quorate_runtime::output::retention::{
@@ -46,12 +46,8 @@ impl ServerAdvisor {
         Arc::new(Self { servers, cluster_file: dir.join(CLUSTER_FILE), lease })
     }
 
-    /// Returns `None` if the server is too old for the request.
-    async fn ask_one(&self, address: &str, runs: &[RunId]) -> Result<Option<Verdicts>, String> {
+    async fn ask_one(&self, address: &str, runs: &[RunId]) -> Result<Verdicts, String> {
         let mut connection = self.servers.files(address).await.map_err(|it| it.to_string())?;
-        if !connection.format().has(Feature::RetentionSettings) {
-            return Ok(None);
-        }
         let request = FileRequest::Retention(runs.to_vec());
         let answer = ask::<Result<Verdicts, String>>(&mut connection, &request, ANSWER_MAX).await;
         let mut verdicts = answer.map_err(|error| error.to_string())??;
@@ -61,7 +57,7 @@ impl ServerAdvisor {
             keep_unknown_runs(&mut verdicts.runs, &file, cluster, now);
             verdicts
         });
-        checked.await.map(Some).map_err(|error| error.to_string())
+        checked.await.map_err(|error| error.to_string())
     }
 }
 
@@ -116,16 +112,14 @@ impl Advisor for ServerAdvisor {
         while !self.lease.is_answered() {
             tokio::time::sleep(SESSION_LOOK_EVERY).await;
         }
-        let (mut reason, mut is_old) = ("no server address is known".to_owned(), false);
+        let mut reason = "no server address is known".to_owned();
         for address in self.servers.addresses() {
             match self.ask_one(&address, &runs).await {
-                Ok(Some(verdicts)) => return Ok(verdicts),
-                Ok(None) => is_old = true,
+                Ok(verdicts) => return Ok(verdicts),
                 Err(error) => reason = format!("{address}: {error}"),
             }
         }
-        // A cluster with an old member has neither recorded retention settings nor inputs.
-        if is_old { FixedLimits::default().verdicts(runs).await } else { Err(reason) }
+        Err(reason)
     }
 }
 

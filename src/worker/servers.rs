@@ -6,7 +6,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use quorate_model::{Feature, FormatVersion};
 use quorate_raft::ClusterId;
 use quorate_runtime::output::replicas::FileConnection;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
@@ -26,8 +25,6 @@ pub struct Link {
     pub(crate) to_leader: mpsc::Sender<FromWorker>,
     /// Messages from the server. The channel closes with the connection.
     pub(crate) from_leader: mpsc::Receiver<ToWorker>,
-    /// The newest format that both ends support.
-    pub(crate) format: FormatVersion,
     /// The server's cluster.
     pub(crate) cluster: ClusterId,
 }
@@ -88,14 +85,4 @@ pub(crate) async fn any_server<T, F: Future<Output = io::Result<T>>>(
     }
     let found = first_success(attempts, NEXT_SERVER_AFTER).await;
     found.map_err(|mut all| all.pop().unwrap_or_else(|| "no server address is known".to_owned()))
-}
-
-/// Adds what a leader that speaks `format` cannot say.
-pub(crate) fn complete_order(message: &mut ToWorker, format: FormatVersion) {
-    // A leader of 0.2.0 knows only edition 1. Under 0.3.0, a script keeps that release's order.
-    if let ToWorker::Start(start) = message
-        && let Some(project) = start.project.0.as_mut().filter(|_| !format.has(Feature::Editions))
-    {
-        project.prefers_installed.0 = project.may_have_modules();
-    }
 }

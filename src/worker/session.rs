@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
-use quorate_model::{Containment, Feature, FormatVersion, Outcome, WorkerKinds};
+use quorate_model::{Containment, Outcome, WorkerKinds};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use quorate_wire::read::{Read, ReadError};
@@ -42,7 +42,7 @@ use super::logs::Logs;
 use super::outbox::Outbox;
 use super::pressure::Shortage;
 use super::remote::Requests;
-use super::servers::{Link, complete_order};
+use super::servers::Link;
 use super::starts::Starts;
 use super::sys;
 use crate::sys::BootNs;
@@ -121,8 +121,6 @@ pub(crate) struct Session {
     pub(crate) leaving: watch::Receiver<bool>,
     /// Set when no task runs any more and the lease should be released.
     pub(crate) release: watch::Receiver<bool>,
-    /// A leader of an older release refused a report that preceded the registration.
-    pub(crate) is_early_report_refused: bool,
 }
 
 impl Session {
@@ -147,13 +145,6 @@ impl Session {
                 () = expiry(lease) => continue,
                 connected = dial.next() => connected,
             };
-            if lease.is_none()
-                && !link.format.has(Feature::MemberLists)
-                && !self.servers.has_members()
-            {
-                // No task should start while the worker depends on one server.
-                members::ask_for(&self.servers, &address).await;
-            }
             let (begun, limit) = (Instant::now(), lease.map_or(ANSWER_MAX, |_| resume_max));
             let admitted = tokio::select! {
                 biased;
@@ -224,15 +215,15 @@ impl Session {
 
     /// Runs the session over one connection, from the end of the handshake until it closes.
     async fn run_connection(&self, address: &str, link: Link, mut renewals: Renewals) -> End {
-        let Link { to_leader, mut from_leader, format, .. } = link;
+        let Link { to_leader, mut from_leader, .. } = link;
         self.servers.set_connected(address);
         self.outbox.send_all_again();
         self.requests.send_all_again();
         let reads = Arc::new(Semaphore::new(READS_MAX));
         // These live across iterations, so that no message interrupts their I/O.
         let mut sending = Box::pin(self.send_reports(to_leader.clone()));
-        let mut following = Box::pin(members::follow(&self.servers, address, format));
-        let mut reporting = Box::pin(self.machine.send_reports(to_leader.clone(), format));
+        let mut following = Box::pin(members::follow(&self.servers));
+        let mut reporting = Box::pin(self.machine.send_reports(to_leader.clone()));
         let (mut release, mut shortage) = (self.release.clone(), self.shortage.clone());
         let (mut leaving, mut containment) = (self.leaving.clone(), self.containment.clone());
         // The queue of a new session has space for these messages.
@@ -248,8 +239,7 @@ impl Session {
             let Some(lease) = self.lease_handle.held(sys::boottime()) else { return End::Expired };
             tokio::select! {
                 message = from_leader.recv() => {
-                    let Some(mut message) = message else { return End::Closed };
-                    complete_order(&mut message, format);
+                    let Some(message) = message else { return End::Closed };
                     let handled = self.handle_message(message, &to_leader, &mut renewals, &reads);
                     if let Err(end) = handled {
                         return end;
@@ -266,7 +256,7 @@ impl Session {
                     self.requests.send_late_ones_again();
                     // A full queue means that the connection is stalled, and the session times out.
                     let _ = to_leader.try_send(self.next_renewal(&mut renewals));
-                    self.report_stall(&to_leader, format);
+                    self.report_stall(&to_leader);
                 },
                 Ok(()) = shortage.changed() => {
                     let is_lacking = shortage.borrow_and_update().is_some();
@@ -275,7 +265,7 @@ impl Session {
                     }
                     // A stalled connection is dropped soon, and the next session sends this again.
                     let _ = to_leader.try_send(FromWorker::Lacking(is_lacking));
-                    self.report_stall(&to_leader, format);
+                    self.report_stall(&to_leader);
                 },
                 Ok(()) = leaving.changed() => {
                     let _ = to_leader.try_send(FromWorker::Leaving);
@@ -293,7 +283,7 @@ impl Session {
                 () = sleep_until(lease.deadline) => {}
                 () = wait_until_set(&mut release) => {
                     drop((sending, reporting));
-                    self.leave(to_leader, from_leader, format).await;
+                    self.leave(to_leader, from_leader).await;
                     return End::Stopped;
                 }
             }
@@ -301,9 +291,8 @@ impl Session {
     }
 
     /// Gives up the attempts that have not begun, if the disk is stalled.
-    fn report_stall(&self, to_leader: &mpsc::Sender<FromWorker>, format: FormatVersion) {
-        let is_stalled = *self.shortage.borrow() == Some(Shortage::Stalled);
-        if is_stalled && format.has(Feature::StalledWorkers) {
+    fn report_stall(&self, to_leader: &mpsc::Sender<FromWorker>) {
+        if *self.shortage.borrow() == Some(Shortage::Stalled) {
             // If no leader hears of it, the agent returns the attempts when it continues.
             let _ = to_leader.try_send(FromWorker::Stalled(self.starts.withdraw()));
         }
@@ -443,9 +432,8 @@ impl Session {
         &self,
         to_leader: mpsc::Sender<FromWorker>,
         mut from_leader: mpsc::Receiver<ToWorker>,
-        format: FormatVersion,
     ) {
-        let has_reported_all = format.has(Feature::WorkerLifeCycle) && self.outbox.len() == 0;
+        let has_reported_all = self.outbox.len() == 0;
         // Revoke first, so that the next agent cannot resume a released registration.
         if let Err(error) = self.lease_handle.revoke() {
             tracing::warn!(%error, "lease not released: could not reach the keeper");

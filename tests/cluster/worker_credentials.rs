@@ -34,12 +34,8 @@ fn cluster(count: usize, lease: &'static str) -> Cluster {
 
 #[track_caller]
 fn create(cluster: &Cluster, request: &Value) -> String {
-    // A new cluster gets version 2 soon after its first election.
     let request = Request::post("/v1/worker-credentials").json(request);
-    let response = until(SOON, "the cluster has version 2", || {
-        let response = cluster.client.request(&request);
-        (response.is_ok() || response.code() != "upgrade-required").then_some(response)
-    });
+    let response = cluster.client.request(&request);
     assert!(response.is_ok(), "{}", response.text());
     response.json()["credential"].as_str().expect("the value is shown").to_owned()
 }

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use quorate_model::{Dispatch, FormatVersion, Outcome, State};
+use quorate_model::{Dispatch, Outcome, State};
 
 /// The attempts whose process exited with 0 by itself. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -26,22 +26,12 @@ impl Successes {
 
     /// Checks every success against a committed state.
     pub(crate) fn check(&self, state: &State) -> Result<(), String> {
-        let mut all = self.0.borrow_mut();
-        // A founder that dies before its first entry leaves the cluster at version 1 for a while,
-        // and late results need version 3.
-        if state.cluster_version() < FormatVersion::V3 {
-            all.retain(|success| !is_lost(state, success));
-        }
+        let all = self.0.borrow();
         let found = all.iter().find_map(|success| Some((success, violation(state, success)?)));
         found.map_or(Ok(()), |(success, what)| {
             Err(format!("avoidable repeat: {success} succeeded, but {what}"))
         })
     }
-}
-
-fn is_lost(state: &State, success: &Dispatch) -> bool {
-    let mut records = state.task(success.task).into_iter().flat_map(|task| &task.attempts);
-    records.any(|record| record.token == success.token && record.outcome == Outcome::Lost)
 }
 
 fn violation(state: &State, success: &Dispatch) -> Option<&'static str> {

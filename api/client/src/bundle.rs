@@ -39,11 +39,6 @@ impl Client {
         match self.view::<BundleView>(Request::get(path(id)).long_poll(OPEN_TIMEOUT)).await {
             Ok(_) => return Ok(false),
             Err(error) if error.code() == Some(Code::NoSuchBundle.text()) => {}
-            Err(Error::Problem(mut problem)) if problem.code == Code::NoSuchRoute.text() => {
-                problem.detail =
-                    "this server is too old to store project files; upgrade the cluster".to_owned();
-                return Err(Error::Problem(problem).into());
-            }
             Err(error) => return Err(error.into()),
         }
         let unreadable = |source| UploadError::Read { path: archive.to_owned(), source };

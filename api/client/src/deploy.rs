@@ -16,7 +16,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `no-such-route` from a server of an older release.
+    /// See [`Error`].
     pub async fn deployed_workflows(
         &self,
         names: Vec<Name>,
@@ -30,7 +30,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `no-such-route` from a server of an older release. `version-mismatch` can also
+    /// See [`Error`]. `version-mismatch` can also
     /// mean that an earlier try succeeded and its response was lost.
     pub async fn put_workflows(&self, workflows: Vec<NextVersion>) -> Result<Vec<Put>, Error> {
         // The expected versions make a retry safe. An idempotency key would stay in the memory of
@@ -47,7 +47,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `no-such-route` from a server of an older release.
+    /// See [`Error`].
     pub async fn patch_bundle(
         &self,
         id: BundleId,

@@ -87,7 +87,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `no-such-route` from a server of an older release.
+    /// See [`Error`].
     pub async fn workflow_dependents(&self, name: &str) -> Result<Vec<DependentView>, Error> {
         let request = self.read(format!("{}/dependents", path(name)));
         self.view(request).await.map(|page: Page<DependentView>| page.items)
@@ -97,7 +97,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`]; `no-such-route` from a server of an older release.
+    /// See [`Error`].
     pub async fn retention(&self, workflow: Option<&str>) -> Result<RetentionView, Error> {
         let owner = workflow.map_or_else(|| "/v1/cluster".to_owned(), path);
         self.view(self.read(format!("{owner}/retention"))).await

@@ -10,7 +10,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use quorate_expression::Zone;
-use quorate_model::{FormatVersion, UnixMs};
+use quorate_model::UnixMs;
 use quorate_wire::time::Time;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -25,7 +25,6 @@ pub(crate) type Answer = Result<Response>;
 pub(crate) struct Call {
     pub(crate) api: Api,
     pub(crate) options: Arc<Options>,
-    pub(crate) version: FormatVersion,
     pub(crate) params: Params,
     /// The part `file` of an upload.
     pub(crate) file: Option<Bytes>,
@@ -52,13 +51,7 @@ impl Call {
             params.insert(self.options.spell(name), value);
         }
         params.retain(|_, value| !value.is_empty());
-        Self {
-            api: self.api.clone(),
-            options: Arc::clone(&self.options),
-            version: self.version,
-            params,
-            file: None,
-        }
+        Self { api: self.api.clone(), options: Arc::clone(&self.options), params, file: None }
     }
 
     /// Reads a list of codes or ids with commas. A repeated one counts once.

@@ -28,36 +28,21 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use quorate_model::{Feature, FormatVersion};
 use tower::ServiceExt as _;
 
 pub use options::{Options, ROOT};
 
-/// Adds `/dolphinscheduler` to the router of a node. `version` returns the cluster version.
-pub fn router(
-    node: Router,
-    options: Options,
-    version: impl Fn() -> FormatVersion + Clone + Send + Sync + 'static,
-) -> Router {
+/// Adds `/dolphinscheduler` to the router of a node.
+pub fn router(node: Router, options: Options) -> Router {
     let options = Arc::new(options);
-    Router::new().fallback(move |request: Request| serve(node, options, version, request))
+    Router::new().fallback(move |request: Request| serve(node, options, request))
 }
 
-async fn serve(
-    node: Router,
-    options: Arc<Options>,
-    version: impl Fn() -> FormatVersion,
-    request: Request,
-) -> Response {
+async fn serve(node: Router, options: Arc<Options>, request: Request) -> Response {
     let Some(path) = options.route_of(request.uri().path()).map(str::to_owned) else {
         return node.oneshot(request).await.into_response();
     };
-    // A run would get no serial number.
-    if !version().has(Feature::SerialNumbers) {
-        let why = "this API needs cluster version 3; see `quorate cluster upgrade`";
-        return failure::Failure::internal(why).into_response();
-    }
     // A change may take several requests, which must finish even if the client disconnects.
-    let answer = tokio::spawn(routes::answer(node, (options, version()), path, request)).await;
+    let answer = tokio::spawn(routes::answer(node, options, path, request)).await;
     answer.unwrap_or_else(|error| failure::Failure::internal(error).into_response())
 }

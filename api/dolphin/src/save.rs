@@ -6,7 +6,7 @@ use axum::http::Method;
 use quorate_import::File;
 use quorate_import::live::{self, Converted, Posted, Stored};
 use quorate_import::report::{Need, NeedKind};
-use quorate_model::{BundleId, Feature, Name};
+use quorate_model::{BundleId, Name};
 use quorate_wire::bundle;
 use quorate_wire::encoding::percent_encode;
 use serde_json::{Value, json};
@@ -126,7 +126,6 @@ impl<'a> Change<'a> {
         let center = self.center.unwrap_or(&stored);
         posted.resources = center.files_of(call, &posted.export).await?;
         posted.may_lack_resources = self.center.is_some();
-        posted.lacks_outage_catch_up = !call.version.has(Feature::OutageCatchUp);
         let mut converted = convert(posted).await?;
         dinky::restore(&mut converted.export, dinky_tasks);
         if converted.secrets.len() > PASSWORDS_MAX {

@@ -8,9 +8,7 @@ use quorate_model::plan::{
     CompletedDate, DateSource, Dates, ResolvedTrigger, claim_date, event_for, event_seen_from,
 };
 use quorate_model::workflow::{EventSource, ExpectedResult};
-use quorate_model::{
-    ArchivedRun, CHAIN_MAX, Command, Feature, Name, RunId, Settings, TaskEnd, Trigger,
-};
+use quorate_model::{ArchivedRun, CHAIN_MAX, Command, Name, RunId, Settings, TaskEnd, Trigger};
 use serde_json::{Map, Value, json};
 
 use crate::{Event, one_line, run_of_event};
@@ -94,7 +92,7 @@ fn start_run(
     }
     let event = Event { id: of.to_string(), about, logical_time, since, depth };
     let mut start = run_of_event(found, run, event, vars).map_err(one_line)?;
-    source.with_state(&mut |it| claim_date(&mut start, &found.definition, it.cluster_version()));
+    claim_date(&mut start, &found.definition);
     if let Some(definition) = in_zone.as_deref().cloned() {
         let (name, version) = (found.workflow.clone(), found.version);
         start.source = WorkflowSource::Executed { name, version, definition };
@@ -150,10 +148,8 @@ fn released(
     let wants_success = trigger.definition().filter(|found| {
         matches!(found.source, EventSource::Runs { wanted: ExpectedResult::Succeeded, .. })
     });
-    let (dates, mut can_filter) = (Dates::new(source), false);
-    // Format 1 cannot drop an event without raising an alert.
-    source.with_state(&mut |state| can_filter = state.has(Feature::EventFilters));
-    if let Some(spec) = wants_success.filter(|_| can_filter)
+    let dates = Dates::new(source);
+    if let Some(spec) = wants_success
         && !dates.fires(spec, &ended)?
     {
         return Ok(None);

@@ -11,7 +11,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, Reader, event_params, window_ranges};
 use quorate_model::workflow::{Definition, Graph};
 use quorate_model::{
-    Date, DateOptions, DateState, Feature, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
+    Date, DateOptions, DateState, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -58,7 +58,6 @@ async fn check_date(
         return Ok(Vec::new());
     };
     let is_stored = !matches!(start.source, WorkflowSource::Unsaved { .. });
-    let can_wait = is_stored && context.app.backend.cluster_version().has(Feature::DateGate);
     let (own, spec) = (start.clone(), Arc::clone(&definition));
     let found = date::read(&context.app, move |dates| {
         let is_new_date = is_manual && is_dated && is_stored;
@@ -70,7 +69,7 @@ async fn check_date(
     });
     let (gaps, mut warnings) = match found.await {
         // The history may be under repair. The leader's own check waits for it.
-        Err(_) if can_wait || start.head_start.ended.is_empty() => (Vec::new(), Vec::new()),
+        Err(_) if is_stored || start.head_start.ended.is_empty() => (Vec::new(), Vec::new()),
         found => found?,
     };
     if let Trigger::Retry { of, .. } = start.trigger {
@@ -89,7 +88,7 @@ async fn check_date(
                 message,
                 "the run starts anyway, as requested".to_owned(),
             )
-        } else if gap.state == DateState::Running && can_wait && problem.is_binding() {
+        } else if gap.state == DateState::Running && is_stored && problem.is_binding() {
             warning(
                 Warning::WaitsForUpstream,
                 message,

@@ -3,7 +3,7 @@
 use quorate_model::command::DeleteRun;
 use quorate_model::format::Since;
 use quorate_model::plan::Dates;
-use quorate_model::{ArchivedRun, Command, Feature};
+use quorate_model::{ArchivedRun, Command};
 
 use crate::resource::date::BackendDates;
 use crate::server::context::AppState;
@@ -14,7 +14,6 @@ pub(crate) fn plan_delete(app: &AppState, found: &ArchivedRun) -> Command {
         (found.id, found.run.workflow.clone(), BackendDates(&*app.backend));
     // A run must stay deletable while the dates cannot be read.
     let date = || Dates::new(&source).get(&workflow, found.run.logical_time).ok();
-    let keeps_results = app.backend.cluster_version().has(Feature::DeletedResults)
-        && date().is_some_and(|date| date.succeeds_without(run));
+    let keeps_results = date().is_some_and(|date| date.succeeds_without(run));
     Command::DeleteRun(DeleteRun { run, workflow, keeps_results: Since(keeps_results) })
 }

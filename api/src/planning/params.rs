@@ -3,7 +3,6 @@
 use quorate_expression::{RunFacts, Zone};
 use quorate_model::SettingKind;
 use quorate_model::command::{ResolvedParams, StartRun};
-use quorate_model::format::Feature;
 use quorate_model::plan::Variables;
 use quorate_model::workflow::{Definition, ParamKind};
 use quorate_spec::Diagnostic;
@@ -82,13 +81,10 @@ pub(crate) fn read(
 
 /// Adds to the run's record the parameters among `given` that equal their default.
 pub(crate) fn note_explicit_defaults(
-    app: &AppState,
     start: &mut StartRun,
     definition: &Definition,
     mut given: Map<String, Value>,
 ) {
-    if app.backend.cluster_version().has(Feature::ExplicitDefaults) {
-        given.extend(start.explicit_defaults.iter().map(|name| (name.to_string(), Value::Null)));
-        start.explicit_defaults.0 = definition.explicit_defaults(&given.into(), &start.params);
-    }
+    given.extend(start.explicit_defaults.iter().map(|name| (name.to_string(), Value::Null)));
+    start.explicit_defaults.0 = definition.explicit_defaults(&given.into(), &start.params);
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_model::workflow::Definition;
-use quorate_model::{Feature, Name, Namespace, SettingKind, State};
-use quorate_spec::{AcceptedWarnings, Code, Diagnostic};
+use quorate_model::{Name, Namespace, SettingKind, State};
+use quorate_spec::{Code, Diagnostic};
 
-use super::document::blocking;
 use super::issue::refused;
 use super::safeguard;
 use crate::server::context::AppState;
@@ -95,33 +94,8 @@ pub(crate) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = 
     })
 }
 
-/// Refuses a file that the previous release could not parse after a rollback. The log's own check
-/// misses `accept_warnings`, because only the source text has it.
-async fn check_format(app: &AppState, source: &str) -> Result<(), ApiError> {
-    let feature = Feature::AcceptedWarnings;
-    if app.backend.cluster_version().has(feature) {
-        return Ok(());
-    }
-    let source = source.to_owned();
-    if !blocking(move || AcceptedWarnings::is_declared_in(&source)).await? {
-        return Ok(());
-    }
-    // This node may not have applied the upgrade yet.
-    app.backend.catch_up().await?;
-    let (current, needed) = (app.backend.cluster_version(), feature.format());
-    if current.has(feature) {
-        return Ok(());
-    }
-    let detail = format!(
-        "`accept_warnings` needs cluster version {needed}, but the cluster is at {current}; remove \
-         the key, or run `quorate cluster upgrade finalize`"
-    );
-    Err(ApiError::new(quorate_wire::error::Code::UpgradeRequired, detail))
-}
-
-/// Checks that the cluster can store the workflow, and has its channels and calendars.
+/// Checks that the cluster has the workflow's channels and calendars.
 pub(crate) async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
-    check_format(app, &definition.source).await?;
     let mut named = channels(definition);
     named.append(&mut calendars(definition));
     let mut missing = missing(app, &definition.namespace, &named).await?;

@@ -7,7 +7,7 @@ use quorate_expression::{Context, evaluate, is_template, parse_json, with_task_f
 use quorate_model::command::StartRun;
 use quorate_model::plan::{self, RerunScope};
 use quorate_model::workflow::{Action, Definition, Graph};
-use quorate_model::{ArchivedRun, Feature, ReusedTasks, SettingKind, TaskEnd};
+use quorate_model::{ArchivedRun, ReusedTasks, SettingKind, TaskEnd};
 use quorate_spec::Warning;
 use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -41,16 +41,14 @@ impl Repeats<'_> {
         let mut unchanged: BTreeSet<u32> = kept.ended.iter().map(|it| it.task).collect();
         unchanged.retain(|at| !self.outdated.causes.contains_key(at));
         plan::keep_results(kept, self.earlier, self.scope, &gates);
-        let is_supported = safeguard.app.backend.cluster_version().has(Feature::KeptResults);
         kept.ended.retain_mut(|task| {
             let resumes = std::mem::take(&mut task.keeps_results.0);
             let Action::Workflow(call) = &definition.tasks[task.task as usize].action else {
                 return true;
             };
             // An approval in the sub-workflow covers only its old version and parameters.
-            let may_keep = is_supported
-                && call.workflow.is_in(&definition.namespace)
-                && !gates.contains(&task.task);
+            let may_keep =
+                call.workflow.is_in(&definition.namespace) && !gates.contains(&task.task);
             task.keeps_results.0 = resumes && may_keep;
             !resumes || may_keep || unchanged.contains(&task.task)
         });

@@ -56,7 +56,7 @@ pub(crate) fn checked_rerun(
         };
         given.extend(overrides.clone());
         start = params::with_params(app, start, &earlier.definition, &given).map_err(refused)?;
-        params::note_explicit_defaults(app, &mut start, &earlier.definition, overrides);
+        params::note_explicit_defaults(&mut start, &earlier.definition, overrides);
     }
     let mut outdated = Outdated::find(app, original, &start, &earlier.definition)?;
     marks.keys().for_each(|&marked| outdated.except(marked));
@@ -101,7 +101,7 @@ pub(crate) fn checked_rerun(
     warnings.extend(calls::without_caller(app, original)?);
     safeguard.check_marks(&marks, earlier, &start)?;
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
-    plan::claim_date(&mut start, &earlier.definition, app.backend.cluster_version());
+    plan::claim_date(&mut start, &earlier.definition);
     Ok((start, warnings))
 }
 

@@ -8,9 +8,9 @@ use axum::body::Body;
 use axum::http::header;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use quorate_model::command::{DeleteBundles, PutBundle};
+use quorate_model::command::PutBundle;
 use quorate_model::format::Since;
-use quorate_model::{BundleId, Command, Feature, State, UnixMs};
+use quorate_model::{BundleId, Command};
 use quorate_wire::bundle::Summary;
 use quorate_wire::error::Code;
 use quorate_wire::time::Span;
@@ -19,7 +19,6 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::upload_limit::Limit;
-use crate::backend::ProposeError;
 use crate::server::bundle::find;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -35,7 +34,7 @@ const QUEUED_CHUNKS_MAX: usize = 4;
 
 pub(crate) async fn put(id: BundleId, context: RequestContext, body: Body) -> ApiResult {
     let limit = Limit::of(&context, id).await?;
-    if let Err(error) = check_upload(&context, &limit).await {
+    if let Err(error) = check_upload(&context, &limit) {
         // Many clients do not read the response until they have sent everything.
         drop(read_body_with_timeout(body).await);
         return Err(error);
@@ -55,23 +54,10 @@ pub(crate) async fn put(id: BundleId, context: RequestContext, body: Body) -> Ap
 }
 
 /// Refuses an upload that cannot succeed, before anything is written.
-async fn check_upload(context: &RequestContext, limit: &Limit) -> Result<(), ApiError> {
+fn check_upload(context: &RequestContext, limit: &Limit) -> Result<(), ApiError> {
     context.query(&[])?;
-    let app = &context.app;
     let length = context.header(&header::CONTENT_LENGTH)?.and_then(|text| text.parse::<u64>().ok());
-    limit.check(length.unwrap_or(0))?;
-    if app.with_state(State::cluster_version).has(Feature::ProjectFiles) {
-        return Ok(());
-    }
-    // The state may be behind, and a new cluster gets its version only with its first entry. A
-    // command that needs version 2 and changes nothing settles it, and its refusal names the nodes.
-    let probe = DeleteBundles { ids: Vec::new(), unused_since: UnixMs(0) };
-    let result = app.backend.propose(Command::DeleteBundles(probe).into()).await;
-    if let Err(ProposeError::UpgradeRequired(reason)) = &result {
-        let detail = format!("cannot store project files: {reason}");
-        return Err(ApiError::new(Code::UpgradeRequired, detail));
-    }
-    Ok(result.map(drop)?)
+    limit.check(length.unwrap_or(0))
 }
 
 /// Streams the body to the backend.

@@ -27,7 +27,7 @@ pub(crate) struct Caller {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Selection {
-    /// `default`, for a client that may be too old to decode a full name.
+    /// `default`, for a client that names no namespace.
     #[default]
     Unstated,
     One(Namespace),

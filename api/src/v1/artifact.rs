@@ -6,7 +6,7 @@ use std::ops::Range;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::IntoResponse as _;
 use futures_util::{StreamExt as _, future, stream};
-use quorate_model::{ArchivedRun, Attempt, DurationMs, Feature, Outcome, RunId, TaskId};
+use quorate_model::{ArchivedRun, Attempt, DurationMs, Outcome, RunId, TaskId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::ArtifactView;
@@ -46,9 +46,7 @@ pub(super) async fn list(Path(id): Path<RunId>, context: RequestContext) -> ApiR
     });
     let views = stream::iter(views.collect::<Vec<_>>()).buffered(SIZES_MAX);
     let items = views.filter_map(future::ready).collect().await;
-    // The next page may come from another node, and older releases always count from the start.
-    let can_resume = context.app.backend.cluster_version().has(Feature::ArtifactCursors);
-    let next = all.get(to).map(|file| if can_resume { file.position } else { first });
+    let next = all.get(to).map(|file| file.position);
     let end = next.map(|first| Cursor { first, skipped: to - before(first) }.encode());
     let page = query.page::<ArtifactView>(items, end.as_ref().map(|end| &end[..]));
     let total = query.total(|| all.len())?;

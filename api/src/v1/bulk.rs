@@ -15,8 +15,7 @@ use bytes::Bytes;
 use quorate_model::command::{CancelRun, StartRun};
 use quorate_model::format::Since;
 use quorate_model::{
-    ArchivedRun, Command, DurationMs, Feature, IdempotencyKey, Name, Reply, Run, RunId, State,
-    Trigger, UnixMs,
+    ArchivedRun, Command, DurationMs, IdempotencyKey, Name, Reply, Run, RunId, Trigger, UnixMs,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -428,9 +427,7 @@ impl Batch {
         let (start, remarks) = checked_rerun(context, body, choice, words, found)?;
         *warnings = remarks;
         Safeguard::of(context).check_scripts(&start.source)?;
-        let version = context.app.with_state(State::cluster_version);
-        let must_queue = Since(version.has(Feature::QueuedReruns));
-        Ok(Command::StartRun(Box::new(StartRun { must_queue, ..start })))
+        Ok(Command::StartRun(Box::new(StartRun { must_queue: Since(true), ..start })))
     }
 
     /// Whether a request with the same key created this run. If that rerun has failed too, it

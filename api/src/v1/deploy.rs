@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_model::command::{PutWorkflow, SetBundle};
 use quorate_model::format::Since;
 use quorate_model::workflow::{Definition, GitCommit};
-use quorate_model::{Command, Feature, IdempotencyKey, Name, Rejection, Reply, State, VersionTag};
+use quorate_model::{Command, IdempotencyKey, Name, Rejection, Reply, State, VersionTag};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
@@ -205,8 +205,6 @@ fn compile(
     }
     let commit = change.commit.as_deref().map(str::parse::<GitCommit>).transpose();
     let commit = commit.map_err(|advice| invalid("workflows", advice))?;
-    let commit =
-        commit.filter(|_| app.with_state(State::cluster_version).has(Feature::VersionCommits));
     Ok(Compiled { document, latest, commit })
 }
 
@@ -242,9 +240,7 @@ async fn check(
     let command = match bundle {
         // Only a committed command has a result that an idempotency key can replay.
         _ if is_kept && keeps_commit && bundle == stored_bundle && write.key.is_none() => None,
-        Some(bundle)
-            if is_kept && app.with_state(State::cluster_version).has(Feature::CompactVersions) =>
-        {
+        Some(bundle) if is_kept => {
             Some(Command::SetBundle(SetBundle { name: name.clone(), expected, bundle, commit }))
         }
         Some(_) | None => Some(whole),

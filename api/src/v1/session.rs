@@ -8,14 +8,14 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate_model::command::{CreateSession, RevokeSession, VerifiedLogin};
 use quorate_model::{
-    AccountError, Command, Feature, LoginSession, Rejection, SessionId, State, TokenDigest,
+    AccountError, Command, LoginSession, Rejection, SessionId, State, TokenDigest,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{CreateSessionRequest, Password};
 use quorate_wire::time::{Span, Time, now};
 use quorate_wire::token::mint;
-use quorate_wire::view::{NewSession, SessionView, SignInMethods, read_limit};
+use quorate_wire::view::{NewSession, SessionView, SignInMethods};
 
 use crate::resource::account::verify_password;
 use crate::server::caller::Caller;
@@ -68,11 +68,7 @@ async fn authenticate(
             // The provider accepts a code only once, so first make sure that there is a leader.
             app.backend.catch_up().await?;
             let members = app.with_state(members);
-            let (name, mut grant) =
-                provider.redeem_with_members(&code, &verifier, &members).await?;
-            if !app.with_state(State::cluster_version).has(Feature::Namespaces) {
-                grant.readable = read_limit(&grant);
-            }
+            let (name, grant) = provider.redeem_with_members(&code, &verifier, &members).await?;
             attempt.succeeded();
             Ok(VerifiedLogin::Oidc { name, grant })
         }

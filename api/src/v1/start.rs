@@ -6,7 +6,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::plan;
 use quorate_model::workflow::Definition;
-use quorate_model::{Attribution, Feature, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger};
+use quorate_model::{Attribution, Json, Name, ReusedTasks, RunId, ScheduleId, Trigger};
 use quorate_wire::error::Code;
 use quorate_wire::request::{
     InlineWorkflow, RunSettings, StartOptions, StartRunRequest, VersionSelector,
@@ -202,15 +202,13 @@ async fn plan_run(
     let run = body.run_id.unwrap_or_else(|| RunId(Uuid::now_v7()));
     let has_date = logical_time.is_some();
     let Placed { at: logical_time, since, .. } = placed;
-    let has_interval =
-        since < logical_time && app.backend.cluster_version().has(Feature::CompleteDates);
-    let trigger = if has_interval { Trigger::ManualAt { since } } else { Trigger::Manual };
+    let trigger = if since < logical_time { Trigger::ManualAt { since } } else { Trigger::Manual };
     if options.replace && !has_date {
         let why = "needs a logical time; without one, the run has a date of its own";
         return Err(invalid("replace", why));
     }
     let mut options = Since(date_check::options(options.replace, options.ignore_upstream));
-    options.0.is_dated = has_date && app.backend.cluster_version().has(Feature::DateGate);
+    options.0.is_dated = has_date;
     let about =
         StartRun { options, note: Attribution { by, reason: note }, ..StartRun::new(run, source) };
     let vars = vars.iter().map(|(name, value)| (name.clone(), Json::new(value))).collect();
@@ -218,8 +216,8 @@ async fn plan_run(
         StartRun { vars, labels: all, priority, trigger, logical_time, head_start, ..about };
     match with_params(app, start, definition, &params) {
         Ok(mut start) if found.is_empty() => {
-            crate::planning::params::note_explicit_defaults(app, &mut start, definition, params);
-            plan::claim_date(&mut start, definition, app.backend.cluster_version());
+            crate::planning::params::note_explicit_defaults(&mut start, definition, params);
+            plan::claim_date(&mut start, definition);
             Safeguard::of(&write.context).check_start(&start, definition, None)?;
             return Ok(start);
         }

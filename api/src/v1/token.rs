@@ -9,8 +9,8 @@ use axum::response::IntoResponse;
 use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::format::Since;
 use quorate_model::{
-    Command, DurationMs, Feature, Name, Namespace, Role, SessionId, State, Token, TokenCreator,
-    TokenDigest, UnixMs,
+    Command, DurationMs, Name, Namespace, Role, SessionId, State, Token, TokenCreator, TokenDigest,
+    UnixMs,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -99,9 +99,6 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
 
 /// Names the caller. A token passes on the person who created it.
 fn creator(RequestContext { app, caller, .. }: &RequestContext) -> TokenCreator {
-    if !app.backend.cluster_version().has(Feature::TokenCreators) {
-        return TokenCreator::default();
-    }
     let who = caller.asker.who.clone();
     let inherited = |state: &State| Some(state.tokens().get(who.as_str())?.creator.person.clone());
     let person =

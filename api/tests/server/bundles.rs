@@ -176,16 +176,6 @@ async fn slow_upload_succeeds_and_stalled_upload_times_out() {
 }
 
 #[tokio::test]
-async fn cluster_of_version_one_refuses_before_storing_anything() {
-    let site = Site::new();
-    site.bare.fail_next(ProposeError::UpgradeRequired("node 3 is too old".to_owned()), 1);
-    let (id, archive) = pack(&[("a", "1")]);
-    let problem = site.put_archive(id, archive).await.refused(409, "upgrade-required");
-    assert_eq!(problem["detail"], "cannot store project files: node 3 is too old");
-    site.assert_stores_nothing(id).await;
-}
-
-#[tokio::test]
 async fn damaged_archive_is_neither_served_nor_compiled() {
     let site = Site::new();
     let listed = site.upload(&[("load.sql", "select 1")]).await;

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use axum::body::Body;
 use axum::http::Method;
-use quorate_model::command::{DecideTask, UpgradeCluster};
-use quorate_model::{Command, FormatVersion, ManualAction, Outcome, RunId, TaskId};
+use quorate_model::command::DecideTask;
+use quorate_model::{Command, ManualAction, Outcome, RunId, TaskId};
 use serde_json::{Value, json};
 
 use crate::site::{CHAIN, Site};
@@ -191,15 +191,13 @@ async fn page_of_artifacts_does_not_look_up_the_earlier_pages() {
         }
         site.bare.succeed(worker, run, at, "{}");
     }
-    let (old, new) = (FormatVersion::V2, FormatVersion::V3);
-    for (to, total) in [(old, None), (new, None), (new, Some(300))] {
-        site.bare.commit(Command::UpgradeCluster(UpgradeCluster { to, release_hold: false }));
+    for total in [None, Some(300)] {
         let first = format!("/v1/runs/{run}/artifacts?limit=20&count={}", total.is_some());
         let (mut next, mut listed) = (Some(first.clone()), Vec::new());
         while let Some(path) = next {
             let page = site.get(&path).await.is(200);
             let reads = site.bare.file_reads.swap(0, Ordering::Relaxed);
-            assert!(to == old || total.is_some() || reads < 60, "a page took {reads} reads");
+            assert!(total.is_some() || reads < 60, "a page took {reads} reads");
             assert_eq!(page["total"].as_u64(), total);
             listed.extend_from_slice(page["items"].as_array().unwrap());
             next = page["next_page_token"].as_str().map(|it| format!("{first}&page_token={it}"));

@@ -103,11 +103,9 @@ async fn rerun_that_cannot_keep_a_result_is_refused() {
     let body = json!({"keep_results": true, "version": "latest"});
     let gated = MAIL.replace("{id: send,", "{id: ok, approval: Go}, {id: send, needs: ok,");
     let call = "tasks: [{id: c, workflow: child}]";
-    for (format, file, name, new) in [
-        (FormatVersion::V5, MAIL, "w", gated.as_str()),
-        (FormatVersion::V5, call, "child", &gated),
-        (FormatVersion::V4, call, "child", MAIL),
-    ] {
+    for (format, file, name, new) in
+        [(FormatVersion::V5, MAIL, "w", gated.as_str()), (FormatVersion::V5, call, "child", &gated)]
+    {
         let (site, run) = failed(format, file).await;
         site.put_yaml(&format!("/v1/workflows/{name}"), &[], new).await;
         let refusal = site.post(&format!("/v1/runs/{run}/retry"), &body).await;

@@ -33,8 +33,8 @@ const KEY_REQUIRED: &str = "this cluster requires a key: start nodes and workers
 const PEER_LACKS_KEY: &str =
     "the peer does not have this cluster's key: start it with --cluster-key";
 
-/// A strict node's refusal of plaintext. Callers compare this text, so do not reword it. Only
-/// release 0.1.0 shows it to a user, because later releases dial again with TLS.
+/// A strict node's refusal of plaintext. Callers compare this text, so do not reword it. They
+/// then dial again with TLS.
 const TLS_REQUIRED: &str = "this node requires TLS: upgrade the connecting node or worker";
 
 /// The refusal of a node that has no cluster yet, to a caller that has one.
@@ -225,12 +225,11 @@ async fn negotiate(
             Err(FrameError::Refused(reason)) => reason,
             greeted => return Ok((greeted?, context)),
         };
-        if let Some(older) = version::fallback(hello.protocol, &reason) {
-            hello.protocol = older;
-        } else if reason == KEY_REQUIRED && keys.len() > 1 {
+        if reason == KEY_REQUIRED && keys.len() > 1 {
             keys = &keys[1..];
         } else {
-            return Err(FrameError::Refused(reason));
+            hello.protocol =
+                version::fallback(hello.protocol, reason).map_err(FrameError::Refused)?;
         }
     }
 }

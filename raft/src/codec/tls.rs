@@ -64,8 +64,8 @@ pub(super) async fn connect(
         Ok(_) => return Err(FrameError::NotQuorate),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             return Err(FrameError::Refused(format!(
-                "TLS handshake failed ({error}): the peer must be a Quorate server newer than \
-                 0.1.0, and a proxy in between must not terminate TLS"
+                "TLS handshake failed ({error}): the peer must be a Quorate server, and a \
+                 proxy in between must not terminate TLS"
             )));
         }
         Err(error) => return Err(error.into()),

@@ -41,7 +41,6 @@ pub(crate) struct Probed(Mutex<BTreeMap<u64, Finding>>);
 enum Finding {
     /// The peer has answered no probe since this time.
     Silent(Instant),
-    /// A release before 0.5.0 reports no fitness.
     Answered(Option<Fitness>, Instant),
 }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::format::{Since, since};
-use quorate_model::{BundleId, Feature, FormatVersion, LogIndex, Request};
+use quorate_model::format::since;
+use quorate_model::{BundleId, LogIndex, Request};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -107,18 +107,6 @@ pub(crate) enum ForwardResponse {
     Bundles((u64, BTreeSet<BundleId>)),
     #[serde(serialize_with = "since::<4, _, _>")]
     Vitals(VitalsReport),
-}
-
-impl ForwardResponse {
-    /// Leaves out what a caller with this format cannot read, and does not need.
-    pub(crate) fn in_format(mut self, format: FormatVersion) -> Self {
-        if let Self::Vitals(report) = &mut self
-            && !format.has(Feature::Fitness)
-        {
-            report.fitness = Since::default();
-        }
-        self
-    }
 }
 
 /// Sends requests over a lazily opened connection, which is reused while the address is the same.

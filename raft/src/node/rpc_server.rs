@@ -297,7 +297,7 @@ fn start_append_stream(inner: &Arc<Inner>, frames: &Frames) -> AppendStream {
                 // Before the response, so that the leader's next request starts a new stream.
                 pending_numbers.close();
             }
-            send_response(&frames, number, &PeerResponse::of_stream(result, frames.format)).await;
+            send_response(&frames, number, &PeerResponse::of_stream(result)).await;
             if has_failed {
                 break;
             }
@@ -351,7 +351,7 @@ where
             } else {
                 let response = node.inner.handle_forwarded(&forwarded, until).await;
                 node.inner.replica.awaited.send_replace(());
-                response.map(|response| response.in_format(frames.format))
+                response
             };
             send_response(&frames, number, &response).await;
             drop(slot);

@@ -3,12 +3,14 @@
 //! Invariant: no entry in format N is proposed before every member, learners included, has
 //! confirmed that it supports N. The first such entry raises the cluster version. Until then the
 //! log, snapshots and history stay readable for the previous release, so a node can be rolled back.
+//!
+//! The format of the previous release needs no confirmation, because no older peer can connect.
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
-use quorate_model::{Command, Feature, FormatVersion, Request};
+use quorate_model::{Command, FormatVersion, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -37,11 +39,6 @@ impl Release {
     pub fn current() -> Self {
         Self { version: env!("CARGO_PKG_VERSION").to_owned(), format: FormatVersion::LATEST }
     }
-
-    /// The only release with format 1. It cannot be asked, and is recognized by its protocol.
-    fn first() -> Self {
-        Self { version: "0.1.0".to_owned(), format: FormatVersion::V1 }
-    }
 }
 
 /// A member and the release that it runs right now.
@@ -68,6 +65,18 @@ impl Node {
     #[must_use]
     pub fn cluster_version(&self) -> FormatVersion {
         self.inner.replica.write_format()
+    }
+
+    /// Whether the applied state is at a cluster version that this release serves.
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
+        self.inner.replica.cluster_version() >= FormatVersion::PREVIOUS
+    }
+
+    /// Waits until [`can_serve`](Self::can_serve) is true. It then stays true.
+    pub async fn until_serving(&self) {
+        // The sender lives as long as this node.
+        drop(self.inner.replica.applied.subscribe().wait_for(|_| self.can_serve()).await);
     }
 
     /// Asks every member which release it runs. Takes at most two seconds.
@@ -113,7 +122,7 @@ impl Inner {
     fn missing_format(&self, requests: &[Request]) -> Option<FormatVersion> {
         let current = self.replica.write_format();
         let needed = |request: &Request| match upgrade_target(request) {
-            Some(to) => to.max(FormatVersion::V2),
+            Some(to) => to.max(FormatVersion::PREVIOUS),
             // The usual case, which must not pay for encoding twice.
             None if current == FormatVersion::LATEST => current,
             None => codec::encode_oldest(current, request).0,
@@ -125,9 +134,13 @@ impl Inner {
         let Some(needed) = self.missing_format(requests) else {
             return Ok(self.replica.write_format());
         };
+        let is_upgrade = requests.iter().all(|request| upgrade_target(request).is_some());
+        // A member that is down must not keep the cluster from serving.
+        if is_upgrade && needed == FormatVersion::PREVIOUS {
+            return Ok(needed);
+        }
         // Boxed, to keep this rare path out of the future of every proposal.
         let members = Box::pin(self.member_releases()).await;
-        let is_upgrade = requests.iter().all(|request| upgrade_target(request).is_some());
         if !is_upgrade || !members.iter().all(|member| member.supports(needed)) {
             let current = self.replica.write_format();
             return Err(ProposeError::UpgradeRequired(refusal(current, needed, &members)));
@@ -162,9 +175,6 @@ impl Inner {
         let deadline = self.delays.for_network(PROBE_DEADLINE);
         let client = RpcClient::open(address, &self.endpoint, Service::Forward, deadline).await;
         let client = client.ok()?;
-        if !client.format().has(Feature::ReleaseProbe) {
-            return Some(Release::first());
-        }
         let request = (0_u64, ForwardRequest::Release(()));
         let response =
             client.call::<_, Result<ForwardResponse, ProposeError>>(&request, deadline).await;
@@ -210,15 +220,15 @@ mod tests {
     fn refusal_names_old_and_unreachable_nodes_only() {
         let members = [
             member(1, Some(Release::current())),
-            member(2, Some(Release::first())),
+            member(2, Some(Release { version: "0.5.0".to_owned(), format: FormatVersion::V5 })),
             member(3, None),
         ];
         assert_eq!(
-            refusal(FormatVersion::V1, FormatVersion::V2, &members),
-            "this request needs cluster version 2, but the cluster is at 1: node 2 (host2:7700) \
-             runs 0.1.0, node 3 (host3:7700) does not respond; upgrade or remove these nodes first"
+            refusal(FormatVersion::V5, FormatVersion::V6, &members),
+            "this request needs cluster version 6, but the cluster is at 5: node 2 (host2:7700) \
+             runs 0.5.0, node 3 (host3:7700) does not respond; upgrade or remove these nodes first"
         );
-        let ready = refusal(FormatVersion::V1, FormatVersion::V2, &members[..1]);
+        let ready = refusal(FormatVersion::V5, FormatVersion::V6, &members[..1]);
         assert!(ready.ends_with("run `quorate cluster upgrade finalize`"), "{ready}");
     }
 }

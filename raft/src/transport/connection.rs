@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_model::Feature;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -78,8 +77,7 @@ impl PeerConnection {
 /// identity and that the other has lost no acknowledged data.
 ///
 /// Every Raft request travels on such a connection. A process that has taken over the address of
-/// `node` therefore never votes or acknowledges in its name: both ends compare the ids, or only the
-/// caller if one end runs release 0.1.0.
+/// `node` therefore never votes or acknowledges in its name: both ends compare the ids.
 pub(crate) async fn connect(
     network: &Network,
     node: u64,
@@ -100,11 +98,7 @@ pub(super) async fn greet(
     deadline: Duration,
 ) -> Result<(), String> {
     let Network { peers, replica, .. } = network;
-    let greeting = if client.format().has(Feature::AddressedGreeting) {
-        PeerRequest::GreetNode((peers.claim(), node))
-    } else {
-        PeerRequest::Greet(peers.claim())
-    };
+    let greeting = PeerRequest::GreetNode((peers.claim(), node));
     let response = client.call(&greeting, deadline).await;
     let response = response.map_err(|error| error.to_string())?;
     let greeted = if let PeerResponse::GreetedAbsent(other, entry) = response {

@@ -51,7 +51,7 @@ struct Known {
 pub(crate) struct PeerDelays {
     /// The shorter of the last two round trips, so that one pause does not count as distance.
     pub(crate) round_trip: Duration,
-    /// Its slowest recent fsync. Releases before 0.4.0 do not report it.
+    /// Its slowest recent fsync.
     pub(crate) sync: Option<Duration>,
     last_round_trip: Duration,
     at: Instant,

@@ -6,7 +6,6 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_model::format::since;
-use quorate_model::{Feature, FormatVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::store::peers::{PeerClaim, PeerWatermark};
@@ -107,12 +106,10 @@ pub(crate) enum PeerResponse {
 }
 
 impl PeerResponse {
-    /// The response to a pipelined append, on a connection with this format.
-    pub(crate) fn of_stream(result: AppendResult<TypeConfig>, format: FormatVersion) -> Self {
+    /// The response to a pipelined append.
+    pub(crate) fn of_stream(result: AppendResult<TypeConfig>) -> Self {
         match result {
-            Err(AppendError::Conflict { log_id, hint: Some(hint) })
-                if format.has(Feature::DivergenceHints) =>
-            {
+            Err(AppendError::Conflict { log_id, hint: Some(hint) }) => {
                 Self::Diverged((log_id, hint.log_ids))
             }
             result => Self::Stream(result.map_err(Into::into)),

@@ -21,7 +21,6 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_model::{Feature, FormatVersion};
 use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::time::Instant;
 
@@ -44,9 +43,6 @@ const APPEND_DEADLINE: Duration = Duration::from_secs(5);
 /// The maximum age of the greeting on a connection used for votes. A peer that has lost data since
 /// its greeting must not vote.
 const GREETING_AGE_MAX: Duration = Duration::from_secs(3);
-
-/// The time between greetings with a release before 0.4.0, which waits for its disk to answer one.
-const OLD_GREETING_EVERY: Duration = Duration::from_secs(60);
 
 /// How long a voter may take to answer. Its disk may be slower than any that has been measured.
 const VOTE_DEADLINE: Duration = Duration::from_secs(2);
@@ -130,16 +126,16 @@ impl Network {
         Arc::clone(control.entry(peer).or_default())
     }
 
-    /// The connection for votes, with a greeting no older than `age_max` says for its format.
+    /// The connection for votes, with a greeting no older than `age_max`.
     async fn greeted(
         &self,
         to: (u64, &str),
-        age_max: impl Fn(FormatVersion) -> Duration,
+        age_max: Duration,
     ) -> Result<RpcClient, RPCError<TypeConfig>> {
         let connection = self.control(to.0);
         let opened = connection.lock().await.client(to, self).await;
         let (client, greeted) = opened.map_err(connect_error)?;
-        if greeted.elapsed() > age_max(client.format()) {
+        if greeted.elapsed() > age_max {
             let started = Instant::now();
             let greeted = greet(self, &client, to.0, self.delays.for_heartbeat(SILENCE_MAX)).await;
             connection.lock().await.note_greeting(&client, greeted.is_ok().then_some(started));
@@ -151,14 +147,7 @@ impl Network {
     /// Opens the connection for votes, or repeats its greeting.
     pub(crate) async fn keep_ready(&self, peer: u64, address: &str) {
         self.discard_prepared();
-        let age_max = |format: FormatVersion| {
-            if format.has(Feature::QuickGreetings) {
-                GREETING_AGE_MAX / 3
-            } else {
-                OLD_GREETING_EVERY
-            }
-        };
-        if let Err(error) = self.greeted((peer, address), age_max).await {
+        if let Err(error) = self.greeted((peer, address), GREETING_AGE_MAX / 3).await {
             tracing::debug!(peer, %error, "could not greet a voter");
         }
     }
@@ -184,7 +173,7 @@ impl Network {
         request: &PeerRequest,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let age_max = self.delays.for_heartbeat(GREETING_AGE_MAX);
-        let client = self.greeted((peer, address), |_| age_max).await?;
+        let client = self.greeted((peer, address), age_max).await?;
         let deadline = if matches!(request, PeerRequest::PreVote(_)) {
             self.delays.for_heartbeat(SILENCE_MAX)
         } else {
@@ -232,7 +221,7 @@ impl Peer {
 
     /// The connection for heartbeats and votes.
     async fn control(&self) -> Result<RpcClient, RPCError<TypeConfig>> {
-        self.network.greeted((self.id, &self.address), |_| Duration::MAX).await
+        self.network.greeted((self.id, &self.address), Duration::MAX).await
     }
 
     fn ack_check(&self, leader: VoteOf<TypeConfig>, client: &RpcClient) -> AckCheck {

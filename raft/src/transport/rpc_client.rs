@@ -96,11 +96,6 @@ impl RpcClient {
         Ok(Self { inner: Arc::new(Inner { frames, waiting, last, format, tasks }) })
     }
 
-    /// The newest format that both ends support.
-    pub(crate) fn format(&self) -> FormatVersion {
-        self.inner.format
-    }
-
     /// Whether the connection has closed or failed.
     pub(crate) fn is_broken(&self) -> bool {
         self.inner.frames.is_closed() || self.inner.waiting.lock().open.is_none()

@@ -33,7 +33,7 @@ pub(crate) fn eprint_issue(issue: &ValidationIssue) {
     }
 }
 
-/// Prints a warning or a note even if it is accepted. An older server sends no name.
+/// Prints a warning or a note even if it is accepted.
 pub(crate) fn eprint_unfiltered(issue: &ValidationIssue) {
     let ValidationIssue { severity, name, message, help, .. } = issue;
     let name = name.as_ref().map(|name| format!(" [{name}]")).unwrap_or_default();

@@ -147,7 +147,7 @@ pub async fn ship(
     workflow: &LocalWorkflow,
     upload: Upload,
 ) -> anyhow::Result<Option<BundleId>> {
-    Ok(ship_all(client, &[(workflow, None)], upload, false).await?.pop().flatten())
+    Ok(ship_all(client, &[(workflow, None)], upload).await?.pop().flatten())
 }
 
 /// Like [`ship`], for several workflows, each with the bundle of its stored version. Files that
@@ -156,7 +156,6 @@ pub(crate) async fn ship_all(
     client: &Client,
     workflows: &[(&LocalWorkflow, Option<BundleId>)],
     upload: Upload,
-    may_patch: bool,
 ) -> anyhow::Result<Vec<Option<BundleId>>> {
     if workflows.iter().all(|(workflow, _)| workflow.files.is_none()) {
         return Ok(vec![None; workflows.len()]);
@@ -169,7 +168,7 @@ pub(crate) async fn ship_all(
         check_size(name, files, size_max)?;
         let archive = Archive::pack(files)?;
         // A new workflow often shares most of its files with its neighbour.
-        let base = stored.or(previous).filter(|_| may_patch);
+        let base = stored.or(previous);
         if upload != Upload::Skip
             && let Some((count, bytes)) = archive.send(client, base).await?
             && upload == Upload::AndReport

@@ -4,7 +4,6 @@ use std::sync::OnceLock;
 
 use quorate_client::Client;
 use quorate_model::{Name, Namespace};
-use quorate_wire::error::Code;
 
 use super::connect;
 use super::exit::{Exit, Failure};
@@ -108,13 +107,7 @@ pub(crate) async fn enter(client: &Client) -> anyhow::Result<()> {
     if namespace.is_default() {
         return Ok(());
     }
-    let found = client.clone().with_namespace(Namespace::DEFAULT).get_namespace(namespace).await;
-    if found.as_ref().is_err_and(|error| error.code() == Some(Code::NoSuchRoute.text())) {
-        let message = format!("cannot use namespace {namespace}: this server has no namespaces");
-        let failure = Failure::new(Exit::Conflict, message);
-        return Err(failure.hint("upgrade the cluster to 0.3.0 or later").into());
-    }
-    found?;
+    client.clone().with_namespace(Namespace::DEFAULT).get_namespace(namespace).await?;
     ENTERED.get_or_init(|| namespace.clone());
     Ok(())
 }

@@ -20,7 +20,7 @@ use async_trait::async_trait;
 use quorate_model::format::Since;
 use quorate_model::plan::RetentionPolicy;
 use quorate_model::workflow::RetentionSpec;
-use quorate_model::{DurationMs, Feature, FormatVersion, Name, Namespace, RunId};
+use quorate_model::{DurationMs, Name, Namespace, RunId};
 use quorate_raft::{DiskUsage, platform};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -55,21 +55,6 @@ pub struct Verdicts {
     pub bytes_max: u64,
     /// The time between sweeps.
     pub interval: DurationMs,
-}
-
-impl Verdicts {
-    /// Removes what a peer with this format cannot decode. A run of `default` has the limits of
-    /// its parent, which may be in another namespace.
-    #[must_use]
-    pub fn fit_for(mut self, format: FormatVersion) -> Self {
-        for verdict in self.runs.iter_mut().filter(|_| !format.has(Feature::Namespaces)) {
-            if let Verdict::Finished(limits) = verdict {
-                limits.quota.take_if(|(workflow, _)| workflow.is_full());
-                limits.namespace_bytes = Since(None);
-            }
-        }
-        self
-    }
 }
 
 /// The cluster's answer about the files of one run.
@@ -107,7 +92,7 @@ pub trait Advisor: Send + Sync + 'static {
     async fn verdicts(&self, runs: Vec<RunId>) -> Result<Verdicts, String>;
 }
 
-/// The rules of release 0.1.0, for a cluster whose servers cannot give verdicts.
+/// The limits for runs of which the cluster knows nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct FixedLimits {
     pub age_max: DurationMs,

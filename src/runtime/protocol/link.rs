@@ -3,7 +3,6 @@
 use std::iter;
 use std::net::IpAddr;
 
-use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
 use quorate_raft::platform;
 use serde::Serialize;
@@ -23,8 +22,6 @@ pub struct Link<I, O> {
     pub incoming: mpsc::Receiver<I>,
     /// Messages to the peer.
     pub outgoing: mpsc::Sender<O>,
-    /// The newest format that both ends support.
-    pub format: FormatVersion,
     /// The address of the other end, if it is known.
     pub peer: Option<IpAddr>,
 }
@@ -35,10 +32,9 @@ impl<I, O> Link<I, O> {
     pub(crate) fn pair() -> (Self, Link<O, I>) {
         let (outgoing, theirs) = mpsc::channel(LINK_QUEUE_MAX);
         let (their_outgoing, incoming) = mpsc::channel(LINK_QUEUE_MAX);
-        let format = FormatVersion::LATEST;
         (
-            Self { incoming, outgoing, format, peer: None },
-            Link { incoming: theirs, outgoing: their_outgoing, format, peer: None },
+            Self { incoming, outgoing, peer: None },
+            Link { incoming: theirs, outgoing: their_outgoing, peer: None },
         )
     }
 
@@ -56,31 +52,12 @@ where
     O: Serialize + Send + Sync + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    from_connection_with(connection, |_, _| {})
-}
-
-/// Like [`from_connection`], but calls `fit` to adapt each outgoing message to the link's format.
-pub fn from_connection_with<I, O, S>(
-    connection: Connection<S>,
-    fit: fn(&mut O, FormatVersion),
-) -> Link<I, O>
-where
-    I: DeserializeOwned + Send + 'static,
-    O: Serialize + Send + Sync + 'static,
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (mut ours, mut theirs) = Link::<I, O>::pair();
-    let format = connection.format();
-    ours.format = format;
+    let (ours, mut theirs) = Link::<I, O>::pair();
     let (mut reader, mut writer) = connection.split();
     platform::spawn(async move {
         while let Some(first) = theirs.incoming.recv().await {
             let queued = iter::once(first).chain(iter::from_fn(|| theirs.incoming.try_recv().ok()));
-            let fitted = queued.map(|mut message| {
-                fit(&mut message, format);
-                message
-            });
-            if let Err(error) = writer.send_batch(fitted).await {
+            if let Err(error) = writer.send_batch(queued).await {
                 debug!(%error, "connection lost");
                 return;
             }

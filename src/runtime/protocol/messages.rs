@@ -9,8 +9,8 @@ use quorate_model::command::{ReportTask, UpdateJob};
 use quorate_model::format::{Since, since};
 use quorate_model::workflow::{OnMasterLoss, Resources};
 use quorate_model::{
-    Containment, Dispatch, DurationMs, Epoch, Feature, FormatVersion, Json, Name, Registration,
-    StopReason, WorkerId, WorkerKinds,
+    Containment, Dispatch, DurationMs, Epoch, Json, Name, Registration, StopReason, WorkerId,
+    WorkerKinds,
 };
 use quorate_raft::ClusterId;
 use quorate_wire::read::{Chunk, Read, ReadError};
@@ -42,23 +42,6 @@ impl<const V: u8> Added<V> {
             return Err(D::Error::custom(format_args!("this message needs format {V}")));
         }
         T::deserialize(deserializer)
-    }
-}
-
-/// Removes the details of a report that `format` cannot hold. During an upgrade, the outcome must
-/// reach the log without them.
-pub fn fit_report(report: &mut ReportTask, format: FormatVersion) {
-    if let Some(files) = report.files.0.as_mut().filter(|_| !format.has(Feature::RowCounts)) {
-        files.rows = Since::default();
-    }
-    if !format.has(Feature::VerifiedCopies) {
-        report.error = Since::default();
-        report.files = Since::default();
-    }
-    if !format.has(Feature::WorkerDetails) {
-        report.usage.killed_processes = Since::default();
-        report.usage.limit_reached = Since::default();
-        report.is_job_over = Since::default();
     }
 }
 
@@ -325,32 +308,4 @@ pub struct StartTask {
     /// then `Continue`, and this is its time limit.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub grace: Since<3, Option<DurationMs>>,
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_model::{Attempt, FencingToken, Outcome, TaskId, Usage};
-
-    use super::*;
-
-    #[test]
-    fn report_keeps_only_the_details_that_its_format_can_hold() {
-        for (format, kept) in [(FormatVersion::V1, 0), (FormatVersion::V2, 3)] {
-            let mut report = ReportTask {
-                task: TaskId::default(),
-                attempt: Attempt(1),
-                token: FencingToken(1),
-                worker: WorkerId(1),
-                epoch: Epoch(1),
-                outcome: Outcome::Succeeded { outputs: None },
-                usage: Usage { killed_processes: Since(3), ..Usage::default() },
-                is_job_over: Since(false),
-                error: Default::default(),
-                files: Default::default(),
-            };
-            fit_report(&mut report, format);
-            assert_eq!(FormatVersion::required_by(&report), format);
-            assert_eq!(*report.usage.killed_processes, kept);
-        }
-    }
 }

@@ -6,9 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use quorate_api::backend::{Backend as _, Chunk, Read, ReadError, StoreError};
-use quorate_model::{
-    Attempt, AttemptRecord, Feature, Outcome, Run, RunId, State, Task, TaskId, WorkerId,
-};
+use quorate_model::{Attempt, AttemptRecord, Outcome, Run, RunId, State, Task, TaskId, WorkerId};
 use quorate_raft::codec::{Connection, FrameError, FrameWriter};
 use quorate_runtime::output::range;
 use quorate_runtime::output::replicas::{FileRequest, Incoming};
@@ -92,16 +90,11 @@ impl NodeBackend {
             (Some(chunk), _) | (None, Ok(chunk)) => return Ok(chunk),
             (None, Err(missing)) => self.lost(record.worker, missing),
         };
-        // Nodes of earlier releases fail the next search, so only its success counts then.
-        let is_mixed = !self.node.cluster_version().has(Feature::VerifiedCopies);
-        if is_mixed && !self.copies.has_external() {
-            return Err(missing);
-        }
         // There may be a copy in the object store, or on a node that did not respond.
         let found = self.copies.chunk(record, read).await.map_err(ReadError::from);
         // A lost attempt rarely has a copy, so its readers do not wait for that node.
         found.map_err(|error| match error {
-            ReadError::Unavailable(_) if record.outcome != Outcome::Lost && !is_mixed => error,
+            ReadError::Unavailable(_) if record.outcome != Outcome::Lost => error,
             ReadError::Unavailable(_) | ReadError::NotFound(_) => missing,
         })
     }
@@ -164,7 +157,7 @@ impl NodeBackend {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (mut incoming, mut transfer) = (None, Transfer::new(connection.format()));
+        let (mut incoming, mut transfer) = (None, Transfer::default());
         let (mut reader, mut writer) = connection.split();
         while let Some(request) = reader.next().await? {
             self.serve_file_request(request, &mut incoming, &mut transfer, &mut writer).await?;
@@ -211,7 +204,7 @@ impl NodeBackend {
             }
             FileRequest::Retention(runs) => {
                 let verdicts = self.retainer.verdicts(runs).await;
-                writer.send(&verdicts.map(|all| all.fit_for(transfer.format))).await?;
+                writer.send(&verdicts).await?;
             }
             FileRequest::Copies(request) => Box::pin(self.copies.serve(request, writer)).await?,
             FileRequest::Project(request) => {

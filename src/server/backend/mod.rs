@@ -450,10 +450,6 @@ impl Backend for NodeBackend {
         delivered.unwrap_or_else(|_| Err(format!("delivery timed out after {DEADLINE:?}")))
     }
 
-    fn cluster_version(&self) -> quorate_model::FormatVersion {
-        self.node.cluster_version()
-    }
-
     fn metrics(&self) -> String {
         let tolerance = ClusterView::of(self.cluster()).failure_tolerance;
         let worker = self.worker.as_deref();

@@ -7,9 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
 use quorate_api::artifact_list::{self, Stored, has_wildcard};
 use quorate_api::backend::{BundleError, READ_BYTES_MAX, Read, ReadError, ReadFrom};
-use quorate_model::{
-    Attempt, BundleId, Checksum, Dispatch, DurationMs, Feature, FormatVersion, Outcome, TaskId,
-};
+use quorate_model::{Attempt, BundleId, Checksum, Dispatch, DurationMs, Outcome, TaskId};
 use quorate_raft::codec::{FrameError, FrameWriter};
 use quorate_raft::{IncomingBundle, platform};
 use quorate_runtime::output::manifest::ListedFile;
@@ -43,14 +41,6 @@ pub(super) struct Transfer {
     incoming_copy: Option<Incoming>,
     incoming_bundle: Option<IncomingBundle>,
     last_run: LastRun,
-    /// The format of the connection.
-    pub(super) format: FormatVersion,
-}
-
-impl Transfer {
-    pub(super) fn new(format: FormatVersion) -> Self {
-        Self { format, ..Self::default() }
-    }
 }
 
 /// A place that has the artifacts of an attempt.
@@ -84,13 +74,7 @@ impl NodeBackend {
                 let kept = self.bundles.keep(&mut transfer.incoming_bundle, id, piece).await;
                 writer.send(&kept.map_err(|error| error.to_string())).await
             }
-            ProjectRequest::Inputs(dispatch) => {
-                let mut inputs = self.inputs(dispatch).await;
-                if !transfer.format.has(Feature::VerifiedCopies) {
-                    inputs.iter_mut().flatten().for_each(|input| input.checksum.0 = None);
-                }
-                writer.send(&inputs).await
-            }
+            ProjectRequest::Inputs(dispatch) => writer.send(&self.inputs(dispatch).await).await,
             ProjectRequest::Resume(dispatch) => {
                 writer.send(&Box::pin(self.resume_lines(dispatch)).await).await
             }
@@ -235,15 +219,13 @@ impl NodeBackend {
             return search.await;
         }
         match Box::pin(self.read_unverified(transfer, artifact, offset)).await {
-            Err(_) if self.node.cluster_version().has(Feature::VerifiedCopies) => search.await,
-            // Nodes of earlier releases fail the search, so only its success counts.
-            Err(missing) if self.copies.has_external() => search.await.map_err(|_| missing),
+            Err(_) => search.await,
             read => read,
         }
     }
 
-    /// Reads with the requests that release 0.2.0 knows. Copies come first: they have checksums,
-    /// and reading them does not load the session that renews the worker's lease.
+    /// Reads an artifact whose attempt has no checksum. Copies come first: reading them does not
+    /// load the session that renews the worker's lease.
     async fn read_unverified(
         &self,
         transfer: &mut Transfer,

@@ -65,7 +65,7 @@ impl NodeBackend {
         connection: FileConnection,
         principal: Principal,
     ) -> Result<(), FrameError> {
-        let (mut incoming, mut transfer) = (None, Transfer::new(connection.format()));
+        let (mut incoming, mut transfer) = (None, Transfer::default());
         let (mut reader, mut writer) = connection.split();
         let mut access = Access {
             node: self.node.clone(),

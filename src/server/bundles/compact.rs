@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::backend::BundleError;
-use quorate_model::{BundleId, Feature, State};
+use quorate_model::{BundleId, State};
 use tracing::warn;
 
 use super::Bundles;
@@ -34,10 +34,7 @@ impl Bundles {
     }
 
     async fn split_superseded(&self) -> Result<(), BundleError> {
-        // Below version 3, the node may go back to a release that reads only whole archives.
-        let can_share =
-            |state: &State| state.has(Feature::CompactVersions) && state.bundles().len() > 1;
-        if !self.node.with_state(can_share) {
+        if self.node.with_state(|state| state.bundles().len() < 2) {
             return Ok(());
         }
         let whole = self.on_disk(|store| store.list_whole()).await?;

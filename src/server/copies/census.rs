@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future;
 use quorate_api::backend::ProposeError;
 use quorate_api::view::CopiesView;
-use quorate_model::{DurationMs, Feature, RunId, State, UnixMs};
+use quorate_model::{DurationMs, RunId, State, UnixMs};
 use quorate_raft::{HistoryError, HistoryQuery, Node, platform};
 use quorate_runtime::output::copies::{CopyRequest, Presence};
 use quorate_runtime::output::replicas::{FileRequest, Peer};
@@ -69,12 +69,6 @@ impl Copies {
         &self,
         age_max: Option<DurationMs>,
     ) -> Result<CopiesView, ProposeError> {
-        if !self.node.cluster_version().has(Feature::VerifiedCopies) {
-            return Err(ProposeError::UpgradeRequired(
-                "counting copies needs cluster version 3; see `quorate cluster upgrade status`"
-                    .to_owned(),
-            ));
-        }
         let leader = self.node.leadership().borrow().leader.clone();
         let (_, address) = leader.ok_or(ProposeError::NoLeader)?;
         let request = FileRequest::Copies(CopyRequest::Count(age_max));
@@ -97,8 +91,7 @@ pub(super) async fn run(copies: &Copies, retainer: &Retainer) {
     let mut leadership = copies.node.leadership();
     loop {
         let seen = leadership.borrow_and_update().clone();
-        if seen.leads && copies.node.with_state(State::cluster_version).has(Feature::VerifiedCopies)
-        {
+        if seen.leads {
             let fresh = Mutex::default();
             let census = Census { copies, retainer, fresh: &fresh, work: Work::default() };
             tokio::select! {

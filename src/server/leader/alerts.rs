@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_model::command::{DropMessage, RecordDelivery};
 use quorate_model::{
-    AlertFacts, AlertKind, Command, DurationMs, Feature, FormatVersion, MessageId, Name,
-    Notification, NotificationBatch, Request, State, Subject, UnixMs,
+    AlertFacts, AlertKind, Command, DurationMs, MessageId, Name, Notification, NotificationBatch,
+    Request, State, Subject, UnixMs,
 };
 use quorate_raft::{Node, platform};
 use tokio::task::JoinSet;
@@ -170,7 +170,7 @@ async fn send(
     if let Outcome::Dropped { reason } = &outcome {
         warn!(%channel, %reason, "dropped an alert message that cannot be delivered");
     }
-    let requests = record(node.cluster_version(), channel, *id, &outcome);
+    let requests = record(channel, *id, &outcome);
     while let Err(error) = node.propose_as(term, &requests, DEADLINE).await {
         debug!(%error, "could not record an alert delivery");
         tokio::time::sleep(RETRY_AFTER).await;
@@ -182,12 +182,7 @@ async fn send(
 }
 
 /// Returns the requests that record the outcome of an attempt.
-fn record(
-    format: FormatVersion,
-    channel: &Name,
-    message: MessageId,
-    outcome: &Outcome,
-) -> Vec<Request> {
+fn record(channel: &Name, message: MessageId, outcome: &Outcome) -> Vec<Request> {
     let delivery = |failure: Option<&String>| -> Request {
         let (channel, failure) = (channel.clone(), failure.cloned());
         Command::RecordDelivery(RecordDelivery { channel, message, failure }).into()
@@ -195,10 +190,6 @@ fn record(
     match outcome {
         Outcome::Delivered => vec![delivery(None)],
         Outcome::Failed { reason, .. } => vec![delivery(Some(reason))],
-        // Format 1 can only count the failure and remove the message as if it had been delivered.
-        Outcome::Dropped { reason } if !format.has(Feature::DroppedMessages) => {
-            vec![delivery(Some(reason)), delivery(None)]
-        }
         Outcome::Dropped { reason } => {
             let (channel, reason) = (channel.clone(), reason.clone());
             vec![Command::DropMessage(DropMessage { channel, message, reason }).into()]
@@ -225,15 +216,6 @@ mod tests {
             let notice = Notification::new(kind, UnixMs(0), about, String::new());
             let at = |now| is_ongoing(&State::default(), &notice, UnixMs(now));
             assert_eq!((at(ONE_OFF_FOR.0 - 1), at(ONE_OFF_FOR.0)), (true, lasts), "{kind:?}");
-        }
-    }
-
-    #[test]
-    fn dropping_a_message_needs_no_newer_format_than_the_cluster_has() {
-        let dropped = Outcome::Dropped { reason: "too long".to_owned() };
-        for format in [FormatVersion::V1, FormatVersion::V2] {
-            let requests = record(format, &"ops".parse().unwrap(), MessageId(1), &dropped);
-            assert_eq!(FormatVersion::required_by(&requests), format);
         }
     }
 }

@@ -46,18 +46,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The retry delay while the disk is full, which may last for days.
 const DISK_FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Runs the leader's duties whenever this node is the leader, until `stop` is cancelled.
+/// Runs the leader's duties whenever this node is the leader, until `stop` is cancelled. Starts
+/// runs only as far as `caps` allows.
 pub async fn run(
-    node: Node,
-    sessions: Arc<Sessions>,
-    notifier: Arc<Notifier>,
-    stop: CancellationToken,
-) {
-    run_with_caps(node, sessions, notifier, Arc::new(Caps::unlimited()), stop).await;
-}
-
-/// Like [`run`], but starts runs only as far as `caps` allows.
-pub(crate) async fn run_with_caps(
     node: Node,
     sessions: Arc<Sessions>,
     notifier: Arc<Notifier>,
@@ -69,16 +60,23 @@ pub(crate) async fn run_with_caps(
         let seen = leadership.borrow_and_update().clone();
         if seen.leads {
             let term = stop.child_token();
-            let duties = begin(&node, &sessions, &notifier, &caps, seen.term, &term);
-            info!(term = seen.term, "leading");
+            let mut duties = None;
+            let lead = async {
+                upgrade::raise_to_previous(&node, seen.term).await;
+                duties = Some(begin(&node, &sessions, &notifier, &caps, seen.term, &term));
+                info!(term = seen.term, "leading");
+                std::future::pending::<()>().await;
+            };
             let in_term = |now: &quorate_raft::Leadership| now.leads && now.term == seen.term;
             tokio::select! {
-                () = stop.cancelled() => {}
+                _ = stop.run_until_cancelled(lead) => {}
                 changed = leadership.wait_for(|now| !in_term(now)) => drop(changed),
             }
             term.cancel();
             sessions.end_term();
-            duties.wait().await;
+            if let Some(duties) = duties {
+                duties.wait().await;
+            }
             info!(term = seen.term, "stopped leader duties");
         }
         tokio::select! {

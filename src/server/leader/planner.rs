@@ -1,12 +1,11 @@
 //! The planner: evaluates task conditions and assigns ready tasks to workers with free slots.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_model::command::SetWorkerOutdated;
 use quorate_model::plan::Draft;
-use quorate_model::{Command, Feature, FormatVersion, Request, RunId, State, WorkerId};
+use quorate_model::{Command, Request, State, WorkerId};
 use quorate_raft::{Node, platform};
 use tokio_util::sync::CancellationToken;
 
@@ -34,12 +33,12 @@ pub(super) async fn run(
         applied.borrow_and_update();
         arrivals.borrow_and_update();
         reads.borrow_and_update();
-        let (available, outdated) = (sessions.with_queue_space(), sessions.outdated());
+        let available = sessions.with_queue_space();
         let mut cap = ChildCap::new(&caps);
         let (draft, releases) = node.with_state(|state| {
             turn.trim(state);
-            let draft = draft(state, &available, &outdated, &mut cap).with_cache(&turn);
-            (draft, changed_releases(state, &available, &outdated))
+            let draft = draft(state, &available, &mut cap).with_cache(&turn);
+            (draft, upgraded_workers(state, &available))
         });
         let planned = evaluate(draft).await;
         let count = planned.len();
@@ -60,7 +59,7 @@ pub(super) async fn run(
             }
             continue;
         }
-        let commands = sessions.add_grace(commands, &outdated);
+        let commands = sessions.add_grace(commands);
         let commands = commands.into_iter().map(|command| cap.refuse(command));
         let requests: Vec<Request> = commands.map(Request::from).collect();
         propose(&node, term, &requests).await;
@@ -70,46 +69,23 @@ pub(super) async fn run(
     }
 }
 
-fn draft(
-    state: &State,
-    available: &BTreeSet<WorkerId>,
-    outdated: &BTreeMap<WorkerId, FormatVersion>,
-    cap: &mut ChildCap<'_>,
-) -> Draft {
+fn draft(state: &State, available: &BTreeSet<WorkerId>, cap: &mut ChildCap<'_>) -> Draft {
     let mut deciding = state.deciding().filter(|&task| cap.admits(state, task));
-    Draft::deciding_only(state, available, &can_run(state, outdated), &mut deciding)
+    Draft::deciding_only(state, available, &mut deciding)
 }
 
-/// Records which workers predate namespaces, so that apply and every node's `why` know it too.
-fn changed_releases(
-    state: &State,
-    available: &BTreeSet<WorkerId>,
-    outdated: &BTreeMap<WorkerId, FormatVersion>,
-) -> Vec<Command> {
-    if state.namespaces().nth(1).is_none() {
-        return Vec::new();
-    }
-    let changed = state.workers().iter().filter_map(|(&worker, found)| {
-        let is_outdated =
-            outdated.get(&worker).is_some_and(|&format| !format.has(Feature::Namespaces));
-        (is_outdated != *found.is_outdated && found.is_live() && available.contains(&worker))
-            .then_some(SetWorkerOutdated { worker, epoch: found.epoch, is_outdated })
-    });
-    changed.map(Command::SetWorkerOutdated).collect()
-}
-
-/// An `outdated` worker gets no workflow that uses a field of a newer format.
-pub(super) fn can_run(
-    state: &State,
-    outdated: &BTreeMap<WorkerId, FormatVersion>,
-) -> impl Fn(WorkerId, RunId) -> bool {
-    let required = RefCell::new(BTreeMap::new());
-    move |worker: WorkerId, run: RunId| {
-        // No stored definition is newer than the cluster.
-        let format = outdated.get(&worker).filter(|&&format| format < state.cluster_version());
-        let Some(&format) = format else { return true };
-        *required.borrow_mut().entry(run).or_insert_with(|| state.worker_format(run)) <= format
-    }
+/// Clears the stored mark of a worker that once predated namespaces, and has kept its registration.
+fn upgraded_workers(state: &State, available: &BTreeSet<WorkerId>) -> Vec<Command> {
+    let marked = state.workers().iter().filter(|(_, found)| *found.is_outdated && found.is_live());
+    marked
+        .filter(|(worker, _)| available.contains(worker))
+        .map(|(&worker, found)| SetWorkerOutdated {
+            worker,
+            epoch: found.epoch,
+            is_outdated: false,
+        })
+        .map(Command::SetWorkerOutdated)
+        .collect()
 }
 
 /// Evaluates the templates of a draft on a blocking thread, where they delay no heartbeat.

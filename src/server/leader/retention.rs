@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_model::command::{ExpireRuns, PruneHistory, SetRetention};
+use quorate_model::command::{ExpireRuns, SetRetention};
 use quorate_model::plan::{Dependents, Headroom, PRUNE_MAX, Retention, Surplus, unused_bundles};
 use quorate_model::workflow::RetentionSettings;
-use quorate_model::{Command, DurationMs, Feature, Name, RunId, State, UnixMs};
+use quorate_model::{Command, DurationMs, Name, RunId, UnixMs};
 use quorate_raft::{HistoryError, Node, platform};
 use tracing::{debug, info, warn};
 
@@ -94,11 +94,8 @@ async fn prune(retainer: &Retainer, term: u64, search: &mut Search) -> bool {
     is_pruned && count >= PRUNE_MAX
 }
 
-/// Builds the command that prunes runs. From format 3, their dates keep their state. Blocks.
+/// Builds the command that prunes runs. Their dates keep their state. Blocks.
 fn pruning(node: &Node, runs: Vec<RunId>) -> Result<Command, HistoryError> {
-    if !node.with_state(State::cluster_version).has(Feature::CompleteDates) {
-        return Ok(Command::PruneHistory(PruneHistory { runs }));
-    }
     let exists = |name: &Name| node.with_state(|state| state.workflows().contains_key(name));
     Ok(Command::ExpireRuns(ExpireRuns { expiry: node.history().plan_expiry(runs, exists)? }))
 }
@@ -242,7 +239,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::new(dir.path(), "127.0.0.1:1", Start::Bootstrap);
         let node = Node::open(options).await.unwrap();
-        let upgrade = UpgradeCluster { to: quorate_model::FormatVersion::V2, release_hold: false };
+        let upgrade = UpgradeCluster { to: node.cluster_version(), release_hold: false };
         commit(&node, Command::UpgradeCluster(upgrade)).await;
         let tasks = ["a", "b"].map(|id| TaskDefinition::new(id.parse().unwrap(), Action::Noop));
         let definition = Definition { tasks: tasks.into(), ..Definition::default() };

@@ -35,10 +35,10 @@ use quorate_api::backend::{Chunk, ReadError, WorkerLiveness, WorkerOrigin};
 use quorate_api::view::{Isolation, MachineView};
 use quorate_model::command::ReportTask;
 use quorate_model::plan::ParseCache;
-use quorate_model::{Dispatch, DurationMs, Epoch, FormatVersion, State, WorkerId};
+use quorate_model::{Dispatch, DurationMs, Epoch, State, WorkerId};
 use quorate_raft::{Node, platform};
 use quorate_runtime::protocol::link::Link;
-use quorate_runtime::protocol::messages::{FromWorker, ToWorker, fit_report};
+use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -112,8 +112,6 @@ struct Session {
     outgoing: mpsc::Sender<ToWorker>,
     /// `None` if the worker has the cluster key.
     principal: Option<Principal>,
-    /// The newest format that the worker supports.
-    format: FormatVersion,
     /// The worker cannot start tasks, so it gets none.
     is_lacking: bool,
     /// The cause of that is a stalled disk.
@@ -219,13 +217,6 @@ impl Sessions {
         with_room.map(|(&worker, _)| worker).collect()
     }
 
-    /// The connected workers that run an older release, with the newest format of each.
-    pub(super) fn outdated(&self) -> BTreeMap<WorkerId, FormatVersion> {
-        let open = self.open();
-        let formats = open.sessions.iter().map(|(&worker, session)| (worker, session.format));
-        formats.filter(|&(_, format)| format < FormatVersion::LATEST).collect()
-    }
-
     /// Returns a receiver that is notified when a worker connects or can start tasks again.
     pub(super) fn arrivals(&self) -> watch::Receiver<u64> {
         self.arrivals.subscribe()
@@ -315,13 +306,12 @@ impl Sessions {
         open.serial += 1;
         let (serial, end) = (open.serial, term.end.child_token());
         let (outgoing, is_lacking, is_leaving) = (link.outgoing.clone(), false, false);
-        let (format, principal) = (link.format, principal.cloned());
+        let principal = principal.cloned();
         let session = Session {
             serial,
             epoch,
             outgoing,
             principal,
-            format,
             is_lacking,
             is_stalled: false,
             is_leaving,
@@ -430,7 +420,7 @@ impl Sessions {
         principal: Option<&Principal>,
         outgoing: &mpsc::Sender<ToWorker>,
         sequence: u64,
-        mut report: ReportTask,
+        report: ReportTask,
     ) -> Option<bool> {
         let (task, token) = (report.task, report.token);
         if !self.may_report(term, principal, report.worker).await? {
@@ -439,7 +429,6 @@ impl Sessions {
             drop(outgoing.send(ToWorker::Recorded { sequence }).await);
             return Some(false);
         }
-        fit_report(&mut report, self.node.cluster_version());
         match self.propose_report(term, report).await {
             Ok(committed) => {
                 let refused = committed.iter().find_map(|one| one.answer.reply.as_ref().err());

@@ -1,4 +1,5 @@
-//! Raises the cluster version once every member runs this release, unless an admin holds it.
+//! Raises the cluster version: to that of the previous release at once, and to the latest once every
+//! member runs this release, unless an admin holds it.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::DEADLINE;
+use super::{DEADLINE, RETRY_AFTER, propose};
 
 /// The time between two polls of the members.
 const POLL_EVERY: Duration = Duration::from_secs(5);
@@ -17,6 +18,22 @@ const POLL_EVERY: Duration = Duration::from_secs(5);
 /// How long all members must have run this release. A last node that crashes right after its
 /// upgrade can then still be rolled back.
 const STABLE_FOR: Duration = Duration::from_secs(30);
+
+/// Raises an older cluster to the version of the previous release, even if it is held. Nothing but
+/// replay knows the rules of older versions, so no other duty may start before this returns.
+pub(super) async fn raise_to_previous(node: &Node, term: u64) {
+    while !node.can_serve() {
+        // The log may hold the raise already.
+        if node.confirm_leadership(term, DEADLINE).await.is_err() {
+            tokio::time::sleep(RETRY_AFTER).await;
+        } else if !node.can_serve() {
+            // A new cluster starts at the version of its founders.
+            let to = node.cluster_version().max(FormatVersion::PREVIOUS);
+            let upgrade = Command::UpgradeCluster(UpgradeCluster { to, release_hold: false });
+            propose(node, term, &[upgrade.into()]).await;
+        }
+    }
+}
 
 /// Runs until the cluster is at the latest version, or the term ends.
 pub(super) async fn run(node: Node, term: u64, stop: CancellationToken) {

@@ -230,7 +230,6 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use async_trait::async_trait;
-    use quorate_model::FormatVersion;
     use quorate_raft::ClusterId;
     use quorate_runtime::output::replicas::FileConnection;
     use tokio::sync::mpsc;
@@ -258,8 +257,7 @@ mod tests {
             let (say, from_leader) = mpsc::channel(1);
             say.try_send(ToWorker::NotLeader { leader: Some("new".to_owned()) }).unwrap();
             let cluster = ClusterId(if address == "foreign" { 2 } else { 1 });
-            let (to_leader, format) = (mpsc::channel(1).0, FormatVersion::LATEST);
-            Ok(Link { to_leader, from_leader, format, cluster })
+            Ok(Link { to_leader: mpsc::channel(1).0, from_leader, cluster })
         }
 
         async fn files(&self, _: &str) -> io::Result<FileConnection> {

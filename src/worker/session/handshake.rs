@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_model::format::Since;
-use quorate_model::{Dispatch, DurationMs, Epoch, Feature, Registration, WorkerId, WorkerProfile};
+use quorate_model::{Dispatch, DurationMs, Epoch, Registration, WorkerId, WorkerProfile};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use quorate_runtime::protocol::presence::Presence;
 use tokio::sync::oneshot;
@@ -22,20 +22,14 @@ impl Session {
         link: &mut Link,
         limit: Duration,
     ) -> Result<DurationMs, End> {
-        if self.is_ephemeral && !link.format.has(Feature::WorkerLifeCycle) {
-            tracing::error!("--ephemeral needs servers of 0.5.0 or later; upgrade them");
-            return Err(End::Closed);
-        }
         self.containment.mark_unchanged();
         let held = self.lease_handle.held(sys::boottime());
         if held.is_none() {
             // The lease may have ended, or a task may have finished, while connecting.
             self.revoke_and_quiesce().await?;
         }
-        if link.format.has(Feature::Reconciliation) {
-            self.present(link, held.is_some()).await;
-        }
-        if held.is_none() && !self.is_early_report_refused {
+        self.present(link, held.is_some()).await;
+        if held.is_none() {
             self.report_before_registering(link, limit).await?;
         }
         let sent_at = sys::boottime();
@@ -103,8 +97,6 @@ impl Session {
         };
         // The next exchange notices a closed connection.
         let _ = link.to_leader.send(FromWorker::Present(Box::new(presence))).await;
-        // Such a leader refuses a report only when it refuses the whole worker.
-        self.is_early_report_refused = false;
     }
 
     fn current_profile(&self) -> WorkerProfile {
@@ -146,17 +138,14 @@ impl Session {
             if let ToWorker::NotLeader { leader } = answer {
                 return Err(End::NotLeader(leader));
             }
-            let ToWorker::Recorded { sequence } = answer else {
-                self.is_early_report_refused = true;
-                break;
-            };
+            // The leader refuses a report only when it refuses the whole worker.
+            let ToWorker::Recorded { sequence } = answer else { break };
             self.outbox.recorded(sequence);
         }
         Ok(())
     }
 
     fn registered(&mut self, worker: WorkerId, epoch: Epoch, span: DurationMs, sent_at: BootNs) {
-        self.is_early_report_refused = false;
         tracing::info!(%worker, %epoch, lease_ms = span.0, "registered");
         self.identity.store(Registration { worker, epoch });
         self.lease_handle.grant(Lease::granted(worker, epoch, span, sent_at));

@@ -1,6 +1,5 @@
 //! Carries the steward's reports to the leader.
 
-use quorate_model::{Feature, FormatVersion};
 use quorate_runtime::protocol::allowance::Allowances;
 use quorate_runtime::protocol::messages::FromWorker;
 use quorate_wire::view::MachineView;
@@ -13,11 +12,11 @@ pub(crate) struct MachineLink {
 }
 
 impl MachineLink {
-    /// Sends the current report and each later one, if the leader knows them. Never completes.
-    pub(super) async fn send_reports(&self, to: mpsc::Sender<FromWorker>, format: FormatVersion) {
+    /// Sends the current report and each later one. Never completes.
+    pub(super) async fn send_reports(&self, to: mpsc::Sender<FromWorker>) {
         let mut reports = self.report.clone();
         reports.mark_changed();
-        while format.has(Feature::StorageAlerts) && reports.changed().await.is_ok() {
+        while reports.changed().await.is_ok() {
             if let Some(report) = reports.borrow_and_update().clone() {
                 // The next report replaces one that finds no room.
                 let _ = to.try_send(FromWorker::Machine(Box::new(report)));

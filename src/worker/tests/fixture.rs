@@ -98,8 +98,7 @@ impl Servers for Lines {
             refuses_reports: true,
         };
         self.0.send(line).map_err(io::Error::other)?;
-        let (format, cluster) = (quorate_model::FormatVersion::LATEST, ClusterId::NONE);
-        Ok(Link { to_leader, from_leader, format, cluster })
+        Ok(Link { to_leader, from_leader, cluster: ClusterId::NONE })
     }
 
     async fn files(&self, _address: &str) -> io::Result<replicas::FileConnection> {

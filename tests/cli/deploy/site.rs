@@ -17,8 +17,6 @@ const WORKFLOWS: usize = 105;
 #[derive(Clone, Copy, PartialEq)]
 enum Route {
     Open,
-    /// As on a server of an older release.
-    Unknown,
     /// The first batch is stored, but the client gets no response.
     ResponseLost,
 }
@@ -39,9 +37,6 @@ fn relay(
     reader.read_exact(&mut body)?;
     // The CLI first probes the port with a connection that sends nothing.
     let line = head.lines().next().ok_or(io::ErrorKind::UnexpectedEof)?.to_owned();
-    if route == Route::Unknown && line.starts_with("POST") {
-        head = head.replacen("/v1/", "/v1/unknown/", 1);
-    }
     let (mut server, mut response) = (TcpStream::connect(server)?, Vec::new());
     server.write_all(head.replacen("\r\n", "\r\nconnection: close\r\n", 1).as_bytes())?;
     server.write_all(&body)?;
@@ -116,16 +111,14 @@ fn apply_sends_only_the_changed_files_in_a_few_requests() {
 }
 
 #[test]
-fn older_server_and_lost_response_each_give_one_new_version() {
+fn lost_response_gives_one_new_version() {
     let repo = Repo::site(3);
     repo.run("quorate apply .").exits(0);
-    for (version, route) in [(2, Route::Unknown), (3, Route::ResponseLost)] {
-        repo.write("lib/a.txt", &version.to_string());
-        let (ran, requests) = repo.apply_through(route);
-        assert_eq!(ran.out.matches(&format!("v{version}       yes")).count(), 3, "{ran:?}");
-        assert_eq!(requests.iter().filter(|it| it.0.starts_with("PUT /v1/workflows/")).count(), 3);
-        repo.run("quorate submit w002 --watch").exits(0).prints(&format!("<{version} edition>"));
-    }
+    repo.write("lib/a.txt", "2");
+    let (ran, requests) = repo.apply_through(Route::ResponseLost);
+    assert_eq!(ran.out.matches("v2       yes").count(), 3, "{ran:?}");
+    assert_eq!(requests.iter().filter(|it| it.0.starts_with("PUT /v1/workflows/")).count(), 3);
+    repo.run("quorate submit w002 --watch").exits(0).prints("<2 edition>");
 }
 
 #[test]

@@ -25,7 +25,6 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::future::BoxFuture;
-use quorate_model::FormatVersion;
 use tokio::sync::Mutex;
 
 use crate::api::Api;
@@ -175,7 +174,7 @@ impl Route {
 
 pub(crate) async fn answer(
     node: Router,
-    options: (Arc<Options>, FormatVersion),
+    options: Arc<Options>,
     path: String,
     request: Request,
 ) -> Response {
@@ -193,12 +192,7 @@ pub(crate) async fn answer(
     response
 }
 
-async fn dispatch(
-    node: Router,
-    (options, version): (Arc<Options>, FormatVersion),
-    path: &str,
-    request: Request,
-) -> Answer {
+async fn dispatch(node: Router, options: Arc<Options>, path: &str, request: Request) -> Answer {
     let (request, body) = request.into_parts();
     let method = request.method.as_str();
     let routes = || ROUTES.iter().filter(|route| route.method == method);
@@ -224,5 +218,5 @@ async fn dispatch(
     let is_change = method != "GET" && route.path.starts_with("resources");
     let _turn = if is_change { Some(RESOURCE_CHANGES.lock().await) } else { None };
     let (params, file) = params::read(params, (&request, is_upload), body).await?;
-    (route.handler)(&Call { api, options, version, params, file }).await
+    (route.handler)(&Call { api, options, params, file }).await
 }

@@ -6,7 +6,7 @@ use super::heads::Head;
 use crate::state::State;
 use crate::state::ready_queue::QueueKey;
 use crate::state::share::{Share, WorkerScope};
-use crate::types::id::{DurationMs, RunId, TaskId, WorkerId};
+use crate::types::id::{DurationMs, TaskId, WorkerId};
 use crate::types::worker::Worker;
 use crate::types::workflow::Requirements;
 
@@ -16,8 +16,6 @@ pub(super) struct Cluster<'s> {
     pub(super) state: &'s State,
     /// Other workers get nothing: their lease may be valid, but they cannot be notified.
     pub(super) connected: &'s BTreeSet<WorkerId>,
-    /// Whether a worker runs a release that is new enough for the tasks of a run.
-    pub(super) can_run: &'s dyn Fn(WorkerId, RunId) -> bool,
     /// Workers that could be started, to find out the [demand](mod@super::demand).
     pub(super) imagined: Option<Imagined<'s>>,
 }
@@ -60,8 +58,7 @@ impl<'s> Cluster<'s> {
     pub(super) fn ready(self, share: &'s Share, (key, demand): Head<'s>) -> Candidate<'s> {
         let (task, mut avoided) = (key.task, BTreeSet::new());
         if demand.job.is_some() {
-            let able = self.connected.iter().copied().filter(|&id| (self.can_run)(id, task.run));
-            avoided = self.state.avoided_workers(task, able);
+            avoided = self.state.avoided_workers(task, self.connected.iter().copied());
         }
         Candidate { task, key: Some(key), demand, share, avoided }
     }
@@ -82,7 +79,6 @@ impl<'s> Cluster<'s> {
         worker.matches(task.demand)
             && scope.includes(&task.share.namespace)
             && !task.avoided.contains(&id)
-            && (self.can_run)(id, task.task.run)
             && self.tolerates(task, worker)
     }
 

@@ -69,7 +69,7 @@ pub fn demand(state: &State, offer: &WorkerOffer) -> Demand {
     let own: BTreeSet<WorkerId> = own().map(|(&id, _)| id).collect();
     let count = max.min(DEMAND_MAX as usize).saturating_sub(own.len()) as u64;
     let imagined = Some(Imagined { worker: &empty, scope, count });
-    let cluster = Cluster { state, connected: &connected, can_run: &|_, _| true, imagined };
+    let cluster = Cluster { state, connected: &connected, imagined };
     let mut has_backfill = false;
     for command in assignments_up_to(PLACEMENTS_MAX, cluster, None) {
         let (Command::AssignTask(AssignTask { task, worker, .. })

@@ -18,7 +18,6 @@ use super::placement::{self, assignments};
 use super::preemption::preemptions;
 use super::{BYTES_PER_PASS, Budget, take_up_to};
 use crate::apply::command::{AssignTask, Command, FailTask, RecordSettings};
-use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{Name, RunId, TaskId, WorkerId};
 use crate::types::run::Run;
@@ -34,39 +33,25 @@ pub struct Draft {
     assigned: Vec<(Command, Option<Unrendered>)>,
     preempted: Vec<Command>,
     cache: ParseCache,
-    /// Whether the cluster can record the settings that a task receives.
-    records_settings: bool,
 }
 
 impl Draft {
     /// Picks the tasks to decide, to assign to the `connected` workers and to preempt.
     #[must_use]
     pub fn new(state: &State, connected: &BTreeSet<WorkerId>) -> Self {
-        Self::for_mixed_workers(state, connected, &|_, _| true)
+        Self::deciding_only(state, connected, &mut state.deciding())
     }
 
-    /// Like [`new`](Self::new), for workers of different releases: a task goes only to a worker
-    /// for which `can_run` accepts the task's run.
-    #[must_use]
-    pub fn for_mixed_workers(
-        state: &State,
-        connected: &BTreeSet<WorkerId>,
-        can_run: &dyn Fn(WorkerId, RunId) -> bool,
-    ) -> Self {
-        Self::deciding_only(state, connected, can_run, &mut state.deciding())
-    }
-
-    /// Like [`for_mixed_workers`](Self::for_mixed_workers), but decides only the tasks in
+    /// Like [`new`](Self::new), but decides only the tasks in
     /// `deciding`, which must come from [`State::deciding`]. The others keep waiting.
     #[must_use]
     pub fn deciding_only(
         state: &State,
         connected: &BTreeSet<WorkerId>,
-        can_run: &dyn Fn(WorkerId, RunId) -> bool,
         deciding: &mut dyn Iterator<Item = TaskId>,
     ) -> Self {
         let deciding: Vec<TaskId> = deciding.take(DECISIONS_MAX).collect();
-        let cluster = Cluster { state, connected, can_run, imagined: None };
+        let cluster = Cluster { state, connected, imagined: None };
         let assigned = assignments(cluster, None);
         let preempted = preemptions(cluster, &assigned);
         Self { preempted, ..Self::with_excerpt(state, deciding, assigned) }
@@ -74,12 +59,8 @@ impl Draft {
 
     /// Picks the assignments that can be proposed before a report is applied.
     #[must_use]
-    pub fn after(
-        forecast: &Forecast<'_>,
-        connected: &BTreeSet<WorkerId>,
-        can_run: &dyn Fn(WorkerId, RunId) -> bool,
-    ) -> Option<Self> {
-        let cluster = Cluster { state: forecast.state, connected, can_run, imagined: None };
+    pub fn after(forecast: &Forecast<'_>, connected: &BTreeSet<WorkerId>) -> Option<Self> {
+        let cluster = Cluster { state: forecast.state, connected, imagined: None };
         let assigned = assignments(cluster, Some(forecast));
         // Only an assignment can depend on a report.
         let Command::AssignTask(_) = assigned.first()? else { return None };
@@ -105,8 +86,7 @@ impl Draft {
         let decided: BTreeSet<RunId> = deciding.iter().map(|task| task.run).collect();
         needed.runs.difference(&decided).for_each(|&run| drop_item_tasks(&mut excerpt, run));
         let (preempted, cache) = (Vec::new(), ParseCache::default());
-        let records_settings = state.has(Feature::ReceivedSettings);
-        Self { excerpt, deciding, assigned, preempted, cache, records_settings }
+        Self { excerpt, deciding, assigned, preempted, cache }
     }
 
     /// Shares parsed parameters and outputs with other passes.
@@ -133,10 +113,10 @@ impl Draft {
         self,
         complete: impl Fn(&State, Command) -> (Command, T),
     ) -> Vec<(Command, T)> {
-        let Self { excerpt: state, deciding, assigned, preempted, cache, records_settings } = self;
+        let Self { excerpt: state, deciding, assigned, preempted, cache } = self;
         let mut rendering = Rendering::new(cache);
         let record = |rendering: &mut Rendering, task| {
-            let received = rendering.take_received().filter(|_| records_settings)?;
+            let received = rendering.take_received()?;
             Some(complete(&state, Command::RecordSettings(RecordSettings { task, received })))
         };
 

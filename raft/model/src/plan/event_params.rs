@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 use super::dates::{DateSource, Dates};
 use super::reads::Reads;
 use crate::apply::command::StartRun;
-use crate::format::{Feature, FormatVersion};
 use crate::state::writers::values_digest;
 use crate::types::date_record::{DATE_RUNS_MAX, hash_vars};
 use crate::types::id::{Json, Name, RunId};
@@ -53,9 +52,9 @@ fn split(params: &Json, names: &BTreeSet<String>) -> (Map<String, Value>, Map<St
 
 /// Makes a run take turns with the runs of its date whatever their [`event_params`] are. Call this
 /// when its parameters are final.
-pub fn claim_date(start: &mut StartRun, definition: &Definition, cluster: FormatVersion) {
+pub fn claim_date(start: &mut StartRun, definition: &Definition) {
     let names = event_params(definition);
-    if !names.is_empty() && cluster.has(Feature::DateGate) {
+    if !names.is_empty() {
         let rest = Json::new(&split(&start.params, &names).1.into());
         let digest = values_digest((definition, &rest), hash_vars(&start.vars), &BTreeMap::new());
         start.options.0.values = Some(digest);

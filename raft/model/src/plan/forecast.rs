@@ -4,7 +4,6 @@
 //! otherwise.
 
 use crate::apply::command::ReportTask;
-use crate::format::Feature;
 use crate::state::ready_queue::{QueueKey, ReadyQueue, has_mixed_sizes};
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, task_rules};
@@ -36,7 +35,7 @@ impl<'a> Forecast<'a> {
     /// Returns `None` unless the report is a plain success after which some task is ready.
     #[must_use]
     pub fn of(state: &'a State, report: &'a ReportTask) -> Option<Self> {
-        if !state.has(Feature::Forecast) || state.has_more_lines_than(LINES_MAX) {
+        if state.has_more_lines_than(LINES_MAX) {
             return None;
         }
         let run = state.runs().get(&report.task.run)?;

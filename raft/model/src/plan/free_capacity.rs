@@ -143,18 +143,18 @@ impl<'s> FreeCapacity<'s> {
             && self.reserved.needed(self.cluster.state, task, worker).fit_in(free.resources)
     }
 
-    /// Whether a free worker might take the next task of the line, although not this one: it is too
-    /// old for the task's run, or it is ephemeral.
+    /// Whether a free worker might take the next task of the line, although not this one: it is
+    /// ephemeral.
     pub(super) fn suits_others_in_line(&self, task: &Candidate<'_>) -> bool {
-        self.workers.iter().any(|(&id, free)| {
+        self.workers.values().any(|free| {
             let has_room = || {
                 free.slots.of(task.demand) > 0
                     && task.demand.resources.fit_in(free.resources)
                     && free.holder.matches(task.demand)
             };
             free.scope.includes(&task.share.namespace)
-                && (!(self.cluster.can_run)(id, task.task.run)
-                    || !self.cluster.tolerates(task, free.holder) && has_room())
+                && !self.cluster.tolerates(task, free.holder)
+                && has_room()
         })
     }
 

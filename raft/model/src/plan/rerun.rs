@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::additions::{Added, added_since};
 use super::expression::last_attempt;
 use crate::apply::command::{ChildWork, StartChild, StartRun, WorkflowSource};
-use crate::format::{Feature, Since};
+use crate::format::Since;
 use crate::state::{State, trigger_rule};
 use crate::types::child::{COLLECTED_BYTES_MAX, Child};
 use crate::types::id::{Json, RunId, TaskId};
@@ -225,9 +225,7 @@ fn retried_child(state: &State, id: TaskId) -> Option<&Child> {
                     })
             })
     };
-    // Earlier formats do not record what a child run has received.
     let can_resume = is_retried
-        && state.has(Feature::ReceivedSettings)
         && !spec.needs.iter().any(has_new_result)
         && child.received.as_deref().is_none_or(is_current);
     can_resume.then_some(child)

@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use crate::state::State;
 use crate::state::blocker::BlockedReason;
-use crate::types::id::{Name, RunId, TaskId, UnixMs, WorkerId};
+use crate::types::id::{Name, TaskId, UnixMs, WorkerId};
 use crate::types::job::{JobEnd, JobPhase, task_of_job};
 use crate::types::task::{RunningAttempt, Task};
 use crate::types::workflow::Requirements;
@@ -109,13 +109,6 @@ impl State {
     pub(super) fn next_take_over(&self) -> Option<UnixMs> {
         let first = (UnixMs(self.now().0.checked_add(1)?), TaskId::default());
         self.orphans.range((Bound::Included(first), Bound::Unbounded)).next().map(|&(due, _)| due)
-    }
-
-    /// Whether a local task of the run waits for a take-over, which needs a worker of format 3.
-    pub(crate) fn has_orphaned_checkpoint(&self, run: RunId) -> bool {
-        let tasks = self.orphans.iter().filter(|(_, task)| task.run == run);
-        let mut jobs = tasks.filter_map(|&(_, task)| self.task(task).ok()?.job());
-        jobs.any(|job| job.checkpoint.is_some())
     }
 
     /// Returns why the job of a running attempt does not progress, if that is known.

@@ -3,15 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::format::{FormatVersion, Since};
 use crate::state::State;
 use crate::types::bundle::{Bundle, BundleId};
 use crate::types::id::{RunId, TaskId};
 use crate::types::namespace::Namespace;
 use crate::types::rejection::Rejection;
 use crate::types::run::Run;
-use crate::types::setting::SettingKind;
-use crate::types::workflow::{Definition, RetentionSpec, WorkspaceSpec};
+use crate::types::workflow::{Definition, WorkspaceSpec};
 
 /// The files and settings that a worker must prepare before it starts a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,47 +99,6 @@ impl State {
     fn is_run_input(&self, run: RunId) -> bool {
         let parents = self.self_and_ancestors(run).filter_map(|(_, run)| run.parent.as_ref());
         parents.filter(|parent| parent.is_awaited).any(|parent| self.is_input(parent.task))
-    }
-
-    /// Returns the oldest format that a worker must support to execute the tasks of a live run.
-    ///
-    /// This serializes the run's definition, so cache the result within a planning pass.
-    #[must_use]
-    pub fn worker_format(&self, id: RunId) -> FormatVersion {
-        let Some(run) = self.runs.get(&id) else { return FormatVersion::V1 };
-        // The definition of a `for_each` run holds neither workspaces nor environments.
-        let owner = for_each_task(run).and_then(|task| self.runs.get(&task.run)).unwrap_or(run);
-        let definition = self.definition(owner.definition);
-        // Workers never see triggers or `retention`. Copying a definition is costly, so do it only
-        // if they matter.
-        let has_retention = *definition.retention != RetentionSpec::default();
-        let has_new_triggers = FormatVersion::required_by(&definition.triggers) > FormatVersion::V1;
-        let format = if has_retention || has_new_triggers {
-            let (triggers, retention) = (Vec::new(), Since::default());
-            let rest = Definition { triggers, retention, ..Definition::clone(definition) };
-            FormatVersion::required_by(&(&run.workflow, rest))
-        } else {
-            FormatVersion::required_by(&(&run.workflow, definition))
-        };
-        if self.has_orphaned_checkpoint(id) {
-            format.max(FormatVersion::V3)
-        } else if self.is_run_input(id) || self.may_use_setup(definition) {
-            format.max(FormatVersion::V2)
-        } else {
-            format
-        }
-    }
-
-    /// Whether a definition selects an environment that has a setup script. A template may select
-    /// any environment.
-    fn may_use_setup(&self, definition: &Definition) -> bool {
-        let of_tasks = definition.tasks.iter().filter_map(|task| task.environment.as_ref());
-        let environments = self.settings(SettingKind::Environment);
-        let any_has_setup = environments.values().any(|found| found.value.setup().is_some());
-        any_has_setup
-            && definition.environment.iter().chain(of_tasks).any(|name| {
-                environments.get(name.as_str()).is_none_or(|found| found.value.setup().is_some())
-            })
     }
 }
 

@@ -13,8 +13,7 @@ pub(crate) fn checked(
     connected: &BTreeSet<WorkerId>,
     report: &ReportTask,
 ) -> Vec<Command> {
-    let draft =
-        Forecast::of(state, report).and_then(|it| Draft::after(&it, connected, &|_, _| true));
+    let draft = Forecast::of(state, report).and_then(|it| Draft::after(&it, connected));
     let Some(draft) = draft else { return Vec::new() };
     let early: Vec<_> = draft.evaluate(|_, it| (it, ())).into_iter().map(|it| it.0).collect();
     let mut next = state.clone();

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use quorate_model::{Feature, LogIndex, State};
+use quorate_model::{LogIndex, State};
 use tokio::time::Instant;
 
 use crate::error::{HistoryError, ProposeError};
@@ -62,12 +62,11 @@ impl Node {
     /// Fails while a repair may still find the records.
     pub async fn accept_history_loss(&self) -> Result<(), HistoryError> {
         let inner = Arc::clone(&self.inner);
-        let keeps_dates = self.with_state(State::cluster_version).has(Feature::CompleteDates);
         let accept = move |replica: &Replica| match replica.history.condition() {
             HistoryCondition::Complete => Ok(()),
             HistoryCondition::Repairing => Err(repairing()),
             HistoryCondition::Lost(_) => {
-                replica.history.end_repair(Ending::Accepted { keeps_dates })
+                replica.history.end_repair(Ending::Accepted { keeps_dates: true })
             }
         };
         // Spawned, so that the lock outlives the blocking step even if the caller gives up.

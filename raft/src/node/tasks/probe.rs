@@ -8,8 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use quorate_model::format::Since;
-use quorate_model::{Feature, State};
+use quorate_model::State;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -95,9 +94,7 @@ async fn probe_peer(node: Weak<Inner>, (peer, address): (u64, String)) {
         let quick = network.delays.for_probe(peer, LEADER_DEADLINE);
         let deadline = if follows { quick.min(DEADLINE) } else { DEADLINE };
         // Workers must be able to connect to the leader, which an open connection does not show.
-        // An older leader would not act on the result, and logs each connection of a newer node.
-        let is_watched = |open: &RpcClient| follows && open.format().has(Feature::Fitness);
-        if client.as_ref().is_none_or(|it: &RpcClient| it.is_broken() || is_watched(it)) {
+        if client.as_ref().is_none_or(|it: &RpcClient| it.is_broken() || follows) {
             client = RpcClient::open(&address, &endpoint, Service::Forward, deadline).await.ok();
         }
         let started = Instant::now();
@@ -140,14 +137,8 @@ async fn probe_peer(node: Weak<Inner>, (peer, address): (u64, String)) {
 }
 
 async fn ask(client: &RpcClient, peer: u64, deadline: Duration) -> Option<VitalsReport> {
-    let is_current = client.format().has(Feature::Vitals);
-    let request = if is_current { ForwardRequest::Vitals(()) } else { ForwardRequest::Clock };
     let response: Result<ForwardResponse, ProposeError> =
-        client.call(&(0_u64, request), deadline).await.ok()?;
-    if let Ok(ForwardResponse::Clock(clock)) = response {
-        let fitness = Since::default();
-        return Some(VitalsReport { node: peer, clock, is_agreed: false, sync: None, fitness });
-    }
+        client.call(&(0_u64, ForwardRequest::Vitals(())), deadline).await.ok()?;
     let Ok(ForwardResponse::Vitals(report)) = response else { return None };
     // Another node may have taken over the address of a dead member.
     (report.node == peer).then_some(report)

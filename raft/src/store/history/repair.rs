@@ -55,7 +55,7 @@ pub(crate) enum Ending {
     Copied,
     /// Every peer has sent an incomplete history. The cluster has made this many audit records.
     Exhausted { audit_records: u64 },
-    /// An operator has accepted the loss. From format 3, the dates of lost runs keep their state.
+    /// An operator has accepted the loss. The dates of lost runs may keep their state.
     Accepted { keeps_dates: bool },
 }
 

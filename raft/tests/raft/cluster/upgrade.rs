@@ -76,6 +76,24 @@ async fn version_rises_only_when_every_member_confirms_and_survives_a_restart() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn quorum_suffices_to_reach_the_version_of_the_previous_release() {
+    let mut cluster = at_version_one().await;
+    let leader = cluster.leader().await;
+    let (absent, follower) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.stop(absent).await;
+    assert!(!cluster.node(follower).can_serve());
+
+    let raise = UpgradeCluster { to: FormatVersion::PREVIOUS, release_hold: false };
+    let raised = propose_surely(cluster.node(leader), Command::UpgradeCluster(raise).into()).await;
+    cluster.restart(absent).await;
+    cluster.assert_equal_at(raised.index).await;
+    for number in 0..3 {
+        assert!(cluster.node(number).can_serve());
+        assert_eq!(format_on_disk(&cluster, number), FormatVersion::PREVIOUS);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn data_from_a_newer_release_is_refused_and_left_unchanged() {
     let mut cluster = Cluster::found().await;
     propose(cluster.node(0), put("a")).await;

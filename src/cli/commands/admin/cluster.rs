@@ -114,7 +114,7 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
         ClusterVerb::Status(args) => {
             let view = fetch_status(&client, &args).await?;
             if args.is_human_readable() {
-                print_status(&mut out, &args, &view, &upgrade::status(global, &client).await?)?;
+                print_status(&mut out, &args, &view, &client.upgrade_status().await?)?;
             } else {
                 print_id(&mut out, &args, "cluster", &view.id, &view)?;
             }

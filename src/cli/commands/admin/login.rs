@@ -126,7 +126,7 @@ async fn with_password(client: &Client, context: &str, user: String) -> anyhow::
 
 /// Prompts for an API token, and names the other ways to log in that the cluster offers.
 async fn prompt_token(client: &Client, context: &str) -> anyhow::Result<String> {
-    // A server of release 0.1.0 has only tokens, and does not know this request.
+    // A token works even if this request fails.
     let methods = client.sign_in_methods().await.unwrap_or_default();
     let flags = [methods.oidc_url.map(|_| "--oidc"), methods.password.then_some("--user NAME")];
     let flags: Vec<&str> = flags.into_iter().flatten().collect();

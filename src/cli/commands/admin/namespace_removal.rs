@@ -30,7 +30,7 @@ pub(super) async fn remove(
     all: bool,
 ) -> anyhow::Result<()> {
     let objects = match client.namespace_objects(name).await {
-        // The request for the deletion gives the reason. An older server lacks this route.
+        // The request for the deletion gives the reason.
         Ok(_) | Err(_) if name.is_default() => Vec::new(),
         Err(error) if error.status() == Some(404) && !all => Vec::new(),
         objects => objects?,

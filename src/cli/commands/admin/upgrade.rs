@@ -1,20 +1,15 @@
 //! `quorate cluster upgrade`: the progress of a rolling upgrade, its hold and its end.
 
 use std::io::Write;
-use std::time::Duration;
 
-use futures_util::future::join_all;
-use quorate_client::{Client, Error};
+use quorate_client::Client;
 use quorate_model::FormatVersion;
 use quorate_wire::view::{MemberVersionView, MemberView, UpgradeView};
 
 use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
-use crate::session::connect::{self, now_ms};
+use crate::session::connect::now_ms;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
-
-/// How long a member may take to report its release.
-const ASK_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Subcommands of `quorate cluster upgrade`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -48,9 +43,9 @@ pub(crate) async fn run(
         UpgradeVerb::Check(args) => {
             return Box::pin(super::upgrade_check::run(out, global, client, &args)).await;
         }
-        UpgradeVerb::Status(args) => (status(global, client).await?, args),
-        UpgradeVerb::Hold(args) => (complete(global, client.hold_upgrade().await?).await, args),
-        UpgradeVerb::Finalize(args) => (finalize(global, client).await?, args),
+        UpgradeVerb::Status(args) => (client.upgrade_status().await?, args),
+        UpgradeVerb::Hold(args) => (client.hold_upgrade().await?, args),
+        UpgradeVerb::Finalize(args) => (finalize(client).await?, args),
     };
     if !args.is_human_readable() {
         print_id(out, &args, "cluster-version", &view.cluster_version, &view)?;
@@ -61,52 +56,23 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-/// Gets the cluster version and the release of each member, also from an old server.
-///
-/// # Errors
-///
-/// If the cluster does not respond.
-pub(crate) async fn status(global: &Global, client: &Client) -> Result<UpgradeView, Error> {
-    Ok(complete(global, client.upgrade_status().await?).await)
+/// Gets the cluster version and the release of each member.
+pub(super) async fn status(
+    _: &Global,
+    client: &Client,
+) -> Result<UpgradeView, quorate_client::Error> {
+    client.upgrade_status().await
 }
 
-/// A server of release 0.1.0 does not know what the other members run, so this asks them.
-async fn complete(global: &Global, mut view: UpgradeView) -> UpgradeView {
-    if view.supported_version == 1 {
-        let unknown = view.members.iter_mut().filter(|member| member.version.is_none());
-        join_all(unknown.map(|member| fetch_release(global, member))).await;
-    }
-    view
-}
-
-async fn fetch_release(global: &Global, member: &mut MemberVersionView) {
-    let Ok(client) = connect::member(global, &member.address).await else { return };
-    let client = client.with_deadline(ASK_DEADLINE);
-    let Ok(reported) = client.version().await else { return };
-    member.supported_version = match reported.version.as_str() {
-        "0.1.0" => Some(1),
-        env!("CARGO_PKG_VERSION") => Some(FormatVersion::LATEST.0.into()),
-        _ => client.upgrade_status().await.ok().map(|view| view.supported_version),
-    };
-    member.version = Some(reported.version);
-}
-
-async fn finalize(global: &Global, client: &Client) -> anyhow::Result<UpgradeView> {
-    let view = status(global, client).await?;
-    let refuse = |exit, version| {
-        let old = behind(&view.members, version);
-        let failure = Failure::new(exit, format!("cannot finalize: waiting for {old}"));
-        Err(failure.hint("upgrade or remove these nodes first").into())
-    };
+async fn finalize(client: &Client) -> anyhow::Result<UpgradeView> {
+    let view = client.upgrade_status().await?;
     let (latest, newest) = (FormatVersion::LATEST.0.into(), newest_supported(&view));
-    // Release 0.1.0 cannot finalize at all.
-    if view.supported_version == 1 {
-        return refuse(Exit::Error, latest);
-    }
+    let old = behind(&view.members, newest);
     // A server finalizes at its own version. An older one would report success, and remove the hold
     // in the middle of the upgrade.
-    if view.supported_version < newest.max(latest) && !behind(&view.members, newest).is_empty() {
-        return refuse(Exit::Conflict, newest);
+    if view.supported_version < newest.max(latest) && !old.is_empty() {
+        let failure = Failure::new(Exit::Conflict, format!("cannot finalize: waiting for {old}"));
+        return Err(failure.hint("upgrade or remove these nodes first").into());
     }
     Ok(client.finalize_upgrade().await?)
 }

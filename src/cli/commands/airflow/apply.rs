@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorate_client::Client;
-use quorate_model::{Feature, Name};
+use quorate_model::Name;
 use quorate_spec::Warning;
 use quorate_wire::view::EnvironmentDefinition;
 
@@ -70,9 +70,7 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     if declared.has("pool", &DEFAULT_POOL.parse()?) {
         stored["pools"][DEFAULT_POOL] = serde_json::Value::Null;
     }
-    let (known, version) =
-        (stored["workflows"].clone(), client.upgrade_status().await?.cluster_version);
-    let lacks = |feature: Feature| version < feature.format().0.into();
+    let known = stored["workflows"].clone();
     let mut folder = args.folder.parse(&Request {
         command: "apply",
         env: environment(Some(&client), &args.workers, &declared).await?,
@@ -80,8 +78,8 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         settings: vec![stored],
         declared: declared.variables(),
         exports: Some(args.exports.read(&args.folder.python())?.snapshot()),
-        omits_links: lacks(Feature::AirflowLinks),
-        omits_outlets: lacks(Feature::Assets),
+        omits_links: false,
+        omits_outlets: false,
     })?;
     folder.choose(&args.dags, dir)?;
     folder.report(dir);

@@ -21,8 +21,7 @@ impl Demand<'_> {
         } else {
             self.is_confined.then_some("not reserved for this namespace")
         };
-        let is_too_old = worker.outdated && !self.namespace.is_default();
-        why.or_else(|| is_too_old.then_some("too old for namespaces")).map(str::to_owned)
+        why.map(str::to_owned)
     }
 
     fn mismatch(&self, worker: &WorkerView) -> Option<String> {

@@ -26,8 +26,6 @@ pub(super) async fn wait(global: &Global, client: &Client, id: BackfillId) -> an
 
 async fn follow_all(client: &Client, first: BackfillId) -> anyhow::Result<Exit> {
     let client = &namespace::owner(client, &client.get_backfill(first).await?.schedule.workflow);
-    // A cluster before format 3 links backfills only while they wait.
-    let listed = client.backfills().await?.items;
     let (mut exit, mut next) = (Exit::Done, Some(first));
     while let Some(id) = next {
         let view = follow(client, id).await?;
@@ -41,7 +39,7 @@ async fn follow_all(client: &Client, first: BackfillId) -> anyhow::Result<Exit> 
             }
             exit = Exit::RunFailed;
         }
-        next = view.next.or_else(|| Some(listed.iter().find(|other| other.after == Some(id))?.id));
+        next = view.next;
     }
     Ok(exit)
 }

@@ -4,7 +4,6 @@ use std::io::Write as _;
 
 use quorate_model::Name;
 use quorate_runtime::escape;
-use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan, TriggeredView};
 
@@ -102,10 +101,6 @@ fn show(plan: &RepairPlan, output: &OutputArgs, is_result: bool) -> anyhow::Resu
         }
     }
     plan.named_warnings.iter().for_each(eprint_issue);
-    // An older server sends only the messages.
-    for message in plan.warnings.iter().skip(plan.named_warnings.len()).cloned() {
-        eprint_issue(&ValidationIssue { message, ..ValidationIssue::default() });
-    }
     Ok(())
 }
 

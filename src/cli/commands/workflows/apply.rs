@@ -213,7 +213,7 @@ struct Ready<'a> {
     one: &'a Deployment,
     client: Client,
     switch: Option<Switch>,
-    stored: deploy::Stored,
+    stored: BTreeMap<Name, quorate_wire::view::DeployedWorkflow>,
     is_dry: bool,
 }
 
@@ -222,10 +222,10 @@ impl Ready<'_> {
         let Self { one: Deployment { declared, workflows, commits, .. }, client, stored, .. } =
             self;
         let upload = if self.is_dry { Upload::Skip } else { Upload::AndReport };
-        let before = |local: &LocalWorkflow| stored.versions.get(&local.parsed.name);
+        let before = |local: &LocalWorkflow| stored.get(&local.parsed.name);
         let bases: Vec<_> =
             workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
-        let bundles = archive::ship_all(client, &bases, upload, stored.takes_changes).await?;
+        let bundles = archive::ship_all(client, &bases, upload).await?;
         // Schedules go off first and on last, so that none fires in a deploy that is half done.
         if let Some(switch) = self.switch.filter(|switch| !switch.turns_on) {
             switch.apply(client, self.is_dry).await?;
@@ -238,7 +238,7 @@ impl Ready<'_> {
         let put = if self.is_dry {
             steps.iter().map(Step::preview).collect()
         } else {
-            deploy::store(client, &steps, stored.takes_changes).await?
+            deploy::store(client, &steps).await?
         };
         deploy::warn_about_moved_days(client, &steps, &put, self.is_dry).await;
         missing::warn(client, workflows, declared).await?;
@@ -247,7 +247,7 @@ impl Ready<'_> {
 
     async fn report(&self) -> anyhow::Result<()> {
         let files = self.one.workflows.iter().map(|it| &it.parsed);
-        let files: Vec<_> = files.map(|it| (it, self.stored.versions.get(&it.name))).collect();
+        let files: Vec<_> = files.map(|it| (it, self.stored.get(&it.name))).collect();
         notices::report(&self.client, &files, &self.one.declared.calendars(), self.is_dry).await?;
         Ok(())
     }

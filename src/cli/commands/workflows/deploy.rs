@@ -11,7 +11,6 @@ use quorate_wire::request::{BULK_WORKFLOWS_MAX, NextVersion};
 use quorate_wire::view::{DeployedWorkflow, Put};
 
 use super::notices::warn_about_removals;
-use super::workflow::find;
 use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning};
 use crate::session::project::LocalWorkflow;
 use crate::session::{parallel, transfer};
@@ -70,18 +69,11 @@ impl Step<'_> {
     }
 }
 
-/// The cluster's side of a deploy.
-pub(super) struct Stored {
-    /// The latest versions of those workflows that exist.
-    pub(super) versions: BTreeMap<Name, DeployedWorkflow>,
-    /// Whether the server takes batches and patches. An older server may close the connection on a
-    /// large request to an unknown route, before the client can read the error.
-    pub(super) takes_changes: bool,
-}
-
-/// Looks up the workflows in the cluster.
-pub(super) async fn look_up(client: &Client, workflows: &[LocalWorkflow]) -> Result<Stored, Error> {
-    let mut takes_changes = true;
+/// Looks up the latest versions of those workflows that exist.
+pub(super) async fn look_up(
+    client: &Client,
+    workflows: &[LocalWorkflow],
+) -> Result<BTreeMap<Name, DeployedWorkflow>, Error> {
     let (bar, mut stored) = (transfer::items("comparing", workflows.len()), Vec::new());
     let batches: Vec<_> = workflows.chunks(BULK_WORKFLOWS_MAX).collect();
     let names = |batch: &&[LocalWorkflow]| batch.iter().map(|it| it.parsed.name.clone()).collect();
@@ -89,28 +81,14 @@ pub(super) async fn look_up(client: &Client, workflows: &[LocalWorkflow]) -> Res
     let mut answers = stream::iter(requests).buffered(LOOKUPS_MAX);
     for batch in batches {
         let Some(answer) = answers.next().await else { break };
-        match answer {
-            Err(error) if error.code() == Some(Code::NoSuchRoute.text()) => {
-                takes_changes = false;
-                for local in batch {
-                    let view = find(client, &local.parsed.name).await?;
-                    stored.extend(view.as_ref().map(DeployedWorkflow::from));
-                }
-            }
-            found => stored.extend(found?),
-        }
+        stored.extend(answer?);
         bar.inc(batch.len() as u64);
     }
-    let versions = stored.into_iter().map(|found| (found.name.clone(), found)).collect();
-    Ok(Stored { versions, takes_changes })
+    Ok(stored.into_iter().map(|found| (found.name.clone(), found)).collect())
 }
 
 /// Stores the workflows, and stops at the first batch that fails.
-pub(super) async fn store(
-    client: &Client,
-    steps: &[Step<'_>],
-    in_batches: bool,
-) -> Result<Vec<Put>, Error> {
+pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put>, Error> {
     let (total, mut done) = (steps.len(), Vec::new());
     let bar = transfer::items("applying", total);
     let mut changes = parallel::map(steps, Step::change).peekable();
@@ -128,12 +106,7 @@ pub(super) async fn store(
                 warn_about_removals(&step.local.parsed, step.before);
             }
         });
-        let result = if in_batches {
-            store_batch(client, steps, batch, &mut done).await
-        } else {
-            store_each(client, steps, &mut done).await
-        };
-        if let Err(error) = result {
+        if let Err(error) = store_batch(client, steps, batch, &mut done).await {
             bar.finish_and_clear();
             if !done.is_empty() {
                 eprint_warning(
@@ -193,9 +166,9 @@ async fn store_batch(
     batch: Vec<NextVersion>,
     done: &mut Vec<Put>,
 ) -> Result<(), Error> {
-    // One request per workflow also works with an older server, with a file of the maximum size,
-    // and after another client or a try whose response was lost has stored a version.
-    let fallback = [Code::NoSuchRoute, Code::BodyTooLarge, Code::VersionMismatch];
+    // One request per workflow also works with a file of the maximum size, and after another client
+    // or a try whose response was lost has stored a version.
+    let fallback = [Code::BodyTooLarge, Code::VersionMismatch];
     match client.put_workflows(batch).await {
         Ok(results) => done.extend(results.into_iter().zip(steps).map(|(mut put, step)| {
             // The server has no warnings about a file that it did not compile.

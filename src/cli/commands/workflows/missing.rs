@@ -206,10 +206,8 @@ impl Known {
     }
 }
 
-/// Lists the namespace's settings of one kind. An older server may not know the kind.
+/// Lists the namespace's settings of one kind.
 async fn stored<T: Content>(client: &Client) -> Result<BTreeMap<Name, T>, Error> {
-    match client.settings::<T>().await {
-        Err(error) if error.status() == Some(404) => Ok(BTreeMap::new()),
-        all => Ok(all?.into_iter().map(|it| (it.name.local(), it.content)).collect()),
-    }
+    let all = client.settings::<T>().await?;
+    Ok(all.into_iter().map(|it| (it.name.local(), it.content)).collect())
 }

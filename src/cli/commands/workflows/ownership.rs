@@ -112,8 +112,7 @@ pub(super) async fn check_origins(
     let (stored, mut native) = (deploy::look_up(client, workflows).await?, Vec::new());
     for LocalWorkflow { parsed, .. } in workflows {
         let (name, definition) = (&parsed.name, &parsed.definition);
-        let is_changed =
-            stored.versions.get(name).is_some_and(|it| !it.has_source(&definition.source));
+        let is_changed = stored.get(name).is_some_and(|it| !it.has_source(&definition.source));
         let Some(origin) = definition.origin.as_ref().filter(|_| is_changed) else { continue };
         match client.workflow(name.as_str()).await?.origin {
             Some(old) => {

@@ -66,12 +66,9 @@ impl Switch {
     }
 }
 
-/// Returns whether the schedules of the client's namespace are on, as on any older server.
+/// Returns whether the schedules of the client's namespace are on.
 pub(super) async fn has_schedules_on(client: &Client) -> Result<bool, Error> {
-    match client.get_namespace(client.namespace()).await {
-        Err(error) if error.status() == Some(404) => Ok(true),
-        found => Ok(found?.schedules),
-    }
+    Ok(client.get_namespace(client.namespace()).await?.schedules)
 }
 
 /// Checks that a run would get the target's settings, and that a saved file would start no schedule

@@ -32,7 +32,7 @@ pub(crate) async fn warn_about_dependents(client: &Client, names: &[String]) -> 
     for name in &names {
         let dependents = match client.workflow_dependents(name).await {
             Ok(dependents) => dependents,
-            // Deleting reports a missing workflow, and older servers do not have this route.
+            // Deleting reports a missing workflow.
             Err(Error::Problem(problem)) if problem.status == 404 => continue,
             Err(error) => return Err(error),
         };

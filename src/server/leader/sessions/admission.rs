@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::RegisterWorker;
-use quorate_model::format::Since;
-use quorate_model::{Answer, Epoch, Feature, Rejection, Reply, WorkerId};
+use quorate_model::{Answer, Epoch, Rejection, Reply, WorkerId};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::time::Instant;
 use tracing::info;
@@ -69,7 +68,6 @@ impl Sessions {
         let admit = async {
             self.check_rollback()?;
             let profile = presence.as_ref().map(|it| it.profile.clone());
-            profile.iter().try_for_each(|it| self.check_profile(it))?;
             if let Some(presence) = presence {
                 self.reconcile(term.number, principal, presence, &mut handshake).await?;
             }
@@ -117,9 +115,6 @@ impl Sessions {
                 kinds,
             } => {
                 let lease = self.lease;
-                // During an upgrade, a later renewal records the kinds.
-                let is_upgraded = self.node.cluster_version().has(Feature::RemoteJobs);
-                let kinds = if is_upgraded { kinds } else { Since::default() };
                 #[rustfmt::skip]
                 let register = RegisterWorker {
                     last, name, labels, slots, resources, containment, lease, kinds,

@@ -10,8 +10,7 @@ use quorate_api::spec::check_variable;
 use quorate_api::spec::connection::{self, Credentials, Parts, decode, encode};
 use quorate_model::plan::{CONNECTION, ConnectionPlace, Service, connection_places};
 use quorate_model::{
-    AttemptConnections, Endpoint, Feature, FormatVersion, Json, Name, PinnedConnection, Sealed,
-    SecretPlace, SecretSlot,
+    AttemptConnections, Endpoint, Json, Name, PinnedConnection, Sealed, SecretPlace, SecretSlot,
 };
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::secret::{Secret, Secrets};
@@ -20,16 +19,11 @@ use serde_json::{Value, json};
 use crate::keyring::Keyring;
 
 /// Adds the connections to an order whose secrets are decrypted, or makes the order fail.
-pub(super) fn expand(
-    task: &mut StartTask,
-    connections: &AttemptConnections,
-    keyring: &Keyring,
-    format: FormatVersion,
-) {
+pub(super) fn expand(task: &mut StartTask, connections: &AttemptConnections, keyring: &Keyring) {
     let Ok(secrets) = &mut task.secrets else { return };
     let has_setup = task.project.as_ref().is_some_and(|project| project.setup.is_some());
     let mut order = Order { params: task.params.value(), env: &mut task.env, secrets, has_setup };
-    match order.expand(task.kind.as_str(), connections, keyring, format) {
+    match order.expand(task.kind.as_str(), connections, keyring) {
         Ok(kerberos) => {
             task.params = Json::new(&order.params);
             if kerberos.is_some() {
@@ -141,7 +135,6 @@ impl Order<'_> {
         kind: &str,
         connections: &AttemptConnections,
         keyring: &Keyring,
-        format: FormatVersion,
     ) -> Result<Option<(String, String)>, String> {
         let AttemptConnections { pinned, variables } = connections;
         let mut places = connection_places(kind, &self.params);
@@ -161,16 +154,11 @@ impl Order<'_> {
             }
         }
         for place in &places {
-            let added = self.add(place, &opened[&place.name], format);
+            let added = self.add(place, &opened[&place.name]);
             added.map_err(|reason| format!("connection {}: {reason}", place.name))?;
         }
         for (prefix, name) in variables {
             self.add_variables(prefix, &opened[name]);
-        }
-        if opened.values().any(|it| it.kerberos().is_some()) && !format.has(Feature::Escorts) {
-            return Err(
-                "the worker is too old for Kerberos; upgrade it to 0.5.0 or later".to_owned()
-            );
         }
         let logins: BTreeMap<_, _> =
             variables.values().filter_map(|it| opened[it].kerberos()).collect();
@@ -243,12 +231,7 @@ impl Order<'_> {
         }
     }
 
-    fn add(
-        &mut self,
-        place: &ConnectionPlace,
-        open: &Open,
-        format: FormatVersion,
-    ) -> Result<(), String> {
+    fn add(&mut self, place: &ConnectionPlace, open: &Open) -> Result<(), String> {
         let problem = match place.service {
             service if connection::service(&open.endpoint.url) != Some(service) => match service {
                 Service::Database => "this task needs a postgres:, mysql:, sqlite: or jdbc: URL",
@@ -256,9 +239,6 @@ impl Order<'_> {
                 Service::Ssh => "this task needs an ssh: URL",
                 Service::Bucket => "this sensor needs an s3: URL",
             },
-            Service::Database if open.is_jdbc() && !format.has(Feature::Jdbc) => {
-                "the worker is too old for JDBC, so no statement was run; upgrade it to 0.3.0"
-            }
             Service::Http if open.kerberos().is_some() => {
                 "an `http` task cannot use Kerberos; run `curl --negotiate` in a script"
             }

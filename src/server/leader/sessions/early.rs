@@ -40,11 +40,9 @@ impl Sessions {
         if self.node.with_state(|state| Forecast::of(state, report).is_none()) {
             return Vec::new();
         }
-        let (available, outdated) = (self.with_queue_space(), self.outdated());
-        let draft = self.node.with_state(|state| {
-            let can_run = planner::can_run(state, &outdated);
-            Draft::after(&Forecast::of(state, report)?, &available, &can_run)
-        });
+        let available = self.with_queue_space();
+        let draft =
+            self.node.with_state(|state| Draft::after(&Forecast::of(state, report)?, &available));
         let Some(draft) = draft.map(|draft| draft.with_cache(cache)) else { return Vec::new() };
         let assigned = tokio::time::timeout(RENDER_MAX, planner::evaluate(draft)).await;
         // The planner defers a task whose secrets are not at hand.

@@ -1,13 +1,10 @@
 //! Ends leases and graces, and extends leases for restarts.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::{AdjustLease, EndLease};
-use quorate_model::{
-    Command, DurationMs, Epoch, Feature, FormatVersion, LeaseEnd, State, Worker, WorkerId,
-};
+use quorate_model::{Command, DurationMs, Epoch, LeaseEnd, State, Worker, WorkerId};
 use quorate_runtime::protocol::messages::ToWorker;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -39,21 +36,11 @@ impl Sessions {
         Self { grace: grace.map(in_ms).map(DurationMs), ..self }
     }
 
-    /// Adds that setting to the assignments, if the cluster and the worker support it.
-    pub(in crate::leader) fn add_grace(
-        &self,
-        mut commands: Vec<Command>,
-        outdated: &BTreeMap<WorkerId, FormatVersion>,
-    ) -> Vec<Command> {
-        let grace =
-            self.grace.filter(|_| self.node.cluster_version().has(Feature::DisconnectGrace));
+    /// Adds that setting to the assignments.
+    pub(in crate::leader) fn add_grace(&self, mut commands: Vec<Command>) -> Vec<Command> {
         for command in &mut commands {
-            if let Command::AssignTask(assign) = command
-                && outdated
-                    .get(&assign.worker)
-                    .is_none_or(|&format| format.has(Feature::DisconnectGrace))
-            {
-                assign.grace.0 = grace;
+            if let Command::AssignTask(assign) = command {
+                assign.grace.0 = self.grace;
             }
         }
         commands
@@ -62,9 +49,7 @@ impl Sessions {
     /// Extends the lease of a worker that restarts, or all leases because this server stops. The
     /// extension is committed before any worker gets it (R15). A follower may call this too.
     pub async fn extend_leases(&self, worker: Option<WorkerId>) {
-        let is_needed = self.node.with_state(|state| {
-            state.has(Feature::RestartLease) && state.workers().values().any(Worker::is_busy)
-        });
+        let is_needed = self.node.with_state(|state| state.workers().values().any(Worker::is_busy));
         if !is_needed {
             return;
         }
@@ -90,7 +75,6 @@ impl Sessions {
                 && received_at <= read_at
                 && let Some(session) = open.sessions.get(&found.worker)
                 && session.epoch == found.epoch
-                && session.format.has(Feature::RestartLease)
             {
                 drop(session.outgoing.try_send(ToWorker::Extended(sent_at)));
             }

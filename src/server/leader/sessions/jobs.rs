@@ -2,7 +2,7 @@
 
 use quorate_model::command::{JobChange, SetWorkerKinds, UpdateJob};
 use quorate_model::format::Since;
-use quorate_model::{Command, Feature, JobError, Rejection, State, TaskId, WorkerId, WorkerKinds};
+use quorate_model::{Command, JobError, Rejection, State, TaskId, WorkerId, WorkerKinds};
 use quorate_runtime::protocol::job::{JOB_NAMES_MAX, JobVerdict};
 use quorate_runtime::protocol::messages::ToWorker;
 use tokio::sync::mpsc;
@@ -49,11 +49,9 @@ impl Sessions {
         drop(outgoing.send(ToWorker::JobUpdated { sequence, verdict, has_other_worker }).await);
     }
 
-    /// Whether a worker may give back a task that it cannot submit. Older workers take no part,
-    /// because they would keep the task.
+    /// Whether a worker may give back a task that it cannot submit.
     fn may_give_back(&self, worker: WorkerId, task: TaskId) -> bool {
-        let (mut connected, outdated) = (self.with_queue_space(), self.outdated());
-        connected.retain(|id| outdated.get(id).is_none_or(|&format| format.has(Feature::GiveBack)));
+        let connected = self.with_queue_space();
         let now = self.node.log_time();
         connected.contains(&worker)
             && self.node.with_state(|state| state.has_other_worker(task, &connected, now))
@@ -77,13 +75,11 @@ impl Sessions {
         drop(outgoing.send(ToWorker::UnusedJobs { request, cluster, names }).await);
     }
 
-    /// Records the kinds in a worker's renewal, if they have changed and the log can hold them.
+    /// Records the kinds in a worker's renewal, if they have changed.
     pub(super) async fn record_kinds(&self, term: u64, from: Admitted, kinds: WorkerKinds) {
         let Admitted { worker, epoch, .. } = from;
         let set = SetWorkerKinds { worker, epoch, kinds };
-        if !self.node.cluster_version().has(Feature::RemoteJobs)
-            || !self.node.with_state(|state| set.is_change(state))
-        {
+        if !self.node.with_state(|state| set.is_change(state)) {
             return;
         }
         match self.node.propose_as(term, &[Command::SetWorkerKinds(set).into()], DEADLINE).await {

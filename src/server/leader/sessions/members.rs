@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_model::Feature;
 use quorate_raft::Node;
 use quorate_runtime::protocol::messages::ToWorker;
 
@@ -15,13 +14,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// completes.
 pub(super) fn announce(node: &Node, link: &WorkerLink) -> impl Future<Output = ()> + use<> {
     let (node, outgoing) = (node.clone(), link.outgoing.clone());
-    let (is_understood, mut told) = (link.format.has(Feature::MemberLists), Vec::new());
+    let mut told = Vec::new();
     let mut tell = move || {
         let members: Vec<_> = node.status().members.into_iter().map(|it| it.address).collect();
-        if is_understood
-            && members != told
-            && outgoing.try_send(ToWorker::Members(members.clone())).is_ok()
-        {
+        if members != told && outgoing.try_send(ToWorker::Members(members.clone())).is_ok() {
             told = members;
         }
     };

@@ -7,8 +7,8 @@ use quorate_model::format::Since;
 use quorate_model::plan::{self, stored_secret};
 use quorate_model::workflow::{Action, KindFacts, OnMasterLoss, WorkKind};
 use quorate_model::{
-    AttemptConnections, Effect, Epoch, Feature, FormatVersion, JobEnd, JobPhase, Name,
-    RunningAttempt, Sealed, SecretSlot, State, Task, TaskId, TaskProject, job_name,
+    AttemptConnections, Effect, JobEnd, JobPhase, Name, RunningAttempt, Sealed, SecretSlot, State,
+    Task, TaskId, TaskProject, job_name,
 };
 use quorate_raft::{ClusterId, Effects};
 use quorate_runtime::protocol::job::{JobOrder, Tracking};
@@ -70,10 +70,10 @@ impl Sessions {
         let cluster = self.node.cluster();
         let (start, stop) = self.node.with_state(|state| {
             // A worker cannot stop a job without its start order, which it may never have had.
-            (start_task(state, cluster, effect), stop_order(state, effect, session.format))
+            (start_task(state, cluster, effect), stop_order(state, effect))
         });
         let start = start.filter(|start| !(start.may_have_source() && self.park(effect)));
-        let start = start.map(|start| self.unseal(start, session.format, session.epoch));
+        let start = start.map(|start| self.unseal(start));
         let start = start.map(|start| self.withhold_if_foreign(session.principal.as_ref(), start));
         if start.is_some() {
             self.send_position(&session);
@@ -87,56 +87,20 @@ impl Sessions {
         }
     }
 
-    /// Completes a start order for a worker that supports `format` and holds `epoch`.
-    fn unseal(&self, start: SealedStart, format: FormatVersion, epoch: Epoch) -> ToWorker {
+    /// Completes a start order.
+    fn unseal(&self, start: SealedStart) -> ToWorker {
         let SealedStart { mut task, connections, slots, sealed, facts, has_api_access, origin } =
             start;
         if let Some((project, origin)) = task.project.0.as_mut().zip(origin) {
-            // An older worker has only the import order of its release.
-            project.prefers_installed.0 =
-                format.has(Feature::ImportOrder) && self.import_orders.prefers_installed(&origin);
+            project.prefers_installed.0 = self.import_orders.prefers_installed(&origin);
         }
-        if !format.has(Feature::SqlCheckpoints) {
-            // An older worker runs the task without checkpoints, and hands a take-over back.
-            task.job.0.take_if(|job| job.tracking.0.take().is_some_and(|it| it.state.is_none()));
-        }
-        fit_grace(&mut task, format, epoch);
-        if !format.has(Feature::Namespaces)
-            && sealed.keys().chain([&task.workflow]).any(Name::is_full)
-        {
-            let reason = "the worker is too old for namespaces; upgrade it to 0.3.0 or later";
-            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
-            return ToWorker::Start(Box::new(task));
-        }
-        if !format.has(Feature::ScriptProgress) && !drop_script(&mut task) {
-            let reason = "the worker is too old for `exit_codes`; upgrade it to 0.3.0 or later";
-            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
-            return ToWorker::Start(Box::new(task));
-        }
-        if !format.has(Feature::Flows) && task.project.as_ref().is_some_and(|it| *it.has_journal) {
-            let reason = "the worker is too old for flows; upgrade it to 0.5.0 or later";
-            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
-            return ToWorker::Start(Box::new(task));
-        }
-        if !format.has(Feature::Escorts)
-            && task.project.as_ref().is_some_and(|it| it.escort.tracks_yarn)
-        {
-            let reason = "the worker is too old for `yarn`; upgrade it to 0.5.0 or later";
-            let task = StartTask { secrets: Err(reason.to_owned()), ..refused(task) };
-            return ToWorker::Start(Box::new(task));
-        }
-        if !format.has(Feature::ProjectFiles) && needs_format_2(&task) {
-            return ToWorker::Start(Box::new(refused(task)));
-        }
-        if may_resume(&task)
-            && format.min(self.node.cluster_version()).has(Feature::ResumedAttempts)
-        {
+        if may_resume(&task) {
             task.project.0.get_or_insert_default().resumes = Since(true);
         }
-        task.secrets =
-            sql::fit(&mut task, facts, format).and_then(|()| self.open_secrets(slots, sealed));
+        sql::add(&mut task, facts);
+        task.secrets = self.open_secrets(slots, sealed);
         if let Some(connections) = &connections {
-            connections::expand(&mut task, connections, &self.keyring, format);
+            connections::expand(&mut task, connections, &self.keyring);
         }
         if has_api_access {
             crate::api_access::grant(&self.node, &mut task);
@@ -184,16 +148,14 @@ impl SealedStart {
 }
 
 /// Builds the message for a stop effect. The stop of an orphan waits for the take-over.
-fn stop_order(state: &State, effect: &Effect, format: FormatVersion) -> Option<ToWorker> {
+fn stop_order(state: &State, effect: &Effect) -> Option<ToWorker> {
     let Effect::Stop(dispatch, reason) = *effect else { return None };
     let task = state.task(dispatch.task).ok();
     let running = task.and_then(Task::running_attempt).filter(|it| it.token == dispatch.token);
     let ended = task.and_then(|task| task.attempts.iter().rfind(|it| it.token == dispatch.token));
     match ended.and_then(|ended| ended.job.as_ref()).map(|job| job.end) {
-        Some(JobEnd::Abandoned) if format.has(Feature::RemoteJobs) => {
-            Some(ToWorker::AbandonJob { dispatch })
-        }
-        Some(JobEnd::Abandoned | JobEnd::Confirmed | JobEnd::TakenOver) => None,
+        Some(JobEnd::Abandoned) => Some(ToWorker::AbandonJob { dispatch }),
+        Some(JobEnd::Confirmed | JobEnd::TakenOver) => None,
         None if running.is_some_and(RunningAttempt::is_orphaned) => None,
         None => Some(ToWorker::Stop { dispatch, reason }),
     }
@@ -291,8 +253,7 @@ fn job_order(
 ) -> Option<JobOrder> {
     let (run, job) = (state.runs().get(&task.run)?, flight.job.as_deref());
     let spec = state.definition(run.definition).tasks.get(task.position())?;
-    let is_tracked = spec.conduct.tracks_yarn
-        || state.has(Feature::SqlCheckpoints) && KindFacts::of(spec.action.kind()).has_session;
+    let is_tracked = spec.conduct.tracks_yarn || KindFacts::of(spec.action.kind()).has_session;
     let tracking = is_tracked.then(|| Tracking {
         state: job.and_then(|job| job.checkpoint.as_ref()).map(|last| last.state.clone()),
         output_bytes_max: run.output_bytes_max() as u64,
@@ -370,7 +331,7 @@ fn preload(state: &State, owner: TaskId, env: &BTreeMap<String, String>) -> Opti
 /// Describes the progress of a local task.
 fn script(state: &State, task: TaskId) -> Option<Script> {
     let (found, spec) = (state.task(task).ok()?, state.task_definition(task).ok()?);
-    (state.has(Feature::ScriptProgress) && spec.demand.job.is_none()).then(|| Script {
+    spec.demand.job.is_none().then(|| Script {
         exit_codes: *spec.exit_codes,
         failures: found.failures,
         retries_left: spec.retry.limit.saturating_sub(found.failures),
@@ -378,131 +339,9 @@ fn script(state: &State, task: TaskId) -> Option<Script> {
     })
 }
 
-/// Removes the [`Script`] for an older worker. Returns whether the task can run without it.
-fn drop_script(task: &mut StartTask) -> bool {
-    let script = task.project.0.as_mut().and_then(|project| project.script.0.take());
-    task.project.0.take_if(|project| **project == Project::default());
-    script.is_none_or(|script| script.exit_codes.is_empty())
-}
-
-/// Removes the grace for a worker that was downgraded after the assignment, and so cannot end it.
-/// That worker never starts an attempt of an earlier registration, but must still report on it.
-fn fit_grace(task: &mut StartTask, format: FormatVersion, epoch: Epoch) {
-    if !format.has(Feature::DisconnectGrace)
-        && task.grace.0.take().is_some()
-        && task.dispatch.epoch == epoch
-    {
-        task.on_master_loss = OnMasterLoss::Stop;
-    }
-}
-
 /// Whether an attempt is a retry of a local script that names [`RESUME_VARIABLE`].
 fn may_resume(task: &StartTask) -> bool {
     task.dispatch.attempt.0 > 1
         && task.job.is_none()
         && task.params.as_str().contains(RESUME_VARIABLE)
-}
-
-fn needs_format_2(task: &StartTask) -> bool {
-    task.project.is_some()
-        || task.job.is_some()
-        || FormatVersion::required_by(&(&task.workflow, &task.id)) > FormatVersion::V1
-}
-
-/// Turns an order that an old worker cannot read into one that it fails without running anything.
-///
-/// The planner avoids such workers, but one may have been downgraded after the assignment. Every
-/// release fails an attempt whose secrets are an error, and reports the error as the reason.
-fn refused(task: StartTask) -> StartTask {
-    let reason = "the worker is too old for this task, which uses project files, inputs, a setup \
-                  script, a remote job or a non-ASCII name; upgrade the worker to 0.2.0 or later";
-    StartTask {
-        workflow: task.kind.clone(),
-        id: task.kind.clone(),
-        secrets: Err(reason.to_owned()),
-        project: Since(None),
-        job: Since(None),
-        ..task
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_model::{Attempt, Dispatch, DurationMs, FencingToken, Json, WorkerId};
-
-    use super::*;
-
-    fn plain() -> StartTask {
-        let (task, attempt, token) = (TaskId::default(), Attempt(1), FencingToken(7));
-        StartTask {
-            dispatch: Dispatch { task, attempt, token, worker: WorkerId(2), epoch: Epoch(3) },
-            workflow: "etl".parse().unwrap(),
-            id: "load".parse().unwrap(),
-            kind: "shell".parse().unwrap(),
-            params: Json::new(&serde_json::json!({})),
-            env: BTreeMap::new(),
-            artifacts: Vec::new(),
-            on_master_loss: OnMasterLoss::Stop,
-            secrets: Ok(Secrets::default()),
-            project: Since(None),
-            job: Since(None),
-            grace: Since(None),
-        }
-    }
-
-    #[test]
-    fn old_worker_never_starts_an_attempt_that_outlives_its_lease_without_a_limit() {
-        let sent = |format, epoch| {
-            let mut task = StartTask { grace: Since(Some(DurationMs(60_000))), ..plain() };
-            task.on_master_loss = OnMasterLoss::Continue;
-            fit_grace(&mut task, format, Epoch(epoch));
-            (task.on_master_loss, task.grace.is_some())
-        };
-        assert_eq!(sent(FormatVersion::V3, 3), (OnMasterLoss::Continue, true));
-        assert_eq!(sent(FormatVersion::V2, 3), (OnMasterLoss::Stop, false));
-        assert_eq!(sent(FormatVersion::V2, 4), (OnMasterLoss::Continue, false));
-    }
-
-    #[test]
-    fn old_worker_runs_only_scripts_without_exit_codes() {
-        for skip in [None, Some(99)] {
-            let (mut task, mut script) = (plain(), Script { failures: 1, ..Script::default() });
-            script.exit_codes.skip = skip;
-            task.project.0.get_or_insert_default().script = Since(Some(script));
-            assert_eq!(drop_script(&mut task), skip.is_none());
-            assert_eq!(FormatVersion::required_by(&task), FormatVersion::V1);
-        }
-    }
-
-    #[test]
-    fn old_worker_never_runs_sql_with_a_list_after_in() {
-        use serde_json::json;
-        let sent = |before: &str, format| {
-            let query = json!({"statements": [[before, "a", ")"]], "params": {"a": ["eu"]}});
-            let sensor = json!({"looks": [{"kind": "sql", "params": query}]});
-            [("sql", query), ("look", sensor)].map(|(kind, params)| {
-                let (kind, params) = (kind.parse().unwrap(), Json::new(&params));
-                let mut task = StartTask { kind, params, ..plain() };
-                let fitted = sql::fit(&mut task, Facts::default(), format);
-                fitted.ok().map(|()| task.params.as_str().contains("facts"))
-            })
-        };
-        assert_eq!(sent("select 'eu' in (", FormatVersion::V2), [None; 2]);
-        assert_eq!(sent("select 'eu' = any(", FormatVersion::V2), [Some(false); 2]);
-        assert_eq!(sent("select 'eu' in (", FormatVersion::V3), [Some(true); 2]);
-    }
-
-    #[test]
-    fn old_worker_gets_a_failure_instead_of_a_task_without_its_project() {
-        let plain = plain();
-        assert!(!needs_format_2(&plain));
-        let project = Project { setup: Some(". /opt/env".to_owned()), ..Project::default() };
-        let with_setup = StartTask { project: Since(Some(Box::new(project))), ..plain.clone() };
-        for task in [with_setup, StartTask { id: "加载".parse().unwrap(), ..plain }] {
-            assert!(needs_format_2(&task));
-            let sent = refused(task);
-            assert_eq!(FormatVersion::required_by(&sent), FormatVersion::V1);
-            assert!(sent.secrets.unwrap_err().contains("upgrade the worker"));
-        }
-    }
 }

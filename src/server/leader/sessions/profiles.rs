@@ -2,7 +2,7 @@
 //! under those of an earlier process.
 
 use quorate_model::command::SetWorkerProfile;
-use quorate_model::{Command, Feature, Worker, WorkerProfile};
+use quorate_model::{Command, WorkerProfile};
 use quorate_runtime::protocol::messages::ToWorker;
 use tracing::info;
 
@@ -14,16 +14,6 @@ fn refusal(reason: &str) -> ToWorker {
 }
 
 impl Sessions {
-    /// Refuses a worker whose settings the cluster cannot record yet.
-    pub(super) fn check_profile(&self, profile: &WorkerProfile) -> Result<(), ToWorker> {
-        if profile.is_ephemeral && !self.node.cluster_version().has(Feature::WorkerLifeCycle) {
-            return Err(refusal(
-                "--ephemeral needs cluster version 5; run `quorate cluster upgrade finalize`",
-            ));
-        }
-        Ok(())
-    }
-
     pub(super) async fn record_profile(
         &self,
         term: u64,
@@ -33,12 +23,6 @@ impl Sessions {
         let set = SetWorkerProfile { worker, epoch, profile };
         if !self.node.with_state(|state| set.is_change(state)) {
             return Ok(());
-        }
-        if !self.node.cluster_version().has(Feature::WorkerLifeCycle) {
-            // Only a new registration records them, and it would end the running tasks.
-            let is_busy = self.node.with_state(|it| it.workers().get(&worker).map(Worker::is_busy));
-            let is_busy = is_busy.unwrap_or_default();
-            return if is_busy { Ok(()) } else { Err(refusal("the worker has new settings")) };
         }
         let request = [Command::SetWorkerProfile(set).into()];
         let mut committed =

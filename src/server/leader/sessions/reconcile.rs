@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_model::command::RecordRollback;
 use quorate_model::{
-    Command, Dispatch, Feature, LogIndex, Name, Registration, Rollback, State, Task, WorkerId,
+    Command, Dispatch, LogIndex, Name, Registration, Rollback, State, Task, WorkerId,
 };
 use quorate_raft::codec::ClusterKey;
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
@@ -31,13 +31,11 @@ pub(super) const LATER: ToWorker = ToWorker::NotLeader { leader: None };
 impl Sessions {
     /// Tells a worker the last applied entry, which covers every order that was built before.
     pub(super) fn send_position(&self, session: &Session) {
-        if session.format.has(Feature::Reconciliation) {
-            let (term, index) = self.node.last_applied();
-            let tag = self.tags(term, index).next().unwrap_or_default();
-            let position = Position { cluster: self.node.cluster(), term, index, tag };
-            // The next position replaces one that finds no room.
-            drop(session.outgoing.try_send(ToWorker::Position(position)));
-        }
+        let (term, index) = self.node.last_applied();
+        let tag = self.tags(term, index).next().unwrap_or_default();
+        let position = Position { cluster: self.node.cluster(), term, index, tag };
+        // The next position replaces one that finds no room.
+        drop(session.outgoing.try_send(ToWorker::Position(position)));
     }
 
     /// The tag of an entry under each cluster key. Without a key, nothing is authenticated.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::{Feature, State, WorkerId};
+use quorate_model::{State, WorkerId};
 use tokio_util::sync::CancellationToken;
 
 use super::Sessions;
@@ -20,7 +20,7 @@ impl Sessions {
             let live = state.workers().iter().filter(|(_, worker)| worker.is_live());
             live.map(|(&id, _)| id).collect()
         };
-        if !self.node.has_followed() && self.node.cluster_version().has(Feature::Reconciliation) {
+        if !self.node.has_followed() {
             let live = self.node.with_state(live);
             self.open().awaited = live;
         }

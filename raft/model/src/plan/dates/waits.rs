@@ -3,7 +3,7 @@
 use super::last_run::{self, Order};
 use super::{Dates, PAGE_DATES, instant, is_previous};
 use crate::apply::command::{BeginWait, Command, RefreshWait};
-use crate::format::{Feature, Since};
+use crate::format::Since;
 use crate::state::State;
 use crate::types::date::{Date, DateState};
 use crate::types::id::{Name, TaskId, UnixMs};
@@ -106,16 +106,12 @@ impl Dates<'_> {
     ///
     /// If the history cannot be read.
     pub fn complete_wait(&self, begin: &mut BeginWait) -> Result<(), String> {
-        let (waiter, version) =
-            self.read(|state| (Waiter::of(state, begin.task), state.cluster_version()));
+        let waiter = self.read(|state| Waiter::of(state, begin.task));
         let Some((waiter, dependencies)) = waiter else { return Ok(()) };
         for (wanted, window) in windows(&dependencies, &mut begin.terms) {
             // Apply makes the other windows due, so that they miss no schedule change.
             if !*wanted.every_time {
                 self.look_up(&waiter, wanted, window)?;
-                if !version.has(Feature::CompleteDates) {
-                    window.lookup.0 = Lookup::None;
-                }
             }
         }
         Ok(())
@@ -238,16 +234,11 @@ impl Dates<'_> {
     ) -> Result<Finding, String> {
         let (workflow, none) = (&wanted.workflow, Finding::without_run(Lookup::Empty, window.from));
         let view = |date| waiter.view(wanted, date);
-        // Apply would not notice a change outside the window, which grows only from format 4.
-        let date = if self.read(State::cluster_version).has(Feature::PreviousDate) {
-            self.previous(
-                (workflow, wanted.task.as_ref(), &wanted.window),
-                (waiter.at, waiter.since),
-                view,
-            )?
-        } else {
-            Some(view(self.get(workflow, window.from)?)).filter(|date| date.at < waiter.at)
-        };
+        let date = self.previous(
+            (workflow, wanted.task.as_ref(), &wanted.window),
+            (waiter.at, waiter.since),
+            view,
+        )?;
         let Some(date) = date else { return Ok(none) };
         if date.at != window.from {
             (window.from, window.to) = (window.from.min(date.at), waiter.at);

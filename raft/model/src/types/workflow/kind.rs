@@ -4,7 +4,6 @@
 //! depends on the kind reads its [`KindFacts`], or matches on [`WorkKind`].
 
 use super::SENSOR_KIND;
-use crate::format::FormatVersion;
 
 /// The kind of server that a connection leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +22,6 @@ pub enum Service {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KindFacts {
-    /// The oldest format whose workers can run the kind.
-    pub format: FormatVersion,
     /// The JSON pointer of each mapping in the parameters that takes a `connection`.
     pub connections: &'static [(&'static str, Service)],
     /// Whether an attempt has a database session, which commits checkpoints and binds typed values.
@@ -42,7 +39,6 @@ pub struct KindFacts {
 
 /// The facts that a row leaves out, and those of a kind that this release does not know.
 const PLAIN: KindFacts = KindFacts {
-    format: FormatVersion::V1,
     connections: &[],
     has_session: false,
     is_check: false,
@@ -54,7 +50,7 @@ const PLAIN: KindFacts = KindFacts {
 macro_rules! kinds {
     ($(
         #[doc = $doc:literal]
-        $kind:ident = $name:tt { format: $format:ident $(, $fact:ident: $value:expr)* }
+        $kind:ident = $name:tt { $($fact:ident: $value:expr),* }
     )+) => {
         /// A task kind that this release knows.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +76,6 @@ macro_rules! kinds {
             pub const fn facts(self) -> KindFacts {
                 match self {
                     $(Self::$kind => KindFacts {
-                        format: FormatVersion::$format,
                         $($fact: $value,)*
                         ..PLAIN
                     },)+
@@ -92,41 +87,41 @@ macro_rules! kinds {
 
 kinds! {
     /// A script.
-    Run = "run" { format: V1 }
+    Run = "run" {}
     /// The script of a task template.
-    Uses = "uses" { format: V2 }
+    Uses = "uses" {}
     /// An HTTP request.
     Http = "http" {
-        format: V1, connections: &[("", Service::Http)],
+        connections: &[("", Service::Http)],
         is_check: true, reads_files: false, uses_proxies: true
     }
     /// A check for a file or an object.
     File = "file" {
-        format: V1, connections: &[("", Service::Bucket)],
+        connections: &[("", Service::Bucket)],
         is_check: true, reads_files: false, uses_proxies: true
     }
     /// A poll of several checks, each with its own kind and connection.
-    Look = SENSOR_KIND { format: V1, uses_proxies: true }
+    Look = SENSOR_KIND { uses_proxies: true }
     /// SQL statements.
     Sql = "sql" {
-        format: V1, connections: &[("", Service::Database)],
+        connections: &[("", Service::Database)],
         has_session: true, is_check: true
     }
     /// A copy of rows. Its session is the one with the target.
     Copy = "copy" {
-        format: V3, connections: &[("/from", Service::Database), ("/to", Service::Database)],
+        connections: &[("/from", Service::Database), ("/to", Service::Database)],
         has_session: true
     }
     /// A remote job that the scripts of a task template drive.
-    Hooks = "hooks" { format: V2 }
+    Hooks = "hooks" {}
     /// A container on the worker.
-    Docker = "docker" { format: V2, job_has_grace: true }
+    Docker = "docker" { job_has_grace: true }
     /// A Kubernetes job.
-    Kubernetes = "kubernetes" { format: V2 }
+    Kubernetes = "kubernetes" {}
     /// A Spark application.
-    Spark = "spark" { format: V2 }
+    Spark = "spark" {}
     /// A script on another host.
-    Ssh = "ssh" { format: V2, connections: &[("", Service::Ssh)], job_has_grace: true }
+    Ssh = "ssh" { connections: &[("", Service::Ssh)], job_has_grace: true }
 }
 
 impl WorkKind {
@@ -161,15 +156,5 @@ mod tests {
             assert_eq!(WorkKind::named(kind.name()), Some(kind));
         }
         assert_eq!(KindFacts::of("from-a-later-release"), PLAIN);
-    }
-
-    /// `has_new_action` keeps a task only from the workers before format 3.
-    #[test]
-    fn a_stored_field_keeps_every_kind_from_older_workers() {
-        for kind in WorkKind::ALL {
-            let advice =
-                "add a field of its format to `TaskDefinition`, and set it in the compiler";
-            assert!(kind.facts().format <= FormatVersion::V3, "{kind:?}: {advice}");
-        }
     }
 }

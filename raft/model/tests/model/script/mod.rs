@@ -57,11 +57,10 @@
 //! lease extend [WORKER] · lease end_extension WORKER INDEX · lease end_grace WORKER MS [epoch=N]
 //! pool NAME SLOTS [expect=VERSION] · unpool NAME [expect=VERSION]
 //! upgrade VERSION [release_hold=true] · version      raises the cluster version; shows it
-//! plan_mixed WORKER RUN                    the plan if that worker is too old for that run
 //! upload N [bytes=N] · collect N... [unused_since=MS]            lists and removes bundles
 //! uploads COUNT                            lists the bundles 1 to COUNT in one entry
 //! bundles · unused MS                      unused: the plan for this retention of the history
-//! project TASK · formats                   what a worker prepares; the format that it needs
+//! project TASK                             what a worker prepares
 //! users WORKFLOW · intervals               its dependents; the data interval of each run
 //! tick · prune RUN... · mint
 //! dates · effect · refresh · gate · record · received · expire       see date.rs
@@ -194,8 +193,7 @@ impl goldenscript::Runner for Script {
             "plan" => self.show_plan(&self.workers_named(&mut args)?),
             "interventions" => self.show_interventions(args.next_pos())?,
             "version" => operator::show_version(&self.replicas.state),
-            "plan_mixed" => self.show_mixed_plan(&mut args)?,
-            verb @ ("bundles" | "unused" | "project" | "formats" | "intervals" | "users") => {
+            verb @ ("bundles" | "unused" | "project" | "intervals" | "users") => {
                 self.show_project(verb, &mut args)?
             }
             verb @ ("limits" | "prunable" | "in_use") => self.show_retention(verb, &mut args)?,
@@ -311,21 +309,6 @@ impl Script {
         let shown: String = assigned.iter().map(show::plan_line).collect();
         self.forecast = [vec![Command::ReportTask(report)], assigned].concat();
         Ok(if shown.is_empty() { "nothing\n".to_owned() } else { shown })
-    }
-
-    /// Shows the assignments if one worker is too old for one run.
-    fn show_mixed_plan(&self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Outcome<String> {
-        let old: WorkerId = args.next_pos().ok_or("which worker?")?.parse()?;
-        let new = names::run(args.next_pos().ok_or("which run?")?)?;
-        let state = &self.replicas.state;
-        let connected = state.workers().keys().copied().collect();
-        let can_run = |worker, run| (worker, run) != (old, new);
-        let draft = plan::Draft::for_mixed_workers(state, &connected, &can_run);
-        let shown = draft.evaluate(|_, command| (command, ())).into_iter().map(|(command, ())| {
-            let Command::AssignTask(assign) = command else { return format!("{command:?}\n") };
-            format!("assign {} to {}\n", assign.task, assign.worker)
-        });
-        Ok(shown.collect())
     }
 
     /// Returns the workers that a line names, or all workers if it names none.

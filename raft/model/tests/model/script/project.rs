@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_model::command::{DeleteBundles, PutBundle, SetBundle, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::{
-    BundleId, Command, DurationMs, Name, Request, RunId, TaskId, TaskProject, UnixMs, plan,
+    BundleId, Command, DurationMs, Name, Request, TaskId, TaskProject, UnixMs, plan,
 };
 
 use super::propose::{Args, next, required, take};
@@ -96,10 +96,6 @@ impl Script {
                 planned.map(line).into_iter().collect()
             }
             "project" => vec![self.project_line(self.names.task(required(args, "task")?)?)?],
-            "formats" => {
-                let line = |&run: &RunId| format!("{run} needs {}", state.worker_format(run));
-                state.runs().keys().map(line).collect()
-            }
             "intervals" => {
                 let runs: BTreeMap<_, _> =
                     state.runs().iter().map(|(id, run)| (run.logical_time, (id, run))).collect();

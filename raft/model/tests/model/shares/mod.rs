@@ -181,7 +181,7 @@ impl Cluster {
 
     fn forecast(&self, report: &ReportTask) -> Vec<Command> {
         let forecast = Forecast::of(&self.state, report);
-        let draft = forecast.and_then(|it| Draft::after(&it, &self.connected(), &|_, _| true));
+        let draft = forecast.and_then(|it| Draft::after(&it, &self.connected()));
         draft.into_iter().flat_map(|it| it.evaluate(|_, it| (it, ()))).map(|it| it.0).collect()
     }
 

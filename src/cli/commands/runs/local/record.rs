@@ -238,7 +238,7 @@ fn has_handlers(definition: &Definition, task: &TaskDefinition) -> bool {
         })
 }
 
-/// Whether a task's note gives this reason. An older server sends the text without its code.
+/// Whether a task's note gives this reason. A note of an old run has no code.
 fn has_note(view: &TaskView, reason: &Reason) -> bool {
     match &view.note_code {
         Some(code) => ReasonView::of(reason).as_ref() == Some(code),
