@@ -24,9 +24,6 @@ pub use quorate_wire::cluster::{
 #[doc(inline)]
 pub use quorate_wire::read::{Chunk, READ_BYTES_MAX, READ_WAIT_MAX, Read, ReadError, ReadFrom};
 
-#[doc(hidden)]
-pub use crate::compat::backend::*;
-
 /// A failed sign-in through a provider.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProviderError {

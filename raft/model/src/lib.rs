@@ -16,7 +16,6 @@
 //! The server performs the [`Effect`]s that apply returns, and times worker leases.
 
 mod apply;
-mod compat;
 pub mod format;
 pub mod plan;
 mod state;
