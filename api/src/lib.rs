@@ -83,20 +83,11 @@ pub struct RouterOptions {
 /// Builds the router for the API and the console. Must be called within a Tokio runtime, because it
 /// spawns a task that follows the backend's events until the backend is dropped.
 pub fn router(backend: Arc<dyn Backend>, auth_mode: AuthMode) -> Router {
-    router_with(backend, auth_mode, RouterOptions::default())
+    router_with(backend, auth_mode, RouterOptions::default(), None)
 }
 
-/// Like [`router`], with optional settings.
+/// Like [`router`], with settings, and a directory for the names that are not those of local users.
 pub fn router_with(
-    backend: Arc<dyn Backend>,
-    auth_mode: AuthMode,
-    options: RouterOptions,
-) -> Router {
-    router_with_directory(backend, auth_mode, options, None)
-}
-
-/// Like [`router_with`], with a directory for the names that are not those of local users.
-pub fn router_with_directory(
     backend: Arc<dyn Backend>,
     auth_mode: AuthMode,
     options: RouterOptions,

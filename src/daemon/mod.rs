@@ -233,7 +233,7 @@ impl Server {
         let mut tokens = tokens.map_err(StartError::Token)?;
         let options =
             RouterOptions { node_tls: access.node_tls(), sign_in, proxy: access.proxy.clone() };
-        let app = quorate_api::router_with_directory(api_backend, tokens.gate(), options, ldap);
+        let app = quorate_api::router_with(api_backend, tokens.gate(), options, ldap);
         let app = access.with_dolphinscheduler(&config, app);
         let https = access.https.as_ref().map(|https| https.server_config());
         tasks.spawn(backups::run(&config, None, Arc::clone(&backend), stop.clone()));

@@ -44,7 +44,7 @@ fn site_with(mode: AuthMode, external: Option<&str>, node_tls: Option<NodeTls>) 
     let proxy = ProxyOptions { external_url, trusted: vec!["127.0.0.1/32".parse().unwrap()] };
     let options = RouterOptions { proxy, node_tls, ..RouterOptions::default() };
     let bare = Arc::new(Bare::new());
-    Site { router: quorate_api::router_with(Arc::clone(&bare) as _, mode, options), bare }
+    Site { router: quorate_api::router_with(Arc::clone(&bare) as _, mode, options, None), bare }
 }
 
 /// Sends an HTTP/1.0 request from `peer`, as nginx does. A request with a body is a `POST`.

@@ -257,7 +257,7 @@ fn site_with_provider() -> Site {
     let (bare, mode) = (Arc::new(Bare::new()), AuthMode::Tokens(TokenDigest::of(OWN)));
     let sign_in = SignInOptions { provider: Some(Arc::new(Echo)), ..SignInOptions::default() };
     let options = RouterOptions { sign_in, ..RouterOptions::default() };
-    Site { router: quorate_api::router_with(Arc::clone(&bare) as _, mode, options), bare }
+    Site { router: quorate_api::router_with(Arc::clone(&bare) as _, mode, options, None), bare }
 }
 
 #[tokio::test]
