@@ -29,14 +29,6 @@ impl AcceptedWarnings {
         reader.report.accepted().clone()
     }
 
-    /// Whether a file has the key, even with an empty value.
-    #[must_use]
-    pub fn is_declared_in(source: &str) -> bool {
-        let Ok(root) = document::read(source) else { return false };
-        let (mut reader, path) = (Reader::new(source), Path::Root);
-        reader.fields(&root, &path, &FILE).is_some_and(|fields| fields.has("accept_warnings"))
-    }
-
     /// Whether a warning is accepted.
     #[must_use]
     pub fn contains(&self, warning: Warning) -> bool {

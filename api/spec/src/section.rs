@@ -212,7 +212,10 @@ impl<'n> Reader<'n> {
         let help = match (hint, name::nearest(text, known)) {
             (Some((_, hint)), _) => (*hint).to_owned(),
             (None, Some(near)) => format!("did you mean `{near}`?"),
-            (None, None) => format!("valid keys: {}", Vec::from_iter(schema.names()).join(", ")),
+            (None, None) => {
+                let useful = schema.names().filter(|name| *name != "edition");
+                format!("valid keys: {}", Vec::from_iter(useful).join(", "))
+            }
         };
         self.report.error_with_help(Code::UnknownKey, key.place, path, message, help);
     }

@@ -198,7 +198,7 @@ pub(crate) fn read<'n>(
         None => {
             condition(reader, item, &fields, kind, index, &mut wait.condition);
             check(reader, item, &fields, &mut wait);
-            if wait.looks() == 0 {
+            if wait.sensor_count() == 0 {
                 return (Action::Wait(wait), None);
             }
             if let Some(item) = outputs {
@@ -243,7 +243,7 @@ fn check<'n>(
         let message = format!("too many wait conditions (limit {TERMS_MAX})");
         reader.bad_value(item, Code::Limit, message);
     }
-    let sensor_count = wait.looks();
+    let sensor_count = wait.sensor_count();
     if sensor_count > SENSORS_MAX {
         let message = format!("too many sensors in one wait (limit {SENSORS_MAX})");
         reader.bad_value(item, Code::Limit, message);

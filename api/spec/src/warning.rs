@@ -12,7 +12,7 @@ use crate::diagnostic::{Code, Severity};
 
 /// Names that nothing reports. `accept_warnings` ignores them.
 pub(crate) const RETIRED: [&str; 4] =
-    ["ambiguous-cron", "changed-expression", "missing-edition", "older-edition"];
+    ["changed-expression", "empty-interval", "missing-edition", "older-edition"];
 
 struct Row {
     name: &'static str,
@@ -309,8 +309,6 @@ catalog! {
         HiddenFailure = "hidden-failure", Warning;
         /// The logical date is not a scheduled time, so it becomes a separate date.
         UnscheduledDate = "unscheduled-date", Warning;
-        /// The run reads its data interval, which is empty.
-        EmptyInterval = "empty-interval", Warning;
         /// The run waits for another run with the same date and values.
         WaitsForSameDate = "waits-for-same-date", Warning;
         /// Another run works on the same date with other values.
@@ -467,6 +465,8 @@ catalog! {
     "Other commands" {
         /// A word is both a workflow's name and a part of a run ID.
         AmbiguousRunId = "ambiguous-run-id", Warning;
+        /// The pattern of `--cron` has several readings, so a workflow file must name its `dialect`.
+        AmbiguousCron = "ambiguous-cron", Note;
         /// The listed times belong to a paused schedule.
         PausedSchedule = "paused-schedule", Warning;
         /// There are too many upstream dates to find all stale ones.

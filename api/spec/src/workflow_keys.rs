@@ -19,8 +19,8 @@ pub(crate) static FILE: Schema = Schema {
         }
     },
     keys: keys! {
-        /// Selects the defaults that the file is written for. Use the newest edition in new files.
-        "edition": {"type": "integer", "minimum": 1, "maximum": 3, "default": 1, "examples": [3]},
+        /// Does not change the workflow's meaning.
+        "edition": {"type": "integer", "const": 3, "doNotSuggest": true},
         /// Name of the workflow. Defaults to the file name.
         "name" | "dag_id": {"$ref": "#/$defs/workflow_name", "not": {"pattern": "::"}},
         /// Human-readable description.

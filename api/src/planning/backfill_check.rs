@@ -21,15 +21,15 @@ use crate::server::request::RequestContext;
 /// Only this many dates are examined. Each reads the history.
 const DATES_MAX: usize = 100;
 
-/// Refuses a date that must read a data interval and has none, or warns about it in older editions.
+/// Refuses a date that must read a data interval and has none.
 pub(crate) async fn interval(
     context: &RequestContext,
     segment: &BackfillSegment,
-) -> Result<Option<ValidationIssue>, ApiError> {
+) -> Result<(), ApiError> {
     let (name, version) = (segment.schedule.workflow.clone(), segment.version);
     let definition = context.app.with_state(|state| state.version_definition(&name, version));
     let empty = segment.instants.iter().find(|time| time.since == time.at);
-    let Some((definition, time)) = definition.zip(empty) else { return Ok(None) };
+    let Some((definition, time)) = definition.zip(empty) else { return Ok(()) };
     let start = StartRun {
         logical_time: time.at,
         vars: segment.vars.0.clone(),

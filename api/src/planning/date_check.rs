@@ -39,11 +39,10 @@ pub(crate) async fn check(
     start: &StartRun,
 ) -> Result<Vec<ValidationIssue>, ApiError> {
     let is_new = start.trigger == Trigger::Manual;
-    let empty = match is_new.then(|| own_definition(context, start)).flatten() {
-        Some(it) => check_interval(&context.app, start, &it, "--logical-time").await?,
-        None => None,
-    };
-    Ok(empty.into_iter().chain(check_date(context, start).await?).collect())
+    if let Some(definition) = is_new.then(|| own_definition(context, start)).flatten() {
+        check_interval(&context.app, start, &definition, "--logical-time").await?;
+    }
+    check_date(context, start).await
 }
 
 async fn check_date(
@@ -219,7 +218,7 @@ impl Problem<'_> {
         Some(&self.definition.tasks[self.gap.wait? as usize].id)
     }
 
-    /// In edition 1, a rerun or a partial run may bypass a wait.
+    /// A rerun or a partial run may bypass a wait that does not require every scheduled time.
     fn is_binding(&self) -> bool {
         let wait = self.gap.wait.and_then(|at| self.definition.tasks[at as usize].wait());
         wait.is_none_or(|wait| wait.dependencies().any(|it| *it.every_time))

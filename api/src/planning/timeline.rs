@@ -105,19 +105,17 @@ fn reader(app: &AppState, start: &StartRun, definition: &Definition) -> Option<S
     Some(format!("parameter {name}"))
 }
 
-/// Refuses a run that must read a data interval and has none, or warns about it in older editions.
+/// Refuses a run that must read a data interval and has none.
 pub(crate) async fn check_interval(
     app: &Arc<AppState>,
     start: &StartRun,
     definition: &Arc<Definition>,
     option: &str,
-) -> Result<Option<ValidationIssue>, ApiError> {
-    let is_strict = definition.conventions.hides_empty_interval;
-    // An author who has allowed it needs no warning.
-    if definition.conventions.checks_types && !is_strict {
-        return Ok(None);
+) -> Result<(), ApiError> {
+    if !definition.conventions.hides_empty_interval {
+        return Ok(());
     }
-    let Some(reader) = reader(app, start, definition) else { return Ok(None) };
+    let Some(reader) = reader(app, start, definition) else { return Ok(()) };
     let (name, zone) = (start.source.name(), dates_zone(app, definition));
     let help = match last(app, (name, definition), None).await.ok().flatten() {
         Some(at) if option == "--at" => {
@@ -129,13 +127,8 @@ pub(crate) async fn check_interval(
         ),
         None => format!("give it one with `quorate backfill {name} --every 1d --from DATE`"),
     };
-    if is_strict {
-        let detail =
-            format!("{reader} reads the data interval, but this run would have none; {help}");
-        return Err(ApiError::new(Code::Validation, detail));
-    }
-    let message = format!("{reader} reads the data interval, which is empty in this run");
-    Ok(Some(warning(Warning::EmptyInterval, message, help)))
+    let detail = format!("{reader} reads the data interval, but this run would have none; {help}");
+    Err(ApiError::new(Code::Validation, detail))
 }
 
 /// Warns about the days to which a new version gives no run, or two. Call this before it is stored.

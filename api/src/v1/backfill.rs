@@ -91,12 +91,10 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let has_dependents = body.dependents;
     let context = write.context.clone();
     let mut planned = blocking(move || plan(&context, body, &times, &settings)).await?;
-    let mut empty = None;
-    if let Ok(start) = &planned {
-        match backfill_check::interval(&write.context, &start.first).await {
-            Ok(warning) => empty = warning,
-            Err(refusal) => planned = Err(refusal),
-        }
+    if let Ok(start) = &planned
+        && let Err(refusal) = backfill_check::interval(&write.context, &start.first).await
+    {
+        planned = Err(refusal);
     }
     if is_dry {
         return Ok(Json(Page::whole(scheduled_times(&write.context, &planned?))).into_response());
@@ -104,7 +102,6 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let warnings = match &planned {
         Ok(start) => {
             let mut all = backfill_check::warnings(&write.context, &start.first).await;
-            all.extend(empty);
             if has_dependents {
                 all.extend(backfill_check::behind_triggers(&write.context, start));
             }

@@ -327,7 +327,8 @@ fn test_definition(
             json!({"sql": {"connection": name, "query": "select 1"}, "outputs": {}})
         }
         Service::Http => {
-            json!({"http": {"connection": name, "redirects": 0, "expect": {"status": REACHED}}})
+            let expect = json!({"status": REACHED});
+            json!({"http": {"connection": name, "timeout": "30s", "redirects": 0, "expect": expect}})
         }
         Service::Ssh => json!({"ssh": {"connection": name, "run": "true"}}),
         Service::Bucket => {

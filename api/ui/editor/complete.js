@@ -46,7 +46,7 @@ function keyOptions(root, { path, map }, hasColon) {
   const chosen = choice.find(({ required }) => present.has(required[0]))
   const isExcluded = key => chosen && (chosen.properties?.[key] === false || choice.some(({ required }) => required[0] === key))
   return schemas.flatMap(schema => Object.entries(schema.properties ?? {}))
-    .filter(([key, schema]) => schema && !present.has(key) && !isExcluded(key))
+    .filter(([key, schema]) => schema && !schema.doNotSuggest && !present.has(key) && !isExcluded(key))
     .map(([key, schema]) => ({
       label: key,
       apply: hasColon ? key : `${key}: `,

@@ -59,7 +59,7 @@ export function objectFields(form, path, schema, { first, hidden = [] } = {}) {
   const one = (/** @type {string} */ key) => field(form, { path: [...path, key], schema: schema.properties[key], label: labelOf(key), isKept: required.includes(key) })
   const others = chosen.length ? choices.filter(keys => !keys.some(isSet)) : []
   const unknown = Object.keys(value).filter(key => !known.includes(key) && !hidden.includes(key)).slice(0, ENTRIES_MAX)
-  const rest = known.filter(key => !shown.includes(key) && !others.flat().includes(key))
+  const rest = known.filter(key => !shown.includes(key) && !schema.properties[key].doNotSuggest && !others.flat().includes(key))
   const more = () => [others.length > 0 && html('div', { class: 'swaps' }, ...others.map(keys => replacement(form, path, schema, chosen, keys))), ...rest.map(one)]
   return [
     ...shown.map(one),

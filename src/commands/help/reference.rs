@@ -85,7 +85,8 @@ impl Schema {
             default: self.member(property, "default").map(shown),
             is_required: required.is_some_and(|all| all.contains(&name.as_str().into())),
         };
-        let keys = entries(&mapping["properties"]).map(key).collect();
+        let keys = entries(&mapping["properties"]).filter(|(_, it)| it["doNotSuggest"] != true);
+        let keys = keys.map(key).collect();
         Section { title: name.replace('_', " "), description: self.description(mapping), keys }
     }
 

@@ -119,6 +119,19 @@ pub fn declared_files(source: &str) -> Vec<DeclaredFile> {
     reader.declared_files
 }
 
+/// Reads the parameters, schedules, triggers and task ids in the source of a stored workflow. The
+/// release that stored it may have had other rules, so the result must not be run or stored.
+///
+/// Returns `None` if the source has a key that this release does not know.
+#[must_use]
+pub fn outline(source: &str, name: &str) -> Option<Definition> {
+    let root = document::read(source).ok()?;
+    let mut reader = Reader::new(source);
+    let (_, definition) = workflow::read(&mut reader, &root, source, Some(name))?;
+    let is_unknown = |found: &Diagnostic| found.code == Code::UnknownKey;
+    (!reader.report.finish().iter().any(is_unknown)).then_some(definition)
+}
+
 /// Whether the workflow needs a bundle.
 #[must_use]
 pub fn needs_files(source: &str) -> bool {

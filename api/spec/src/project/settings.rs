@@ -52,8 +52,8 @@ pub(crate) static PROJECT: Schema = Schema {
         }
     },
     keys: keys! {
-        /// The edition of the project's workflows, unless one declares its own.
-        "edition": {"type": "integer", "minimum": 1, "maximum": 3, "examples": [3]},
+        /// Does not change the meaning of the project's workflows.
+        "edition": {"type": "integer", "const": 3, "doNotSuggest": true},
         /// The IANA time zone of the project's workflows, unless one names its own.
         "timezone": {"type": "string", "examples": ["Europe/Paris"]},
         /// The namespace of the project's workflows and settings, if no target is selected.

@@ -43,18 +43,15 @@ pub const JSON_SCHEMA: &str = include_str!("template.schema.json");
 
 /// Lists the templates that are part of Quorate, by name.
 pub fn all_shipped() -> impl Iterator<Item = (&'static str, &'static str)> + Clone {
-    let mut all = SHIPPED.to_vec();
-    all.push(("flink-detached", include_str!("shipped/flink-detached.yaml")));
-    all.push((email::NAME, include_str!("shipped/email.yaml")));
-    all.sort_unstable();
-    all.into_iter()
+    SHIPPED.into_iter()
 }
 
-/// The templates of release 0.2.0. The length is a part of the type, so [`all_shipped`] adds the rest.
-pub const SHIPPED: [(&str, &str); 9] = [
+const SHIPPED: [(&str, &str); 11] = [
     ("datax", include_str!("shipped/datax.yaml")),
     ("dbt", dbt::TEXT),
+    (email::NAME, include_str!("shipped/email.yaml")),
     ("flink", include_str!("shipped/flink.yaml")),
+    ("flink-detached", include_str!("shipped/flink-detached.yaml")),
     ("flink-sql", include_str!("shipped/flink-sql.yaml")),
     ("flink-yarn", include_str!("shipped/flink-yarn.yaml")),
     ("hadoop-jar", include_str!("shipped/hadoop-jar.yaml")),

@@ -23,7 +23,6 @@ const CHECK: &str = "check";
 
 /// The runnable example that a new workflow starts from.
 const DRAFT: &str = "\
-edition: 3
 name: hello
 params:
   who: world

@@ -6,7 +6,6 @@ use askama::Template;
 use axum::http::Method;
 use quorate_expression::Zone;
 use quorate_model::{Name, RunId};
-use quorate_spec::Parsed;
 use quorate_wire::error::{Code, Problem};
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::view::{RunView, Started, WorkflowView};
@@ -205,9 +204,7 @@ fn fill_in(
 ) -> Result<Map<String, Value>, ApiError> {
     let mut params = Map::new();
     // Parse values as the CLI does, so that both interpret them the same way.
-    let parsed = quorate_spec::parse(&workflow.source, Some(workflow.name.as_str()));
-    // The workflow may have been stored by a release with other validation rules.
-    let Parsed { definition, .. } = parsed.map_err(|_| {
+    let definition = workflow.outline().ok_or_else(|| {
         let text = "is no longer valid; open it in the editor to see the errors";
         ApiError::new(Code::Validation, format!("{} {text}", workflow.name))
     })?;

@@ -168,6 +168,16 @@ impl WorkflowView {
         Self::of(name.clone(), &workflow, (0, &version), definition)
     }
 
+    /// Returns the [outline](quorate_spec::project::outline) of the workflow, with the stored time
+    /// zone and the stored rule for the types of parameters.
+    #[must_use]
+    pub fn outline(&self) -> Option<Definition> {
+        let mut definition = quorate_spec::project::outline(&self.source, self.name.local_str())?;
+        definition.timezone = (!self.inherits_timezone).then(|| self.timezone.clone());
+        definition.keeps_types.0 = self.keeps_types;
+        Some(definition)
+    }
+
     /// Returns the bundle path of the Python file from which a client generated `source`.
     #[must_use]
     pub fn python_file(&self) -> Option<String> {

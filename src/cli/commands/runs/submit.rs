@@ -299,13 +299,14 @@ async fn start(
                 ),
             );
         }
-        let parsed = spec::parse(&stored.source, Some(stored.name.local_str())).map_err(|_| {
+        let definition = stored.outline().ok_or_else(|| {
             let text = format!("this client cannot parse the stored workflow {name}");
             let hint = format!(
                 "upgrade the client, or check the source with `quorate get workflow/{name} -o yaml`"
             );
             Failure::new(Exit::Error, text).hint(hint)
         })?;
+        let parsed = Parsed { name: stored.name.local(), definition, warnings: Vec::new() };
         (
             WorkflowRef::Stored { name, version: args.version },
             LocalWorkflow { parsed, files: None, compiler_warnings: Vec::new() },

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_client::{Client, Error};
-use quorate_model::workflow::{Action, Dependency, EventSource};
+use quorate_model::workflow::{Action, Definition, Dependency, EventSource};
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
 use quorate_spec::idle_wait::is_always_empty;
 use quorate_spec::{Parsed, Warning};
@@ -254,7 +254,7 @@ async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Er
 /// Notes the waits whose window never holds a scheduled time of the other workflow.
 async fn note_empty_windows(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
     let local: BTreeMap<_, _> = files.iter().map(|it| (&it.name, &it.definition)).collect();
-    let mut stored: BTreeMap<&Name, Option<Parsed>> = BTreeMap::new();
+    let mut stored: BTreeMap<&Name, Option<Definition>> = BTreeMap::new();
     for Parsed { name, definition, .. } in
         files.iter().filter(|it| !it.definition.schedules.is_empty())
     {
@@ -266,10 +266,9 @@ async fn note_empty_windows(client: &Client, files: &[&Parsed]) -> Result<(), Er
                 && let Entry::Vacant(entry) = stored.entry(workflow)
             {
                 let view = workflow::find(client, workflow).await?;
-                let parse = |source: &str| quorate_spec::parse(source, Some(workflow.local_str()));
-                entry.insert(view.and_then(|view| parse(&view.source).ok()));
+                entry.insert(view.and_then(|view| view.outline()));
             }
-            let stored = stored.get(workflow).and_then(Option::as_ref).map(|it| &it.definition);
+            let stored = stored.get(workflow).and_then(Option::as_ref);
             let upstream = local.get(workflow).copied().or(stored).filter(|_| workflow != name);
             if upstream.is_some_and(|upstream| is_always_empty(definition, window, upstream)) {
                 warn_about(

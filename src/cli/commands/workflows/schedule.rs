@@ -7,6 +7,7 @@ use quorate_client::{Client, Error};
 use quorate_expression::Zone;
 use quorate_model::{PauseScope, ScheduleId, Settings, UnixMs};
 use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, Warning};
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
@@ -369,12 +370,24 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
     if !args.dst.is_empty() {
         schedule["dst"] = args.dst.clone().into();
     }
-    let document = json!({"schedule": schedule, "run": "true"}).to_string();
     let name = args.workflow.as_deref().and_then(|it| it.rsplit("::").next()).unwrap_or("pattern");
-    let parsed = spec::parse(&document, Some(name)).map_err(|found| {
-        let first = found.into_iter().find(|found| found.severity == Severity::Error);
-        let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
-        Failure::new(Exit::Usage, message).hint(help.unwrap_or_default())
+    let parse = |schedule: &serde_json::Value| {
+        let document = json!({"schedule": schedule, "run": "true"}).to_string();
+        spec::parse(&document, Some(name)).map_err(|found| {
+            let first = found.into_iter().find(|found| found.severity == Severity::Error);
+            let Diagnostic { message, help, .. } = first.expect("a rejected file has an error");
+            (message, help)
+        })
+    };
+    // A file must name the dialect of an ambiguous pattern. A preview assumes `posix`, with a note.
+    let parsed = parse(&schedule).or_else(|(message, help)| {
+        schedule["dialect"] = args.dialect.as_deref().unwrap_or("posix").into();
+        let Ok(parsed) = parse(&schedule) else {
+            return Err(Failure::new(Exit::Usage, message).hint(help.unwrap_or_default()));
+        };
+        let note = ValidationIssue::remark(Warning::AmbiguousCron, message);
+        eprint_issue(&ValidationIssue { help, ..note });
+        Ok(parsed)
     })?;
     for found in &parsed.warnings {
         eprint_issue(&found.clone().into());

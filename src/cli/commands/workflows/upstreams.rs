@@ -29,7 +29,7 @@ struct Known<'a> {
 #[derive(Clone)]
 enum Found {
     Missing,
-    /// The workflow is private, or its file does not compile without its project.
+    /// The workflow is private, or this release cannot read its file.
     Opaque,
     Stored(Box<Definition>),
 }
@@ -42,12 +42,12 @@ impl Known<'_> {
         let is_own = name.is_in(self.client.namespace());
         let found = if is_own { workflow::find(self.client, name).await } else { Ok(None) };
         let found = match found {
-            Ok(Some(view)) => match quorate_spec::parse(&view.source, Some(name.local_str())) {
-                Ok(Parsed { mut definition, .. }) => {
+            Ok(Some(view)) => match view.outline() {
+                Some(mut definition) => {
                     definition.place_in(&name.namespace());
                     Found::Stored(Box::new(definition))
                 }
-                Err(_) => Found::Opaque,
+                None => Found::Opaque,
             },
             Ok(None) if is_own => Found::Missing,
             Ok(None) => Found::Opaque,

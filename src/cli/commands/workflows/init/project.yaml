@@ -1,6 +1,5 @@
 # Validate:  quorate validate .        Run:     quorate run FILE
 # Compare:   quorate diff .            Deploy:  quorate apply .
-edition: 3
 name: scaffold
 description: Writes a list of orders and reports their total.
 

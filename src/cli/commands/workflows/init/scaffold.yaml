@@ -1,6 +1,5 @@
 # Validate:  quorate validate FILE     Draw:    quorate graph FILE
 # Run:       quorate run FILE          Deploy:  quorate apply -f FILE
-edition: 3
 name: scaffold
 description: Counts the words in a string and prints the result.
 

@@ -1,5 +1,5 @@
 # Settings for the whole cluster. `quorate apply .` stores them before the workflows.
 # This file can declare pools, calendars, variables, environments and channels.
-# It can also set the `edition` and `timezone` of workflows that name none.
+# It can also set the `timezone` of workflows that name none.
 variables:
   currency: EUR
