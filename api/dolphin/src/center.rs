@@ -85,7 +85,7 @@ impl Entry {
         is_new: bool,
     ) -> Result<()> {
         let mut file = json!({
-            "edition": 3, "description": json!(self).to_string(), "tasks": [{"id": "file", "noop": true}],
+            "description": json!(self).to_string(), "tasks": [{"id": "file", "noop": true}],
         });
         let mut uri = self.uri();
         if let Some(content) = content {

@@ -65,6 +65,17 @@ pub(crate) fn set(source: &str, key: &str, value: &Value) -> String {
     format!("{}\n{key}: {}\n", others.strip_suffix('\n').unwrap_or(&others), one_line(value))
 }
 
+/// Returns a stored file as the base of an edit. One of edition 2 gets the top-level keys that keep
+/// its meaning, and the server refuses the result if a task needs more.
+pub(crate) fn editable(source: &str) -> String {
+    if get(source, "edition") != 2 {
+        return source.to_owned();
+    }
+    let keys = ["share_timezone", "share_intervals"];
+    let lacking = keys.into_iter().filter(|key| get(source, key).is_null());
+    lacking.fold(set(source, "edition", &Value::Null), |file, key| set(&file, key, &false.into()))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -79,6 +90,13 @@ mod tests {
         assert_eq!(posted(&source), Some(definition));
         assert_eq!(posted(&source.replace("date", "true")), None);
         assert_eq!(posted(&format!("{source}retry: 2\n")), None);
+    }
+
+    #[test]
+    fn file_of_edition_2_keeps_its_zone_and_its_intervals_when_it_is_edited() {
+        let file = editable("edition: 2\nshare_intervals: true\nrun: date\n");
+        assert_eq!(file, "share_intervals: true\nrun: date\nshare_timezone: false\n");
+        assert_eq!(editable("run: date\n"), "run: date\n");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 
 use quorate_spec::project::{self, FileKind, MISSING_BUNDLE, PROJECT_FILE, ProjectFiles};
-use quorate_spec::{Diagnostic, Severity, Warning};
+use quorate_spec::{Diagnostic, Severity};
 
 use crate::names;
 use crate::output::{Draft, File, Notes, Output};
@@ -160,7 +160,7 @@ impl Project {
 /// Moves the warnings about a converted definition to the report, because the importer wrote that
 /// text to keep the original's meaning. Returns whether there were any.
 fn accept(document: &mut Map, mut warnings: Vec<Diagnostic>, notes: &mut Notes) -> bool {
-    warnings.retain(|it| it.name.is_some_and(|name| name != Warning::OlderEdition));
+    warnings.retain(|it| it.name.is_some());
     let names: BTreeSet<_> = warnings.iter().filter_map(|it| Some(it.name?.name())).collect();
     if names.is_empty() || document.get("origin").is_none() {
         return false;

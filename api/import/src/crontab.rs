@@ -210,7 +210,7 @@ impl Table<'_> {
         let program = job::main_program(&public);
         let name = output.workflows.claim(&workflow_name(self.path, program));
         let mut job = Job::new(output, name.clone(), source);
-        let mut document = Map::workflow(&name);
+        let mut document = Map::new().with("name", &name);
         document.set_nonempty("description", self.description());
         self.schedule(&mut job, &mut document, fields);
         match self.variables.get("MAILTO") {
@@ -273,6 +273,7 @@ impl Table<'_> {
         let command = Some(command.trim_end()).filter(|c| !c.ends_with('\\')).unwrap_or(&command);
         let shell = self.variables.get("SHELL").filter(|shell| !shell.is_empty());
         let script = format!("cd \"$HOME\" || exit\n{command}\n");
+        job.keep_zone(document, self.options.timezone.as_deref());
         job.script(document, shell.unwrap_or(&"/bin/sh"), &script);
     }
 

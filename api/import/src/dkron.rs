@@ -17,6 +17,9 @@ use crate::{Options, names};
 const HISTORY: [&str; 7] =
     ["id", "success_count", "error_count", "last_success", "last_error", "status", "next"];
 
+/// dkron's default for the `timeout` of a request.
+const HTTP_TIMEOUT_SECONDS: u64 = 30;
+
 /// Converts the jobs of all files together, because a job may name a parent in another file.
 pub(crate) fn convert(jobs: &[(String, Value)], options: &Options, output: &mut Output) {
     let (mut names, mut known) = (Vec::new(), HashMap::new());
@@ -34,7 +37,7 @@ pub(crate) fn convert(jobs: &[(String, Value)], options: &Options, output: &mut 
         let mut fields = Fields::of(value);
         let original = fields.text("name");
         let mut job = Job::new(output, name.clone(), source.clone());
-        let mut document = Map::workflow(&name);
+        let mut document = Map::new().with("name", &name);
         describe(&mut job, &mut fields, &mut document);
         let parent = Some(fields.text("parent_job")).filter(|parent| !parent.is_empty());
         let is_disabled = fields.flag("disabled");
@@ -58,7 +61,10 @@ pub(crate) fn convert(jobs: &[(String, Value)], options: &Options, output: &mut 
             "forbid" => document.set("concurrency", Map::new().with("on_conflict", "skip")),
             other => job.notes.needs_work(None, format!("unknown concurrency {other:?}")),
         }
-        document.set("tasks", vec![task(&mut job, &mut fields, &original)]);
+        let task = task(&mut job, &mut fields, &original, |job| {
+            job.keep_zone(&mut document, options.timezone.as_deref());
+        });
+        document.set("tasks", vec![task]);
         if fields.flag("ephemeral") {
             job.notes.changed(None, "the workflow is not deleted after its first success");
         }
@@ -155,7 +161,11 @@ fn schedule(
         [_] => Map::new().with("cron", words[0]),
         _ => {
             job.notes.note(None, "dkron needs six fields, so check the times of this schedule");
-            Map::new().with("cron", words.join(" "))
+            let has_both_days =
+                matches!(words[..], [_, _, day, _, weekday] if day != "*" && weekday != "*");
+            let mut schedule = Map::new().with("cron", words.join(" "));
+            schedule.set_nonempty("dialect", has_both_days.then_some("posix"));
+            schedule
         }
     };
     bounds.for_each(|(key, at)| schedule.set(key, at));
@@ -193,7 +203,13 @@ fn go_seconds(text: &str) -> Option<u64> {
     std::time::Duration::try_from_secs_f64(seconds).ok().map(|duration| duration.as_secs())
 }
 
-fn task(job: &mut Job<'_>, fields: &mut Fields<'_>, original: &str) -> Map {
+/// Calls `keep_zone` if the job is a command, once its variables are known.
+fn task(
+    job: &mut Job<'_>,
+    fields: &mut Fields<'_>,
+    original: &str,
+    keep_zone: impl FnOnce(&mut Job<'_>),
+) -> Map {
     let id = names::task(original);
     let mut task = Map::new().with("id", &id);
     let (mut labels, mut is_on_one_node) = (Map::new(), false);
@@ -217,9 +233,9 @@ fn task(job: &mut Job<'_>, fields: &mut Fields<'_>, original: &str) -> Map {
     }
     let mut config = Fields::of(fields.take("executor_config"));
     let converted = match fields.text("executor").as_str() {
-        "shell" => shell(job, &mut config, &mut task, original),
+        "shell" => shell(job, &mut config, &mut task, original, keep_zone),
         // Before executors existed, a job had `command` and `shell` itself.
-        "" if fields.has("command") => shell(job, fields, &mut task, original),
+        "" if fields.has("command") => shell(job, fields, &mut task, original, keep_zone),
         "http" => http(job, &mut config, &id).map(|request| task.set("http", request)),
         other => Err(format!("the executor {other:?} has no equivalent")),
     };
@@ -237,6 +253,7 @@ fn shell(
     config: &mut Fields<'_>,
     task: &mut Map,
     name: &str,
+    keep_zone: impl FnOnce(&mut Job<'_>),
 ) -> Result<(), String> {
     let mut command = config.text("command");
     if !config.flag("shell") {
@@ -290,6 +307,7 @@ fn shell(
         job.variable(key, value);
     }
     job.variable("ENV_JOB_NAME", name);
+    keep_zone(job);
     job.script(task, "/bin/sh", &command);
     Ok(())
 }
@@ -352,7 +370,7 @@ fn http(job: &mut Job<'_>, config: &mut Fields<'_>, id: &str) -> Result<Map, Str
         return Err("`url` does not start with http:// or https://".to_owned());
     }
     let mut request = Map::new();
-    request.set_nonempty("method", (method != "GET").then_some(method));
+    request.set_nonempty("method", (method != "GET").then_some(&method));
     request.set("url", job.template("url", &url));
     let headers = match config.take("headers") {
         Value::String(json) if !json.is_empty() => serde_json::from_str(json).ok(),
@@ -367,11 +385,12 @@ fn http(job: &mut Job<'_>, config: &mut Fields<'_>, id: &str) -> Result<Map, Str
     request.set_nonempty("headers", headers.collect::<Map>());
     request.set_nonempty("body", job.template("body", &config.text("body")));
     request.set_nonempty("expect", expectation(job, config, id)?);
-    match config.text("timeout").parse() {
-        Ok(30) | Err(_) => {}
-        Ok(0) => job.notes.changed(Some(id), "the request had no timeout, and now has 30 seconds"),
-        Ok(seconds) => request.set("timeout", yaml::duration(seconds)),
+    match config.text("timeout").parse().unwrap_or(HTTP_TIMEOUT_SECONDS) {
+        0 => job.notes.changed(Some(id), "the request had no timeout, and now has one hour"),
+        seconds => request.set("timeout", yaml::duration(seconds)),
     }
+    // Go's client follows the statuses 301, 302 and 303 with a GET.
+    request.set_nonempty("redirect_to_get", (!matches!(&*method, "GET" | "HEAD")).then_some(true));
     let mut tls = Map::new();
     for (key, old) in
         [("ca", "tlsRootCAsFile"), ("cert", "tlsCertificateFile"), ("key", "tlsCertificateKeyFile")]

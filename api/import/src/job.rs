@@ -141,6 +141,21 @@ impl<'o> Job<'o> {
         }
     }
 
+    /// Gives a command the time zone of its old machine, which `machine` names if it is known. The
+    /// zone of a schedule does not reach the command in cron or dkron. Call this after
+    /// [`Self::schedule`] and the command's own variables.
+    pub(crate) fn keep_zone(&mut self, document: &mut Map, machine: Option<&str>) {
+        if self.env.get("TZ").is_some() {
+            return;
+        }
+        match (machine.filter(|zone| Zone::named(zone).is_some()), document.get("timezone")) {
+            (None, _) => document.set("share_timezone", false),
+            (Some(zone), None) => document.set("timezone", zone),
+            (Some(zone), Some(own)) if *own != zone.into() => self.env.set("TZ", zone),
+            (Some(_), Some(_)) => {}
+        }
+    }
+
     /// Adds the finished workflow to the output.
     pub(crate) fn finish(self, original: &str, document: Map) {
         let Self { output, name, source, notes, .. } = self;

@@ -28,13 +28,6 @@ impl Map {
         Self::default()
     }
 
-    /// Starts a workflow file.
-    pub(crate) fn workflow(name: &str) -> Self {
-        // Other schedulers skip, repeat and redirect as edition 2 does.
-        let edition = Yaml::Number(2.into());
-        Self::new().with("edition", edition).with("name", name)
-    }
-
     /// Appends an entry, or replaces the value of an existing key in place.
     pub(crate) fn set(&mut self, key: &str, value: impl Into<Yaml>) {
         match self.entries.iter_mut().find(|(other, _)| other == key) {

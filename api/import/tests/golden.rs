@@ -8,13 +8,22 @@ use std::path::{Path, PathBuf};
 
 use quorate_import::report::Status;
 use quorate_import::{Format, Importer, Options, Project};
+use quorate_model::workflow::Action;
+use serde_json::{Value, json};
 
 fn testdata() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")
 }
 
 fn import(inputs: &[(&str, String)]) -> Project {
-    let mut importer = Importer::new(Options::default());
+    import_in(None, inputs)
+}
+
+/// `zone` is that of the old scheduler.
+fn import_in(zone: Option<&str>, inputs: &[(&str, String)]) -> Project {
+    let mut options = Options::default();
+    options.timezone = zone.map(str::to_owned);
+    let mut importer = Importer::new(options);
     let neighbors = |file: &str| {
         let text = fs::read_to_string(testdata().join("pyds").join(file)).ok();
         text.filter(|_| !file.contains('/')).ok_or_else(|| "no such file".to_owned())
@@ -114,6 +123,77 @@ fn workflow_files_and_scripts_are_in_no_foreign_format() {
         "",
     ] {
         assert_eq!(Format::detect(text), None, "{text}");
+    }
+}
+
+/// The lines of the imported workflows that mention a time zone.
+fn zone_keys(zone: Option<&str>, text: &str) -> String {
+    let project = import_in(zone, &[("jobs", text.to_owned())]);
+    assert_eq!(project.report.summary.invalid, 0);
+    let files = project.files.values().map(|file| String::from_utf8_lossy(&file.bytes));
+    let text = files.collect::<String>();
+    let is_key = |line: &&str| line.contains("timezone: ") || line.contains("TZ: ");
+    text.lines().filter(is_key).map(str::trim).collect::<Vec<_>>().join("; ")
+}
+
+fn dolphin_export(zone: &str, kind: &str, params: &Value) -> String {
+    let task = json!({"code": 1, "name": "a", "taskType": kind, "taskParams": params});
+    let mut export = json!({"workflowDefinition": {"name": "w"}, "taskDefinitionList": [task]});
+    if !zone.is_empty() {
+        export["schedule"] = json!({"crontab": "0 0 2 * * ? *", "timezoneId": zone});
+    }
+    export.to_string()
+}
+
+#[test]
+fn a_command_keeps_the_zone_of_its_machine() {
+    let tokyo = Some("Asia/Tokyo");
+    let script = |zone| dolphin_export(zone, "SHELL", &json!({"rawScript": "date"}));
+    let request = dolphin_export("Europe/Paris", "HTTP", &json!({"url": "http://a.example/"}));
+    let dkron = r#"{"name": "a", "executor": "shell", "executor_config": {"command": "date"}}"#;
+    let in_paris = "CRON_TZ=Europe/Paris\n0 6 * * * date";
+    for (machine, text, expected) in [
+        (tokyo, "0 6 * * * date", "timezone: Asia/Tokyo"),
+        (tokyo, "@reboot date", "timezone: Asia/Tokyo"),
+        (tokyo, in_paris, "timezone: Europe/Paris; env: {TZ: Asia/Tokyo}"),
+        (None, in_paris, "timezone: Europe/Paris; share_timezone: false"),
+        (None, "TZ=UTC\n0 6 * * * date", "env: {TZ: UTC}"),
+        (tokyo, dkron, "timezone: Asia/Tokyo"),
+        (None, dkron, "share_timezone: false"),
+        (tokyo, &script("Asia/Tokyo"), "timezone: Asia/Tokyo"),
+        (Some("UTC"), &script(""), "timezone: UTC"),
+        (None, &script("Asia/Tokyo"), "timezone: Asia/Tokyo; share_timezone: false"),
+        (tokyo, &script("UTC"), "share_timezone: false; env: {TZ: Asia/Tokyo}"),
+        (None, &request, "timezone: Europe/Paris"),
+    ] {
+        assert_eq!(zone_keys(machine, text), expected, "{text}");
+    }
+}
+
+#[test]
+fn no_imported_task_can_be_preempted() {
+    let paths = ["crontab", "dkron.json", "dolphin/control.json", "pyds/parent.yaml"];
+    let project = import(&read(&paths));
+    let mut count = 0;
+    for entry in &project.report.workflows {
+        let text = String::from_utf8_lossy(&project.files[&entry.file].bytes);
+        let Ok(parsed) = quorate_spec::parse(&text, None) else { continue };
+        let tasks = parsed.definition.tasks.iter();
+        for task in tasks.filter(|task| matches!(task.action, Action::Work { .. })) {
+            assert!(task.conduct.refuses_preemption, "{} of {}", task.id, entry.name);
+            count += 1;
+        }
+    }
+    assert!(count > 30, "{count}");
+}
+
+#[test]
+fn sql_with_an_unknown_placeholder_is_sent_as_written() {
+    for (sql, is_verbatim) in [("select '{{ ds }}'", true), ("select 1 -- {{ ds }}", false)] {
+        let params = json!({"type": "POSTGRESQL", "datasource": 1, "sql": sql});
+        let text = render(&import(&[("w.json", dolphin_export("", "SQL", &params))]));
+        assert!(!text.contains("Unconverted"), "{text}");
+        assert_eq!(text.contains("verbatim: true"), is_verbatim, "{text}");
     }
 }
 

@@ -53,6 +53,16 @@ fn import_repeats_its_output_and_overwrites_only_with_force() {
 }
 
 #[test]
+fn an_imported_cron_job_has_the_zone_of_its_old_machine() {
+    let user = User::new();
+    let (crontab, out) =
+        (user.file("crontab", "0 6 * * * date +zone=\\%z\n"), within(&user, "out"));
+    user.run(&format!("quorate import {crontab} --out {out} --timezone Asia/Tokyo")).exits(0);
+    let ran = user.run(&format!("quorate run {out}/date.quorate.yaml")).exits(0);
+    assert!(format!("{}{}", ran.out, ran.err).contains("zone=+0900"), "{}", ran.out);
+}
+
+#[test]
 fn a_broken_file_does_not_stop_the_import() {
     let user = User::new();
     fs::create_dir(within(&user, "in")).unwrap();

@@ -95,7 +95,8 @@ pub(super) async fn update(call: &Call) -> Answer {
     if !listed.is_online() && posted::is_own_outline(call, &earlier)? {
         let (view, description) = (&earlier.view, call.text("description").unwrap_or_default());
         if description.trim() != view.description.trim() {
-            let file = source::set(&view.source, "description", &description.into());
+            let file =
+                source::set(&source::editable(&view.source), "description", &description.into());
             save::put(call, &view.name, Some(&earlier), file, view.bundle).await?;
         }
         if state == "ONLINE" {
@@ -145,7 +146,7 @@ async fn set_online(call: &Call, listed: &Listed) -> Result<()> {
         let (view, mut labels) = (&workflow.view, workflow.view.labels.clone());
         labels.remove(IMPORTED_OFFLINE.0);
         let labels = json!((!labels.is_empty()).then_some(labels));
-        let file = source::set(&view.source, "labels", &labels);
+        let file = source::set(&source::editable(&view.source), "labels", &labels);
         save::put(call, &view.name, Some(&workflow), file, view.bundle).await?;
     }
     call.api.act(&format!("/v1/workflows/{}/resume", listed.encoded())).await

@@ -219,11 +219,16 @@ async fn store(
     if !view.schedules.is_empty() && !written.is_string() && written.get("cron").is_none() {
         return Err(not_editable(&workflow));
     }
+    let file = source::editable(&view.source);
     let file = if schedule.is_null() {
-        source::set(&source::set(&view.source, "catchup", &schedule), "schedule", &schedule)
+        source::set(&source::set(&file, "catchup", &schedule), "schedule", &schedule)
     } else {
         let actual = run_settings::effective(view, &settings::imported_ids(call, project).await?);
-        let file = run_settings::set_in_file(call, &view.source, &schedule, &actual)?;
+        let mut file = run_settings::set_in_file(call, &file, &schedule, &actual)?;
+        // DolphinScheduler's backfill takes the new crontab for past dates too.
+        if view.origin.is_some() {
+            file = source::set(&file, "share_intervals", &false.into());
+        }
         source::set(&file, "schedule", &merged(merged(json!({}), written), in_file(&schedule)))
     };
     save::put(call, &view.name, Some(&workflow), file, view.bundle).await.map(|()| Vec::new())

@@ -7,7 +7,7 @@ use super::context::Context;
 use super::fields::{self, Fields};
 use super::javascript;
 use super::model::{Task, Version};
-use super::task::{Body, Converted, ids, is_stopped_on_timeout};
+use super::task::{Body, Converted, ids};
 use crate::yaml::Map;
 
 /// The branches of a task that became a `switch`.
@@ -119,13 +119,10 @@ pub(super) fn conditions(context: &mut Context<'_, '_>, params: &Fields, at: usi
 fn test(context: &Context<'_, '_>, item: &Fields) -> Result<String, String> {
     let at = find(context, &tested_code(item))?;
     let (task, state) = (context.task(at), format!("{}.state", context.reference(at)));
-    let may_time_out =
-        task.kind == "DEPENDENT" || (task.timeout > 0 && is_stopped_on_timeout(task));
     Ok(match item.variant("status", &[]).as_str() {
         // A forbidden task has no state, so it meets no test.
         _ if task.disabled => "false".to_owned(),
         "SUCCESS" | "7" => format!("{state} == \"succeeded\""),
-        "FAILURE" | "6" if may_time_out => format!("{state} in [\"failed\", \"timed_out\"]"),
         "FAILURE" | "6" => format!("{state} == \"failed\""),
         other => return Err(format!("it tests for the state {other:?}, which is not supported")),
     })

@@ -47,8 +47,12 @@ pub(super) fn convert(context: &mut Context<'_, '_>, params: &Fields, task: &Tas
     } else if has_json {
         http.set("json", json);
     }
-    // Up to 3.2, a redirect does not turn a request that writes into a successful GET.
-    http.set_nonempty("redirects", (!is_rewritten && !is_get && method != "HEAD").then_some(0));
+    // Up to 3.2, a request that writes follows no redirect. From 3.3, OkHttp follows it with a GET.
+    match (is_get || method == "HEAD", is_rewritten) {
+        (true, _) => {}
+        (false, false) => http.set("redirects", 0),
+        (false, true) => http.set("redirect_to_get", true),
+    }
     http.set("expect", expectation(context, params)?);
     let milliseconds = params.count("socketTimeout").max(params.count("connectTimeout"));
     http.set_nonempty("timeout", (milliseconds > 0).then(|| duration(milliseconds.div_ceil(1000))));

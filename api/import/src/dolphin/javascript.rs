@@ -2,7 +2,7 @@
 //!
 //! Only comparisons, logic, arithmetic and a few string methods are supported. DolphinScheduler
 //! inserts a parameter as a literal of its declared type, whereas Quorate's parameters and outputs
-//! are strings, so numbers are converted where that matters.
+//! are strings, so numbers are converted where that matters. Each node has one type in Quorate too.
 
 use super::context::Context;
 use super::model::Version;
@@ -41,11 +41,27 @@ impl Node {
         Self { code: code.into(), kind }
     }
 
+    /// A string. An output, a variable or a time needs a filter to count as text.
+    fn string(code: &str) -> Self {
+        let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || c == '_');
+        let is_text = is_literal(code) || code.strip_prefix("params.").is_some_and(is_name);
+        Self::new(Kind::Text, if is_text { code.to_owned() } else { format!("{code} | string") })
+    }
+
+    fn text(&self) -> String {
+        if self.kind == Kind::Text {
+            self.code.clone()
+        } else {
+            format!("({}) | string", self.code)
+        }
+    }
+
     fn number(&self) -> String {
         match self.kind {
             Kind::Number => self.code.clone(),
             Kind::Text => format!("{} | float", self.or_zero()),
-            Kind::Bool | Kind::NumberText => format!("{} | float", self.code),
+            Kind::NumberText => format!("{} | float", self.code),
+            Kind::Bool => format!("({}) | int", bare(&self.code)),
         }
     }
 
@@ -54,26 +70,14 @@ impl Node {
         format!("({} | trim or \"0\")", self.code)
     }
 
-    /// JavaScript compares two strings as text, even if both look like numbers.
-    fn as_text_beside(&self, other: &Self) -> String {
-        let is_word = |node: &Self| {
-            let inner = node.code.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-            inner.is_some_and(|it| {
-                !it.contains(|c: char| c.is_ascii_digit() || c == '"')
-                    && !["true", "false"].contains(&it.to_ascii_lowercase().as_str())
-            })
-        };
-        let is_literal = self.code.starts_with('"') && self.code.ends_with('"');
-        if is_literal || is_word(other) {
-            self.code.clone()
-        } else {
-            format!("{} | string", self.code)
-        }
-    }
-
     fn truth(&self) -> String {
         if self.kind == Kind::NumberText { self.number() } else { self.code.clone() }
     }
+}
+
+fn is_literal(code: &str) -> bool {
+    let inner = code.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inner.is_some_and(|inner| !inner.contains('"'))
 }
 
 pub(super) fn translate(context: &mut Context<'_, '_>, condition: &str) -> Result<String, String> {
@@ -131,7 +135,9 @@ impl<'p> Parser<'p, '_, '_> {
         }
         // `float` alone would accept `nan` and `true`.
         let check = |text| {
-            format!("{text} | float(\"\") != \"\" and {text} | trim(\"0123456789.eE+-\") == \"\"")
+            format!(
+                "{text} | float(none) is not none and {text} | trim(\"0123456789.eE+-\") == \"\""
+            )
         };
         let checks = Vec::from_iter(self.numbers.drain(from..).map(check)).join(" and ");
         Node::new(
@@ -147,8 +153,7 @@ impl<'p> Parser<'p, '_, '_> {
 
     fn combine(&mut self, left: &Node, operator: &str, right: &Node) -> Option<Node> {
         let has = |kind: Kind| left.kind == kind || right.kind == kind;
-        let is_order = operator.starts_with(['<', '>']) && left.kind != right.kind;
-        if is_order || matches!(operator, "-" | "*" | "/" | "%") {
+        if matches!(operator, "-" | "*" | "/" | "%") {
             self.read_as_numbers(&[left, right]);
         }
         Some(match operator {
@@ -179,34 +184,47 @@ impl<'p> Parser<'p, '_, '_> {
         })
     }
 
-    /// Quorate converts a string that is compared with a number or a boolean, as `==` does.
+    /// JavaScript compares values of different types as numbers.
     fn compare(&mut self, left: &Node, operator: &str, right: &Node) -> Node {
         if operator.len() == 3 && (left.kind == Kind::Text) != (right.kind == Kind::Text) {
             self.context.changed(format!("`{operator}` compares values, whatever their types"));
         }
+        let is_order = operator.starts_with(['<', '>']);
+        let has = |kind: Kind| left.kind == kind || right.kind == kind;
         // Release 2.x inserts every value that looks like a number as one.
-        let is_ordered =
-            operator.starts_with(['<', '>']) && self.context.workflow.version == Version::V2;
-        let is_quoted = self.context.workflow.version > Version::V2;
-        let operand = |node: &Node, other: &Node| match node.kind {
-            // JavaScript compares a string with a boolean as numbers, so `"true" == true` is false.
-            Kind::Bool if is_quoted && other.kind == Kind::Text => format!("({}) | int", node.code),
-            Kind::Text if is_quoted && other.kind != Kind::Text => node.or_zero(),
-            Kind::NumberText if other.kind != Kind::Number => node.number(),
-            Kind::Text
-                if is_ordered && other.kind == Kind::Text && !other.code.starts_with('"') =>
-            {
-                node.number()
+        let is_unquoted = self.context.workflow.version <= Version::V2;
+        let are_literal = is_literal(&left.code) && is_literal(&right.code);
+        let orders_numbers =
+            is_order && self.context.workflow.version == Version::V2 && !are_literal;
+        let is_alike = left.kind == right.kind;
+        let mut operand = |node: &Node| match node.kind {
+            Kind::Text if is_alike && orders_numbers => node.number(),
+            Kind::Text if is_alike => node.code.clone(),
+            Kind::Text if is_unquoted && !is_order && has(Kind::Bool) => {
+                format!("{} | lower", node.code)
             }
-            Kind::Text if other.kind == Kind::Text => node.as_text_beside(other),
-            Kind::Bool if node.code.contains(' ') => format!("({})", bare(&node.code)),
-            Kind::Bool | Kind::Number | Kind::NumberText | Kind::Text => node.code.clone(),
+            Kind::Bool if is_unquoted && !is_order && has(Kind::Text) => {
+                format!("({}) | string", bare(&node.code))
+            }
+            Kind::Text => {
+                let text =
+                    if is_unquoted && !is_order { node.code.clone() } else { node.or_zero() };
+                let number = format!("{text} | float");
+                self.numbers.push(text);
+                number
+            }
+            // An output that no task has set is only unequal.
+            Kind::NumberText if !is_order && has(Kind::Number) => {
+                format!("{} | float(none)", node.code)
+            }
+            Kind::Bool if is_alike && !is_order && node.code.contains(' ') => {
+                format!("({})", bare(&node.code))
+            }
+            Kind::Bool if is_alike && !is_order => node.code.clone(),
+            Kind::Bool | Kind::Number | Kind::NumberText => node.number(),
         };
         let operator = operator.get(..2).unwrap_or(operator);
-        Node::new(
-            Kind::Bool,
-            format!("{} {operator} {}", operand(left, right), operand(right, left)),
-        )
+        Node::new(Kind::Bool, format!("{} {operator} {}", operand(left), operand(right)))
     }
 
     fn unary(&mut self) -> Option<Node> {
@@ -247,7 +265,8 @@ impl<'p> Parser<'p, '_, '_> {
                     .changed("`includes` works on strings here, but not in DolphinScheduler");
             }
             let test = |code: String| Node::new(Kind::Bool, code);
-            node = match (name, argument.filter(|one| one.kind != Kind::Bool).map(|one| one.code)) {
+            let argument = argument.filter(|one| one.kind != Kind::Bool);
+            node = match (name, argument.as_ref().map(Node::text)) {
                 ("toLowerCase", None) => Node::new(Kind::Text, format!("{text} | lower")),
                 ("toUpperCase", None) => Node::new(Kind::Text, format!("{text} | upper")),
                 ("trim", None) => Node::new(Kind::Text, format!("{text} | trim")),
@@ -309,7 +328,7 @@ impl<'p> Parser<'p, '_, '_> {
             }
             value.append(resolved.text);
         }
-        Some(Node::new(Kind::Text, value.expression()?))
+        Some(Node::string(&value.expression()?))
     }
 
     fn parameter(&mut self, name: &str) -> Option<Node> {
@@ -321,7 +340,7 @@ impl<'p> Parser<'p, '_, '_> {
             _ if resolved.kind == "BOOLEAN" => {
                 Node::new(Kind::Bool, format!("{code} | lower == \"true\""))
             }
-            _ => Node::new(Kind::Text, code),
+            _ => Node::string(&code),
         })
     }
 }

@@ -35,8 +35,6 @@ pub struct Posted {
     pub resources: Vec<(u64, String, Vec<u8>)>,
     /// Whether a task may use a resource that does not exist, as after its deletion.
     pub may_lack_resources: bool,
-    /// Whether the cluster is too old to catch up only outages.
-    pub lacks_outage_catch_up: bool,
     name: Name,
     version: DolphinVersion,
     timezone: String,
@@ -124,7 +122,7 @@ impl Posted {
     pub fn new(export: Value, name: Name, version: DolphinVersion, timezone: &str) -> Self {
         let (others, ids, project_params, secret_tag) = Default::default();
         let timezone = timezone.to_owned();
-        let (resources, may_lack_resources, lacks_outage_catch_up) = Default::default();
+        let (resources, may_lack_resources) = Default::default();
         Self {
             export,
             others,
@@ -133,7 +131,6 @@ impl Posted {
             secret_tag,
             resources,
             may_lack_resources,
-            lacks_outage_catch_up,
             name,
             version,
             timezone,
@@ -167,7 +164,6 @@ impl Posted {
             is_live: true,
             resources: self.resources.iter().map(resource).collect(),
             has_deleted_resources: self.may_lack_resources,
-            lacks_outage_catch_up: self.lacks_outage_catch_up,
             ..Installation::default()
         };
         for Stored { name, export, .. } in &self.others {
@@ -203,8 +199,11 @@ impl Posted {
         // A parent may be posted later.
         own.returned
             .extend(own.workflow.params.iter().filter(|it| it.out).map(|it| it.name.clone()));
-        let draft =
+        let mut draft =
             workflow::convert(&catalog, &catalog.entries[0], &mut Shared::new(&installation))?;
+        // The server asks for this key if the file changes the meaning of an older workflow, and a
+        // client of the API cannot add it.
+        draft.document.set("edition", 3);
         let (file, files) = (draft.document.to_document(), draft.files.clone());
         output.drafts.push(draft);
         let report = assemble::project(output, &mut || {}).report;

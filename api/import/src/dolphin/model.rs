@@ -41,8 +41,6 @@ pub(crate) struct Installation {
     pub(crate) stored_ids: Value,
     /// Whether the definition was posted to a cluster, and has references for its passwords.
     pub(crate) is_live: bool,
-    /// Whether the cluster is too old for `skip_paused`.
-    pub(crate) lacks_outage_catch_up: bool,
     /// Whether a resource without content has been deleted, so that its tasks run without it.
     pub(crate) has_deleted_resources: bool,
 }

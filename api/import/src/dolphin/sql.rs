@@ -173,6 +173,7 @@ fn export(
 ) -> Body {
     let from = query_keys(context, source, dialect, &script);
     let mut copy = Map::new().with("from", from).with("to", Map::new().with("csv", mail::FILE));
+    copy.set_nonempty("verbatim", script.keeps_placeholder().then_some(true));
     copy.set_nonempty("params", script.binds);
     let env = Map::new().with(SESSION_ZONE_VARIABLE, timezone(context, dialect));
     Body { env, ..Body::of("copy", copy) }
@@ -281,6 +282,7 @@ fn finish(
     result: Map,
 ) -> Body {
     let (mut sql, count) = (query_keys(context, source, dialect, &script), script.count);
+    sql.set_nonempty("verbatim", script.keeps_placeholder().then_some(true));
     sql.set_nonempty("params", script.binds);
     sql.set("timezone", timezone(context, dialect));
     sql.extend(result);

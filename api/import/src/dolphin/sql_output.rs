@@ -121,7 +121,7 @@ pub(super) fn of_procedure(params: &[Param]) -> Map {
             "BOOLEAN" => or("false"),
             // The fraction has no trailing zeros, but at least one digit.
             "TIMESTAMP" => format!(
-                "{text} ~ \".\" ~ (({raw}[19:] | trim(\"0Z\"))[1:] or \"0\") if {raw} else \"null\""
+                "{text} ~ \".\" ~ ((({raw} | string)[19:] | trim(\"0Z\"))[1:] or \"0\") if {raw} else \"null\""
             ),
             _ => text.clone(),
         };

@@ -208,6 +208,14 @@ impl Script {
         }
     }
 
+    /// Whether the statements have text that looks like a placeholder. DolphinScheduler sends an
+    /// unknown one as written, and Quorate would refuse it.
+    pub(super) fn keeps_placeholder(&self) -> bool {
+        let all = pieces(self.text.constant().unwrap_or_default(), self.dialect);
+        let mut sent = all.into_iter().filter(|piece| !piece.is_blank()).map(Piece::source);
+        sent.any(|text| ["{{", "${", "$["].iter().any(|mark| text.contains(mark)))
+    }
+
     /// Appends statements that DolphinScheduler sends together, and returns the number of the
     /// first. PostgreSQL runs such statements in one transaction.
     pub(super) fn add_request(

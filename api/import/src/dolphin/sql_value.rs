@@ -159,7 +159,7 @@ impl Place<'_> {
             let escapes: String = escapes.collect();
             let items = format!("list_{number}");
             prelude = format!(
-                "${{% set text = {expression} %}}${{% set {items} = text | trim is \
+                "${{% set text = {expression} | string %}}${{% set {items} = text | trim is \
                  startingwith(\"[\") and text | from_json or [text] | select | list %}}"
             );
             Text::value(format!(

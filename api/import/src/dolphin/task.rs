@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use quorate_expression::Zone;
+
 use super::context::Context;
 use super::environment::is_default_group;
 use super::fields::Fields;
 use super::launcher::Launch;
 use super::model::{Schedule, Task, Version};
 use super::text;
+use super::workflow::is_same_zone;
 use super::{branch, datax, http, kubernetes, link, mail, script, spark, sql, sqoop, tools};
 use crate::yaml::{Map, Yaml, duration, one_or_list};
 
@@ -53,12 +56,13 @@ impl Body {
     }
 }
 
-/// Converts all tasks, upstream tasks first. Also returns the `defaults` that they rely on.
+/// Converts all tasks, upstream tasks first. Also returns the `defaults` that they rely on, and
+/// whether they may get the workflow's time zone.
 pub(super) fn convert_all(
     context: &mut Context<'_, '_>,
     schedule: &Schedule,
     refused: &HashMap<usize, String>,
-) -> (Vec<Map>, Map) {
+) -> (Vec<Map>, Map, bool) {
     let (mut parts, mut shipped) = (Vec::new(), BTreeSet::new());
     for &at in &context.graph.order {
         context.enter(Some(at));
@@ -90,6 +94,8 @@ pub(super) fn convert_all(
             launch.write(&shipped, body);
         }
     }
+    let bodies = parts.iter_mut().filter(|part| part.3).map(|(_, body, ..)| body);
+    let shares_zone = keep_zones(context, schedule, bodies.collect());
     // A template's script and a remote script must keep their own shell.
     let is_default = parts.iter().filter(|(_, body, ..)| body.is_plain_bash).count() > 1
         && !parts.iter().any(|(_, body, ..)| body.has(&["uses", "ssh"]));
@@ -124,7 +130,23 @@ pub(super) fn convert_all(
     tasks.extend(mail::place(context, mails));
     let mut defaults = Map::new();
     defaults.set_nonempty("shell", is_default.then(|| vec!["bash"]));
-    (tasks, defaults)
+    (tasks, defaults, shares_zone)
+}
+
+/// Gives each process the time zone of DolphinScheduler's workers. Returns whether the workflow's
+/// zone is right for all tasks. In DolphinScheduler, the zone of a schedule reaches no task.
+fn keep_zones(context: &Context<'_, '_>, schedule: &Schedule, bodies: Vec<&mut Body>) -> bool {
+    let site = context.catalog.installation;
+    // The zone of the API has a default, so it says nothing about the workers.
+    let workers = site.timezone.as_deref().filter(|it| !site.is_live && Zone::named(it).is_some());
+    let is_same = workers.is_some_and(|zone| is_same_zone(zone, &schedule.timezone));
+    let has_own_zone = |body: &Body| body.has(&["ssh", "kubernetes", "copy"]);
+    let shares = !bodies.iter().any(|body| has_own_zone(body) || body.is_process() && !is_same);
+    if !shares {
+        let processes = bodies.into_iter().filter(|body| body.is_process());
+        processes.for_each(|body| body.env.set_nonempty("TZ", workers));
+    }
+    shares
 }
 
 fn body(context: &mut Context<'_, '_>, at: usize) -> Converted {

@@ -114,6 +114,49 @@ fn task_that_cannot_be_expressed_fails_and_leaves_the_file_valid() {
 }
 
 #[test]
+fn every_source_of_a_value_passes_the_type_check() {
+    let param = |name, kind, direct| json!({"prop": name, "type": kind, "direct": direct});
+    for (kind, release) in ["VARCHAR", "INTEGER", "BOOLEAN", "TIMESTAMP", "LIST"]
+        .into_iter()
+        .flat_map(|kind| ["2.0.5", "3.2.2"].map(|release| (kind, release)))
+    {
+        let sql = |text: String, locals| json!({"type": "MYSQL", "datasource": 1, "sql": text, "localParams": locals});
+        let printed = json!({"rawScript": "./set", "localParams": [param("printed", kind, "OUT")]});
+        let mut called = sql(String::new(), json!([param("called", kind, "OUT")]));
+        called["method"] = "call f(${called})".into();
+        let queried = sql("select 1 as queried".into(), json!([param("queried", kind, "OUT")]));
+        let mut all = vec![("SHELL", printed), ("SQL", queried), ("PROCEDURE", called)];
+        for name in ["global", "printed", "queried", "called", "undefined"] {
+            all.push(("SQL", sql(format!("delete from t where a in (${{{name}}})"), json!([]))));
+            let conditions = ["@ == 1", "@ < 2", "@ == true", "@ < 'b'", "@ != @", "!@"];
+            let methods = ["'@'.length > 1", "'@'.indexOf(1) > 0"];
+            for condition in conditions.iter().chain(&methods) {
+                let arm = json!({"condition": condition.replace('@', &format!("${{{name}}}"))});
+                all.push(("SWITCH", json!({"switchResult": {"dependTaskList": [arm]}})));
+            }
+        }
+        let tasks = all.iter().zip(1..).map(|((kind, params), code)| {
+            json!({"code": code, "name": format!("t{code}"), "taskType": kind, "taskParams": params})
+        });
+        let edges =
+            (2..=all.len()).map(|to| json!({"preTaskCode": 3.min(to - 1), "postTaskCode": to}));
+        let export = json!({
+            "processDefinition": {"name": "w", "globalParams": [param("global", kind, "IN")]},
+            "taskDefinitionList": tasks.collect::<Value>(),
+            "processTaskRelationList": edges.collect::<Value>(),
+        });
+        let options = Options { dolphin_version: release.parse().ok(), ..Options::default() };
+        let mut importer = Importer::new(options);
+        importer.add("w.json", &export.to_string(), Format::Dolphin, &|_| Err(String::new()));
+        let text = describe(&importer.finish(&mut |_, _| {}));
+        let faults =
+            text.lines().filter(|it| it.starts_with("Unconverted") || it.starts_with("Invalid"));
+        assert_eq!(Vec::from_iter(faults), [""; 0], "{kind} in {release}");
+        assert!(text.contains("outputs.called"), "{text}");
+    }
+}
+
+#[test]
 fn time_expressions_give_the_values_of_dolphinscheduler() {
     for (time, value) in [
         ("yyyyMMdd", "20240301"),

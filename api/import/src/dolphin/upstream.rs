@@ -174,11 +174,7 @@ impl Context<'_, '_> {
         };
         // A query's output is null where DolphinScheduler sets nothing.
         let unset = if self.always_sets(at) { declared } else { earlier };
-        match is_query {
-            true if declared == quote("") && declared == earlier => or("\"\", true"),
-            true => format!("({unset} if {} is none else {value})", or("0")),
-            false => value,
-        }
+        if is_query { format!("({unset} if {} is none else {value})", or("0")) } else { value }
     }
 
     /// Whether two branches reach a task with values from different tasks. DolphinScheduler then

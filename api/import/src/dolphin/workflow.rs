@@ -79,9 +79,7 @@ pub(super) fn shadow_comment(name: &str) -> String {
 
 fn diagnostics(document: &Map) -> Vec<Diagnostic> {
     let parsed = quorate_spec::parse(&document.to_document(), Some("imported"));
-    let mut found = parsed.map_or_else(|found| found, |parsed| parsed.warnings);
-    found.retain(|it| it.name != Some(quorate_spec::Warning::OlderEdition));
-    found
+    parsed.map_or_else(|found| found, |parsed| parsed.warnings)
 }
 
 impl Context<'_, '_> {
@@ -92,10 +90,10 @@ impl Context<'_, '_> {
         self.report_origin();
         self.find_producers();
         let params = self.params();
-        let (tasks, mut defaults) = task::convert_all(&mut self, schedule, refused);
+        let (tasks, mut defaults, shares_zone) = task::convert_all(&mut self, schedule, refused);
         let outputs = self.run_outputs();
 
-        let mut document = Map::workflow(&entry.name);
+        let mut document = Map::new().with("name", &entry.name);
         document.set_nonempty("description", text::redact(workflow.description.trim()));
         // The DolphinScheduler API refuses to start a workflow with this label.
         let offline = workflow.offline.then(|| Map::new().with("dolphinscheduler", "offline"));
@@ -103,9 +101,15 @@ impl Context<'_, '_> {
         let timezone = self.timezone(schedule);
         let times = self.schedule(schedule, timezone);
         let catch_up = self.catch_up().filter(|_| !times.is_empty());
+        // Without a schedule or a zone, a workflow would take the zone of its parent.
+        let timezone = timezone.filter(|zone| *zone != "UTC" || shares_zone && times.is_empty());
+        // A backfill through the API takes the newest crontab, also for the dates before a change.
+        let uses_newest_times = self.catalog.installation.is_live && !times.is_empty();
         document.set_nonempty("schedule", times);
         document.set_nonempty("catchup", catch_up);
+        document.set_nonempty("share_intervals", uses_newest_times.then_some(false));
         document.set_nonempty("timezone", timezone);
+        document.set_nonempty("share_timezone", (!shares_zone).then_some(false));
         self.run_settings(schedule, &mut document);
         self.shadowed().iter().for_each(|name| document.comment(&shadow_comment(name)));
         document.set_nonempty("params", params);
@@ -209,7 +213,7 @@ impl Context<'_, '_> {
         outputs
     }
 
-    /// Returns `None` for UTC.
+    /// Returns `None` if the workflow needs no zone, or has an unknown one.
     fn timezone<'s>(&mut self, schedule: &'s Schedule) -> Option<&'s str>
     where
         Self: 's,
@@ -236,7 +240,7 @@ impl Context<'_, '_> {
                  {servers}, the zone of its servers"
             ));
         }
-        Some(zone).filter(|zone| !matches!(*zone, "" | "UTC"))
+        Some(zone).filter(|zone| !zone.is_empty())
     }
 
     fn schedule(&mut self, schedule: &Schedule, timezone: Option<&str>) -> Map {
@@ -280,7 +284,7 @@ impl Context<'_, '_> {
         } else {
             return None;
         };
-        (!self.catalog.installation.lacks_outage_catch_up).then(|| policy.with("skip_paused", true))
+        Some(policy.with("skip_paused", true))
     }
 
     fn run_settings(&mut self, schedule: &Schedule, document: &mut Map) {
@@ -322,7 +326,7 @@ impl Context<'_, '_> {
 }
 
 /// Compares the clocks in January and July 2026, because a zone may have several names.
-fn is_same_zone(one: &str, other: &str) -> bool {
+pub(super) fn is_same_zone(one: &str, other: &str) -> bool {
     let clocks = |name| {
         let zone = quorate_expression::Zone::named(name)?;
         Some([1_768_000_000_000, 1_784_000_000_000].map(|at| zone.date_time(at)))
