@@ -300,18 +300,8 @@ def patiently(write: Callable[[], object], undo: Callable[[], object] = tuple) -
     write()
 
 
-def store(
-    value: Any,
-    kind: Any,
-    file: bool = False,
-    limit: int = 0,
-    secrets: Any = (),
-    names: bool = False,
-) -> None:
-    """Write the output `result` unless it exceeds `limit`, and with `file` the artifact.
-
-    With `names`, a path keeps its name.
-    """
+def store(value: Any, kind: Any, file: bool = False, limit: int = 0, secrets: Any = ()) -> None:
+    """Write the output `result` unless it exceeds `limit`, and with `file` the artifact."""
     outputs = []
 
     def remove_files() -> None:
@@ -319,7 +309,7 @@ def store(
 
         shutil.rmtree(f"{START}/{RESULT}", ignore_errors=True)
 
-    patiently(lambda: outputs.append(_save(value, kind, file, limit, secrets, names)), remove_files)
+    patiently(lambda: outputs.append(_save(value, kind, file, limit, secrets)), remove_files)
     if outputs[0]:
         append(os.environ["QUORATE_OUTPUT"], dumps(outputs[0]))
 
@@ -336,7 +326,7 @@ def append(path: str, data: bytes) -> None:
     patiently(write)
 
 
-def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any, names: bool) -> Any:
+def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any) -> Any:
     """Write the files of a result, and return its outputs."""
     form, data, shown = "plain", value, value
     task, _, item = os.environ["QUORATE_TASK"].rpartition(".")
@@ -347,7 +337,7 @@ def _save(value: Any, kind: Any, file: bool, limit: int, secrets: Any, names: bo
     if not is_plain(value):
         from . import _values
 
-        form, (data, shown) = "typed", _values.encode_result(value, task, item, names)
+        form, (data, shown) = "typed", _values.encode_result(value, task, item)
     outputs = {} if kind == "NoneType" else {"result": shown}
     if file:
         text = dumps({form: data})

@@ -184,7 +184,7 @@ FlowTaskKeys = TypedDict("FlowTaskKeys", {
 }, total=False)
 
 FlowWorkflowKeys = TypedDict("FlowWorkflowKeys", {
-    "edition": int,
+    "edition": Literal[3],
     "name": str,
     "description": str,
     "labels": Mapping[str, str | float | bool],
@@ -628,7 +628,7 @@ Wait = TypedDict("Wait", {
 }, total=False)
 
 WorkflowKeys = TypedDict("WorkflowKeys", {
-    "edition": int,
+    "edition": Literal[3],
     "name": str,
     "description": str,
     "labels": Mapping[str, str | float | bool],

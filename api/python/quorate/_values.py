@@ -26,12 +26,11 @@ if TYPE_CHECKING:
     from typing import Any
 
 
-def encode_result(value: Any, task: str, item: str, keeps_names: bool) -> tuple[Any, Any]:
+def encode_result(value: Any, task: str, item: str) -> tuple[Any, Any]:
     """Return both forms. Each list item has its own folder, so a mapped task fetches only that."""
 
     def one(part: Any, index: object) -> tuple[Any, Any]:
-        cls = NamedFiles if keeps_names else Files
-        return encode(part, cls(f"{RESULT}/{index}", os.path.join(INPUTS, task, item)))
+        return encode(part, Files(f"{RESULT}/{index}", os.path.join(INPUTS, task, item)))
 
     if item or type(value) not in (list, tuple):
         return one(value, item or 0)
@@ -210,8 +209,17 @@ class Files:
         return path, os.path.join(self.destination, path)
 
     def save(self, path: Any) -> tuple[Any, Any]:
+        """Copy only the attempt's own files, and let them keep their names."""
         source = os.path.abspath(path)
-        return self.copy(source, os.path.basename(source))
+        attempt = os.path.realpath(os.path.dirname(os.environ["QUORATE_OUTPUT"]))
+        real = os.path.join(os.path.realpath(os.path.dirname(source)), os.path.basename(source))
+        if os.path.commonpath([real, attempt]) != attempt:
+            return {"Path": source}, source
+        name = os.path.relpath(real, START)
+        if name.split("/")[0] in (".", "..", INPUTS, RESULT):
+            return self.copy(source, os.path.basename(source))
+        exact, shown = self.copy(source, name)
+        return {"named": [exact, name, os.path.isabs(path)]}, shown
 
     def copy(self, source: str, name: str) -> tuple[Any, Any]:
         path, shown = self.reserve(name)
@@ -221,22 +229,6 @@ class Files:
         except OSError as error:
             raise Refused(f"cannot save the returned path: {error}") from None
         return {"files": [path, *names]}, shown
-
-
-class NamedFiles(Files):
-    """Copies only the attempt's own files, and lets them keep their names."""
-
-    def save(self, path: Any) -> tuple[Any, Any]:
-        source = os.path.abspath(path)
-        attempt = os.path.realpath(os.path.dirname(os.environ["QUORATE_OUTPUT"]))
-        real = os.path.join(os.path.realpath(os.path.dirname(source)), os.path.basename(source))
-        if os.path.commonpath([real, attempt]) != attempt:
-            return {"Path": source}, source
-        name = os.path.relpath(real, START)
-        if name.split("/")[0] in (".", "..", INPUTS, RESULT):
-            return super().save(path)
-        exact, shown = self.copy(source, name)
-        return {"named": [exact, name, os.path.isabs(path)]}, shown
 
 
 def _place(copy: Any, name: str, is_absolute: bool) -> Any:

@@ -40,7 +40,7 @@ class Team:
         return self.client.request("GET", f"/v1/{path}")
 
     def run(self, name: str, *tasks: Json) -> str:
-        self.put(f"workflows/{name}", edition=2, name=name, tasks=tasks)
+        self.put(f"workflows/{name}", name=name, tasks=tasks)
         return self.client.submit(name)
 
     def hold(self, *before: Json, **keys: object) -> str:
@@ -285,7 +285,7 @@ print(c.variable("region"), c.connection("db")["password"][::-1], c.artifact(run
 """
     make = {"id": "make", "for_each": [5, 6], "run": "printf ${{ item }} > a", "artifacts": "a"}
     read = {"id": "read", "needs": "make", "api_access": True, "shell": "python", "run": script}
-    (tmp_path / "w.quorate.yaml").write_text(json.dumps({"edition": 2, "tasks": [make, read]}))
+    (tmp_path / "w.quorate.yaml").write_text(json.dumps({"tasks": [make, read]}))
     project = "variables: {region: north}\nconnections: {db: {url: 'redis://db', secret: PW}}"
     (tmp_path / "quorate.project.yaml").write_text(project)
     env = {"PATH": os.defpath, "HOME": str(tmp_path), "PW": "drowssap"}

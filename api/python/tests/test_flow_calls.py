@@ -144,9 +144,9 @@ def test_a_workflow_calls_flows_and_workflows_like_functions(project: Project) -
         def show(*values): note(*values)
         @flow
         def total(months: list[int], extra: int = None) -> int: return sum(months) + (extra or 0)
-        @workflow(edition=3)
+        @workflow
         def child(text: str): show(text)
-        @workflow(edition=3)
+        @workflow
         def main(top: int = 2):
             found = total([1, top], 4)
             show(found + 1)
@@ -167,7 +167,7 @@ def test_a_flow_gives_its_caller_the_same_value(project: Project) -> None:
         def totals() -> dict: return {7: Decimal("1.10"), "b": (1,), "a": None}
         @flow
         def maybe(text: str) -> Optional[str]: return None if text == "none" else ""
-        @workflow(edition=3)
+        @workflow
         def main(): show(totals()); show(maybe("none")); show(maybe("empty"))
     """)
     assert project.notes() == ["''", "None", "{7: Decimal('1.10'), 'b': (1,), 'a': None}"]
@@ -247,7 +247,7 @@ def test_a_flow_gets_the_project_without_keys_and_ignored_files(project: Project
     assert "uses big.csv" in log and "uses .env" in log
 
 
-def test_edition_2_names_the_files_that_stay_behind(project: Project) -> None:
+def test_a_home_folder_is_not_shipped_and_the_used_files_are_named(project: Project) -> None:
     project.add("queries/a.sql", "select 1")
     project.add(".env", "DB_SCHEMA=sales")
     project.write("""
@@ -263,7 +263,7 @@ def test_edition_2_names_the_files_that_stay_behind(project: Project) -> None:
     assert "uses queries," in log and "uses .env," in log
 
 
-def test_paths_keep_their_names_in_edition_3(project: Project) -> None:
+def test_paths_keep_their_names(project: Project) -> None:
     project.run("""
         from pathlib import Path
         @task
@@ -279,7 +279,7 @@ def test_paths_keep_their_names_in_edition_3(project: Project) -> None:
         def load(db: Path, files: list[Path]):
             db.write_text("new")
             note(str(files[0]), [it.read_text() for it in files])
-        @workflow(edition=3)
+        @workflow
         def main(): load(shared(), write.map(["a", "b"]))
     """)
     assert project.notes() == ["'data/day.csv' ['a', 'b']"]

@@ -20,7 +20,7 @@ def project(tmp_path: Path) -> Project:
 
 def write(project: Project, **keys: object) -> None:
     task = {"id": "load", "shell": "python", "preload": "heavy", **keys}
-    workflow = {"edition": 2, "files": "heavy.py", "env": {"MODE": "fast"}, "tasks": [task]}
+    workflow = {"files": "heavy.py", "env": {"MODE": "fast"}, "tasks": [task]}
     project.add("flow.yaml", json.dumps(workflow))
 
 

@@ -64,22 +64,15 @@ CORRECT = {
     "say(0 if type(size) is list else size)": "5",
     "say(os.environ.get('GOOGLE_APPLICATION_CREDENTIALS', 'keys/a.json'))": "'keys/a.json'",
     "say(int(datetime(1970, 1, 2).timestamp()))": "86400",
-}
-
-# These are correct if the author accepts any order.
-UNORDERED = {
     "for n in (1, 2):\n  with summed() as it:\n    it.append(count(n))": "1 2",
     "register(say)\nsay(1)\nsay(2)": "1 2",
 }
 
 SUSPECT = {
-    "with summed():\n  count(1)": ("error", "would not wait for the end"),
-    "try: say(n := count(1))\nfinally: total([n])": ("error", "would not wait for `try`"),
     "try: n = count(1)\nfinally: say(n)": ("note", "does not run if"),
     "try: say(int('1'))\nexcept Exception: rows()": ("note", "cannot catch"),
     "try: say(1)\nexcept OSError: rows()": ("error", "cannot catch"),
     "with lock:\n  say(1)": ("note", "before its tasks run"),
-    "rows()\nsay(1)": ("note", "may run together"),
     "say(default(top))": ("error", "cannot use `is`"),
     "say(default(maybe()))": ("error", "cannot use `is`"),
     "say(default(untyped()))": ("note", "sees a placeholder"),
@@ -109,19 +102,22 @@ def test_correct_work_runs_without_a_remark(project: Project, body: str) -> None
     assert project.notes() == CORRECT[body].split()
 
 
-@pytest.mark.parametrize("body", UNORDERED)
-def test_independent_tasks_are_noted_unless_order_is_set(project: Project, body: str) -> None:
-    [(severity, message)] = remarks(project, body)
-    assert severity == "note" and "may run together" in message
-    assert remarks(project, body, "order='dag'") == []
-    project.cli("run", FILE)
-    assert project.notes() == UNORDERED[body].split()
-
-
 def test_an_incomplete_cleanup_is_noted_even_if_order_is_set(project: Project) -> None:
     body = "with summed() as it:\n  it.append(count(1))\n  rows()"
     [(severity, message)] = remarks(project, body, "order='dag'")
     assert severity == "note" and "does not wait for rows" in message
+
+
+@pytest.mark.parametrize(
+    ("body", "part"),
+    [
+        ("with summed():\n  count(1)", "would not wait for the end"),
+        ("try: say(n := count(1))\nfinally: total([n])", "would not wait for `try`"),
+    ],
+)
+def test_a_cleanup_must_wait_for_its_block_in_a_dag(project: Project, body: str, part: str) -> None:
+    [(severity, message)] = remarks(project, body, "order='dag'")
+    assert severity == "error" and part in message
 
 
 @pytest.mark.parametrize("body", SUSPECT)
@@ -145,12 +141,12 @@ def test_a_lazy_global_of_a_task_is_not_loaded(project: Project) -> None:
 
 
 def test_a_cleanup_that_a_failure_would_skip_is_noted(project: Project) -> None:
-    found = remarks(project, "with summed():\n  count(1)", "order='sequential'")
+    found = remarks(project, "with summed():\n  count(1)")
     assert found == [("note", "task total does not run if a task in its block fails")]
 
 
 def test_correct_keys_draw_no_remark(project: Project) -> None:
-    assert remarks(project, "with reported():\n  count(1)", "order='sequential'") == []
+    assert remarks(project, "with reported():\n  count(1)") == []
     assert remarks(project, "say(1)", "description=time.strftime('Stored in %Y')") == []
 
 

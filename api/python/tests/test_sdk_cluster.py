@@ -80,6 +80,17 @@ def test_prune_keeps_a_workflow_whose_file_was_skipped(project: Project) -> None
     assert project.notes() == ["1", "1"]
 
 
+def test_only_an_author_or_a_project_declares_the_edition(project: Project) -> None:
+    def declared(keys: str) -> int:
+        project.write(f"@workflow({keys})\ndef plain(): step('a', noop=True)")
+        project.cli("apply", FILE)
+        return int(project.json("get", "workflow/plain")["source"].count("\nedition: 3"))
+
+    assert (declared(""), declared("edition=3")) == (0, 1)
+    project.add("quorate.project.yaml", "edition: 3")
+    assert (declared(""), declared("edition=3")) == (1, 1)
+
+
 def test_large_values_and_files_cross_nodes(project: Project) -> None:
     project.write("""
         from pathlib import Path
@@ -92,8 +103,9 @@ def test_large_values_and_files_cross_nodes(project: Project) -> None:
         @task(runs_on={"node": "b"})
         def move(part: tuple[str, Path]) -> tuple[str, Path]:
             assert len(list(Path("_inputs").rglob(".n"))) == 1, "an item gets only its own files"
+            path = part[1].absolute()
             os.chdir("/")
-            return part
+            return part[0], path
         @task(runs_on={"node": "c"})
         def merge(parts: list[tuple[str, Path]]) -> None:
             assert [text for text, _ in parts] == [f"{n:x}" * 200_000 for n in range(12)]
@@ -122,7 +134,7 @@ def test_retries_reruns_and_repairs_reuse_typed_results(project: Project) -> Non
             return len(name)
         @task
         def report(loaded: list[tuple[int, int]], rates: list[int]) -> None: note(loaded, rates)
-        @workflow
+        @workflow(order="dag")
         def mended(): report(load.map(days()), [rate(name) for name in ["a", "bb"]])
     """
     project.write(source)

@@ -20,7 +20,7 @@ def rows() -> int: return 1
 def names() -> list[str]: return []
 @task
 def take(n: int) -> None: pass
-@workflow
+@workflow(order="dag")
 def flow(top: int | None = None):
     """
 
@@ -104,12 +104,13 @@ def test_imported_modules_are_shipped(project: Project) -> None:
     project.add("quorate.project.yaml", "variables: {region: eu}")
     project.add("src/shop/prices.py", "from rates import RATE")
     project.add("rates.py", "RATE = 7")
-    project.add("flows/unused.py", "")
+    project.add("flows/ignored.py", "")
+    project.add(".gitignore", "ignored.py")
     shared = """
         @task(workdir="work")
         def price(region: str):
             from shop.prices import RATE
-            note(region, RATE, os.path.exists("../unused.py"), __file__ == HOME + "/flows/shared.py")
+            note(region, RATE, os.path.exists("../ignored.py"), __file__ == HOME + "/flows/shared.py")
     """
     project.write(shared, "flows/shared.py")
     source = "import shared\n@workflow\ndef flow(): shared.price(expr('vars.region'))"

@@ -118,7 +118,7 @@ def test_wrong_values_fail_before_the_receiver_runs(project: Project) -> None:
         def evaluates(): note(f"{expr('ds')}")
         @task
         def anything(value): note(value)
-        @workflow
+        @workflow(order="dag")
         def flow():
             nested(), leaks(), evaluates()
             anything(step("quiet", run="echo ::output n=1").outputs["typo"])
@@ -193,7 +193,7 @@ def test_conditions_joins_and_hooks(project: Project) -> None:
         def strict(a: str): note("ran")
         @task(hook="failure")
         def alarm(state: str, rows: int | None): note(state, rows)
-        @workflow
+        @workflow(order="dag")
         def flow(dry: bool = False, top: int | None = None):
             n = rows()
             big = name.options(when=(n > 9) & ~dry & (top == None))("big")

@@ -175,7 +175,7 @@ impl Document {
             findings,
             ..Self::generated(self.file.clone(), inherited.applied_to(&yaml), python)
         };
-        match python.compile(path, inherited.edition) {
+        match python.compile(path) {
             Ok(all) => all.into_iter().map(document).collect(),
             Err(error) => vec![Self { python: Some(python), defect: Some(*error), ..self }],
         }

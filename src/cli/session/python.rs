@@ -111,11 +111,9 @@ pub(crate) fn interpreter(dir: &Path) -> PathBuf {
         .map_or_else(|| "python3".into(), |it| it.join("bin/python"))
 }
 
-/// Compiles a workflow file. `edition` is that of its project.
-pub(super) fn compile<T: DeserializeOwned>(file: &Path, edition: Option<u32>) -> anyhow::Result<T> {
-    let mut command = Command::new(interpreter(file.parent().unwrap_or(file)));
-    command.env("QUORATE_PROJECT_EDITION", edition.map(|it| it.to_string()).unwrap_or_default());
-    launch(command, "quorate._compiler", file, Stdio::null())
+/// Compiles a workflow file.
+pub(super) fn compile<T: DeserializeOwned>(file: &Path) -> anyhow::Result<T> {
+    run_with(&interpreter(file.parent().unwrap_or(file)), "quorate._compiler", file, Stdio::null())
 }
 
 /// Runs a module of the package with two arguments: `input`, and a file for its JSON result.
@@ -130,21 +128,13 @@ pub(crate) fn run_with<T: DeserializeOwned>(
     input: &Path,
     stdin: Stdio,
 ) -> anyhow::Result<T> {
-    launch(Command::new(python), module, input, stdin)
-}
-
-fn launch<T: DeserializeOwned>(
-    mut command: Command,
-    module: &str,
-    input: &Path,
-    stdin: Stdio,
-) -> anyhow::Result<T> {
+    let mut command = Command::new(python);
     let scratch = unpack().context("could not unpack the Python package")?;
     let result = scratch.path().join("result.json");
     command.arg("-Bu").arg(scratch.path().join("launch")).arg(module).arg(input).arg(&result);
     // A loop over a set must give the same workflow each time.
     command.env("PYTHONHASHSEED", "0").stdin(stdin).stdout(io::stderr());
-    let python = command.get_program().to_string_lossy().into_owned();
+    let python = python.display();
     let status =
         command.status().map_err(|error| anyhow!("could not start {python}: {error}; {ADVICE}"))?;
     ensure!(

@@ -75,13 +75,9 @@ impl PythonFile {
     }
 
     /// Executes this file, which is at `path`. Returns its workflows, of which there is at least one.
-    pub(super) fn compile(
-        &self,
-        path: &Path,
-        edition: Option<u32>,
-    ) -> Result<Vec<Generated>, Box<Diagnostic>> {
+    pub(super) fn compile(&self, path: &Path) -> Result<Vec<Generated>, Box<Diagnostic>> {
         let result: Result<Vec<Compiled>, Mistake> =
-            python::compile(path, edition).unwrap_or_else(|error| {
+            python::compile(path).unwrap_or_else(|error| {
                 Err(Mistake { message: format!("{error:#}"), help: None, line: None })
             });
         let all = result.map_err(|Mistake { message, help, line }| {

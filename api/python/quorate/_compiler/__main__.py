@@ -16,7 +16,6 @@ from .. import _api, _runtime, _scopes
 from . import (
     Finding,
     Mistake,
-    control,
     document,
     emit,
     flows,
@@ -51,8 +50,7 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
         keys = document.build(graph, shipped)
         comment = f"Generated from {path.name}. Do not edit."
         text, lines = emit.write(comment, keys, graph.first_line)
-        findings = [*graph.findings, *control.check_order(keys, graph.nodes)]
-        findings += graph.blocks.check(keys)
+        findings = [*graph.findings, *graph.blocks.check(keys)]
         findings += intervals.check(keys.get("timezone"), graph.nodes)
         needs_runtime = any(it.function for it in graph.nodes)
         unshipped = dict(shipped.check(source.read, keys["files"]) if needs_runtime else ())

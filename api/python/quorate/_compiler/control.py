@@ -215,23 +215,3 @@ def _has_other_work(body: list[Any], frame: FrameType) -> bool:
 def _hides_any_error(handler: ast.ExceptHandler) -> bool:
     is_broad = getattr(handler.type, "id", None) in ("Exception", "BaseException")
     return (is_broad or handler.type is None) and not isinstance(handler.body[-1], ast.Raise)
-
-
-def check_order(top: Keys, nodes: list[Node]) -> Iterator[Finding]:
-    """Note the first task that is called only for its effect, and that the next does not wait for."""
-    tasks = {task["id"]: task for task in top.get("tasks", [])}
-    if "order" in top or any("switch" in task for task in tasks.values()):
-        return
-    needed = {name for task in tasks.values() for name in task.get("needs", [])}
-    ordered = [node for node in nodes if node.id in tasks]
-    for first, second in zip(ordered, ordered[1:]):
-        is_bare = first.id not in needed and not first.needs_output
-        if (
-            is_bare
-            and "needs" not in second.keys
-            and not ("when" in first.keys and "when" in second.keys)
-        ):
-            message = f"task {second.id} does not wait for {first.id}, so they may run together"
-            advice = 'use `needs`, or set @workflow(order="sequential"); order="dag" keeps this'
-            yield Finding("unordered-tasks", message, advice, second.line)
-            return

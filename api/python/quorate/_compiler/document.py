@@ -44,14 +44,14 @@ def refuse_keys(node: Node, names: tuple[str, ...], owner: str, advice: str) -> 
             raise Mistake(f"{owner} cannot have `{key}`", advice, node.lines[key])
 
 
-def edition_of(workflow: Node) -> int:
-    """The workflow's own edition, or else that of its project. Python has no edition 1."""
-    of_project = max(int(os.environ.get("QUORATE_PROJECT_EDITION") or 2), 2)
-    edition = workflow.keys.get("edition", of_project)
-    if type(edition) is not int or edition < 2:
-        message = f"a Python workflow cannot have the edition {edition!r}"
-        raise Mistake(message, "use edition=3", workflow.lines.get("edition"))
-    return edition
+def check_edition(workflow: Node) -> None:
+    if (edition := workflow.keys.get("edition")) in (1, 2):
+        advice = (
+            "remove `edition`; `quorate apply` then prints the keys that keep the stored "
+            'workflow\'s meaning, usually order="dag"'
+        )
+        message = f"edition {edition} is no longer supported"
+        raise Mistake(message, advice, workflow.lines["edition"])
 
 
 def secret_variables(keys: Keys) -> list[str]:
@@ -80,18 +80,16 @@ class Document:
         lines |= {key: graph.source.line_of(key, line) for key, line in workflow.lines.items()}
         node = Node("", graph.first_line, given, lines)
         refuse_keys(node, ("tasks", "run"), "a Python workflow", "remove the key")
+        check_edition(node)
         templates = self.templates(node)
         top = self.top = Keys(node.line, lines)
-        self.edition = edition_of(node)
-        top.update(edition=self.edition, name=workflow.__name__)
-        if self.edition >= 3:
-            top["order"] = "sequential"
+        top.update(name=workflow.__name__, order="sequential")
         if workflow.__doc__:
             top["description"] = inspect.cleandoc(workflow.__doc__).split("\n\n")[0]
         top.update(self.convert(templates))
         listed = as_list(top.get("files"))
         implied = self.imports.files
-        if self.edition >= 3 and (project := self.imports.project()):
+        if project := self.imports.project():
             # A file that is named would be shipped even if it is ignored.
             implied = implied - self.imports.single | project
         top["files"] = list(dict.fromkeys(sorted(implied) + listed))
@@ -108,7 +106,7 @@ class Document:
         outputs = as_dict(top, "outputs") | self.outputs(templates)
         for keys, script in self.scripts:
             secrets = secret_variables(top) + secret_variables(keys)
-            keys["run"] = script.text(graph.source, self.imports, secrets, self.edition)
+            keys["run"] = script.text(graph.source, self.imports, secrets)
             if script.node.has_file:
                 keys["artifacts"] = [*as_list(keys.get("artifacts")), script.node.artifact]
         parts = {"params": params, "hooks": self.hooks, "tasks": self.tasks, "outputs": outputs}
@@ -166,9 +164,9 @@ class Document:
         # In a sequence, `needs` would replace the dependency on the previous task.
         if node.needs and ("needs" in keys or self.top.get("order") != "sequential"):
             keys["needs"] = list(dict.fromkeys([*keys.get("needs", []), *node.needs]))
-        if self.edition >= 3:
-            keys.update({"typed_outputs": True} if node.function else {})
-            self.require_values(node, keys)
+        if node.function:
+            keys["typed_outputs"] = True
+        self.require_values(node, keys)
         self.tasks.append(keys)
 
     def require_values(self, node: Node, keys: Keys) -> None:
@@ -193,6 +191,6 @@ class Document:
         loop = {key: keys.pop(key) for key in MAP_KEYS if key in keys}
         if node.is_map:
             keys["for_each"] = {"items": script.items, **loop}
-        keys["env"] = as_dict(keys, "env") | script.env | intervals.variables(node, self.edition)
+        keys["env"] = as_dict(keys, "env") | script.env | intervals.variables(node)
         keys.setdefault("shell", "python")
         self.scripts.append((keys, script))

@@ -19,8 +19,6 @@ from .graph import Graph
 from .node import Argument
 from .refs import Ref, member
 
-EDITION = 3
-
 # The keys that belong to the flow's task. The others belong to its workflow.
 TASK_KEYS = (
     "api_access",
@@ -67,7 +65,7 @@ def record(graph: Graph, flow: Flow) -> None:
     node.function, node.inner, node.arguments = path, flow.__wrapped__, arguments
     node.line, node.is_flow = graph.first_line, True
     graph.settings = {it: given[it] for it in given if it not in (*TASK_KEYS, *OWN_KEYS)}
-    graph.settings["edition"], graph.taken, graph.result = EDITION, {node.id}, None
+    graph.taken, graph.result = {node.id}, None
     returns = [it for it in intervals.syntax(node) if isinstance(it, ast.Return) and it.value]
     if returns:
         node.returns = "any"
@@ -93,8 +91,6 @@ def _check(flow: Flow) -> None:
     function, given = inspect.unwrap(flow), flow.settings
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise Mistake("a flow cannot be a generator", "return a list")
-    if given.get("edition", EDITION) != EDITION:
-        raise Mistake(f"a flow always has edition {EDITION}", "remove the key")
     if given.get("preemptible"):
         raise Mistake("a flow cannot be preempted", "remove `preemptible`")
     for key in given.keys() & keys.RENAMED.keys():

@@ -19,7 +19,7 @@ from . import Finding, refs
 from .node import Node
 from .templates import template
 
-ADVICE = "for the elapsed time, as in release 0.3.0, use `end.timestamp() - start.timestamp()`"
+ADVICE = "for the elapsed time, use `end.timestamp() - start.timestamp()`"
 
 
 def check(zone: Any, nodes: list[Node]) -> Iterator[Finding]:
@@ -36,10 +36,10 @@ def check(zone: Any, nodes: list[Node]) -> Iterator[Finding]:
             yield Finding("wall-time-difference", message, ADVICE, node.line)
 
 
-def variables(node: Node, edition: int) -> dict[str, str]:
+def variables(node: Node) -> dict[str, str]:
     """Let a task start without an interval, and tell the cluster if it is sure to ask for one."""
     start = context._TIMES["RUN_INTERVAL_START"]
-    env = {"RUN_INTERVAL_START": template(f'{start} | default("")')} if edition >= 3 else {}
+    env = {"RUN_INTERVAL_START": template(f'{start} | default("")')}
     if _always_reads_interval(node):
         env["RUN_NEEDS_INTERVAL"] = template(start)
     return env

@@ -97,14 +97,13 @@ class Script:
         self.items: Any = None
         self.arguments = [self.argument(argument) for argument in self.node.arguments]
 
-    def text(self, source: Source, imports: Imports, secrets: list[str], edition: int) -> str:
+    def text(self, source: Source, imports: Imports, secrets: list[str]) -> str:
         """Call this after all tasks are converted, because they decide how the result is used."""
         node = self.node
         options = {"returns": node.returns}
         if node.has_file:
             limit = ITEM_OUTPUT_BYTES if node.is_map else OUTPUT_BYTES
             options |= {"file": True, "limit": not node.needs_output and limit, "secrets": secrets}
-            options["names"] = edition >= 3 and node.artifact == RESULT
         if node.is_flow:
             options |= {"flow": True, "secrets": secrets}
         extras = {"versions": imports.versions, "fixed": source.fixed}
@@ -112,7 +111,7 @@ class Script:
             comment=node.digest and f"# Function {node.digest}\n",
             runtime=runtime_digest(),
             file=literal(source.path.name),
-            roots=literal(imports.project_roots if edition >= 3 and imports.project() else imports.roots)
+            roots=literal(imports.project_roots if imports.project() else imports.roots)
             + "".join(f", {key}={literal(it)}" for key, it in extras.items() if it),
             arguments=",".join(f"\n    {argument}" for argument in self.arguments),
             function=literal(node.function),

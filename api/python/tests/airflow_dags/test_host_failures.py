@@ -98,6 +98,30 @@ def test_dag_callbacks_run_once_with_the_deciding_task(project: Project) -> None
     }
 
 
+def test_a_teardown_runs_after_a_cancel_but_not_after_dagrun_timeout(project: Project) -> None:
+    project.apply("""
+        from airflow.providers.standard.operators.empty import EmptyOperator
+        @task
+        def work(dag=None):
+            record("work", dag.dag_id)
+            wait_for("never")
+        @task
+        def after(dag=None):
+            record("after", dag.dag_id)
+        for name, limit in (("cancelled", None), ("limited", timedelta(seconds=5))):
+            with DAG(name, dagrun_timeout=limit):
+                setup, working = EmptyOperator(task_id="setup"), work()
+                setup >> working >> after().as_teardown(setups=setup)
+                working >> after.override(task_id="notice", trigger_rule="one_failed")()
+    """)
+    run = project.start("cancelled")
+    until(project.ledger)
+    project.quorate.client.cancel(run)
+    project.finish(run, "cancelled")
+    project.quorate.outcome(project.start("limited"))
+    assert project.ledger()["after"] == ["cancelled"]
+
+
 @pytest.mark.long
 def test_cancel_calls_on_kill_once_and_stops_the_work(project: Project) -> None:
     project.apply("""

@@ -164,7 +164,7 @@ def in_quorate(client: Client, name: str, plan: dates.Plan) -> list[list[str]]:
         "concurrency": {"limit": 4},
         "tasks": [{"id": "a", "noop": True}],
     }
-    client.put_workflow(name, json.dumps({"edition": 2, "name": name, **plan.keys, **rest}))
+    client.put_workflow(name, json.dumps({"name": name, **plan.keys, **rest}))
     client.request("POST", f"/v1/schedules/{name}/resume", {})
     deadline = time.monotonic() + 60
     while client.request("GET", f"/v1/schedules/{name}/backlog")["items"]:

@@ -162,7 +162,10 @@ def _events(timetable: Any, bounds: _Bounds) -> Plan:
     if not times:
         return _never()
     timing = {"at": [_text(it) for it in times]}
-    return _scheduled(timing, catchup=True) if bounds.catchup else Plan({"schedule": [timing]})
+    if bounds.catchup:
+        return _scheduled(timing, catchup=True)
+    # A backfill takes the events of the newest DAG, as `from_start` ensures for the other kinds.
+    return Plan({"schedule": [timing], "share_intervals": False})
 
 
 def _every(period: timedelta, start: datetime, end: datetime | None, catchup: bool) -> Plan:

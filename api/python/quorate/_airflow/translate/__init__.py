@@ -50,6 +50,9 @@ def translate(
     document = _workflow(dag, awaited, bool(on_assets), report)
     document["result_from"] = list(map(contract.stored_id, graph.deciders()))
     document["tasks"] = _tasks(graph, execution.past_rule(dag), pools, report)
+    # At `dagrun_timeout`, Airflow skips every unfinished task.
+    if dag.dagrun_timeout and any(map(_outlasts_timeout, document["tasks"])):
+        document["teardown_timeout"] = "0s"
     result = report.finish()
     result.outlets = sorted({it for task in document["tasks"] for it in task.get("outlets", ())})
     try:
@@ -74,7 +77,7 @@ def translate(
 
 
 def _workflow(dag: Any, awaited: Collection[str], has_assets: bool, report: Report) -> Keys:
-    document: Keys = {"edition": 2, "name": dag.dag_id}
+    document: Keys = {"name": dag.dag_id}
     title = dag.dag_display_name if dag.dag_display_name != dag.dag_id else None
     description = "\n\n".join(str(it).strip() for it in (title, dag.description, dag.doc_md) if it)
     if description:
@@ -84,6 +87,8 @@ def _workflow(dag: Any, awaited: Collection[str], has_assets: bool, report: Repo
     document["concurrency"] = {"limit": execution.limit(dag, "max_active_runs", report)}
     document["max_active_tasks"] = execution.limit(dag, "max_active_tasks", report)
     document["decide_early"] = True
+    # An Airflow task has the time zone of its worker, whatever the zone of the DAG.
+    document["share_timezone"] = False
     if dag.dagrun_timeout:
         document["timeout"] = text.duration(dag.dagrun_timeout.total_seconds())
     # The hook also alerts for the tasks that were stopped before they could do so.
@@ -138,6 +143,10 @@ def _tasks(graph: Graph, past: bool | str, pools: Collection[str], report: Repor
             keys.update(_invocation(task, loops, skips))
         tasks.append(_with_stored_ids(keys))
     return tasks
+
+
+def _outlasts_timeout(keys: Keys) -> bool:
+    return "teardown_of" in keys or keys.get("trigger_rule") in ("one_failed", "all_failed")
 
 
 def _with_stored_ids(keys: Keys) -> Keys:
