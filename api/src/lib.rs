@@ -19,7 +19,6 @@
 pub mod artifact_list;
 pub mod backend;
 pub mod channel;
-mod compat;
 mod console;
 #[cfg(test)]
 mod fuzz;

@@ -83,5 +83,5 @@ pub use store::health::{SYNC_BOUNDS, StorageState, StorageStatus, SyncTimes};
 pub use store::history::{
     History, HistoryCondition, HistoryLoss, HistoryQuery, LIST_RUNS_MAX, SUMMARIES_MAX,
 };
-pub use store::snapshot::backup::{Backup, Unpacked, inspect, unpack};
+pub use store::snapshot::backup::{Backup, Unpacked, inspect, state_of_backup, unpack};
 pub use store::snapshot::newer::{BACKUP_START_BYTES, NewerBackup, backup_index, inspect_newer};

@@ -36,6 +36,7 @@ mod snapshot;
 mod stored_backup;
 #[cfg(node)]
 mod systemd;
+mod upgrade_check;
 mod verify;
 mod word_order;
 

@@ -62,6 +62,8 @@ mod input;
 mod kind;
 mod limits;
 mod links;
+#[doc(hidden)]
+pub mod migrate;
 mod name;
 mod needs;
 mod nested;

@@ -15,19 +15,16 @@ use std::time::Duration;
 
 use quorate_expression::{Context, secrets};
 use quorate_model::{AlertKind, NOTIFICATIONS_MAX, Notification, UnixMs};
-use quorate_wire::channel::{
-    self as options, BODY, HEADER, LANGUAGE, Options, RESEND, parse_resend,
-};
+use quorate_wire::channel::{self as options, HEADER, LANGUAGE, Options, RESEND, parse_resend};
 use serde_json::Value;
 
 pub use payload::AlertPayload;
 use payload::{Builder, PAYLOAD_ALERTS_MAX, Phase};
+pub use quorate_wire::channel::BODY;
 use retry::ErrorCodes;
 pub use retry::Retry;
 
 #[doc(hidden)]
-pub use crate::compat::channel::*;
-
 use crate::language::Language;
 
 /// A kind of channel.
@@ -371,7 +368,7 @@ impl Kind {
         let Transport::Http(RequestTemplate { body, taken, text_max, .. }) = self.way else {
             return None;
         };
-        let mut context = Context::default().converting(true);
+        let mut context = Context::default();
         context.set("message", &letter.shortened(text_max));
         context.set("channel", &Value::from_iter(options.clone()));
         let headers = options.iter().filter_map(|(name, value)| {
@@ -394,7 +391,7 @@ impl Kind {
     #[must_use]
     pub fn url(&self, options: &BTreeMap<String, String>) -> Option<Result<String, String>> {
         let Transport::Http(RequestTemplate { url, path, .. }) = self.way else { return None };
-        let mut context = Context::default().converting(true);
+        let mut context = Context::default();
         context.set("channel", &Value::from_iter(options.clone()));
         Some(render("url", url, &context).map(|url| with_path(&url, path)))
     }

@@ -100,6 +100,10 @@ impl Document {
             project::compile(text, default_name, files)?;
         let name = namespace.resolve(&name.local());
         definition.place_in(namespace);
+        let differences = super::conversion::differences(app, &name, &definition);
+        if !differences.is_empty() {
+            return Err(differences);
+        }
         if let Some(error) = script_error(app, &definition) {
             warnings.insert(0, error);
             return Err(warnings);

@@ -9,6 +9,7 @@ pub(crate) mod backfill_dates;
 pub(crate) mod backfill_times;
 pub(crate) mod bypass;
 pub(crate) mod calls;
+pub(crate) mod conversion;
 pub(crate) mod date_check;
 pub(crate) mod deletion;
 pub(crate) mod document;

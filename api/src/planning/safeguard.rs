@@ -138,8 +138,10 @@ impl<'a> Safeguard<'a> {
         }
     }
 
-    /// Refuses a run whose scripts could be injected into, if the cluster is set to do so.
+    /// Refuses a run whose scripts could be injected into, if the cluster is set to do so, or whose
+    /// expressions cannot be converted.
     pub(crate) fn check_scripts(&self, source: &WorkflowSource) -> Result<(), ApiError> {
+        super::conversion::check_start(self.app, source)?;
         let guard = &self.guard();
         let checked = match source {
             WorkflowSource::Stored { .. } if !refuses_injection(guard.cluster) => Ok(()),

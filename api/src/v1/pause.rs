@@ -6,6 +6,7 @@ use quorate_model::{Command, Name, RunId};
 use quorate_wire::request::{Attribution, Empty};
 use quorate_wire::view::{Accepted, WorkflowAccepted};
 
+use crate::planning::conversion;
 use crate::resource::run::explain_not_found;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
@@ -17,6 +18,7 @@ pub(super) async fn run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResul
 
 pub(super) async fn resume_run(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     let Attribution { by, reason } = write.read()?;
+    conversion::check_run(&write.context, run)?;
     change_run(&write, run, Command::ResumeRun(ResumeRun { run, by, reason })).await
 }
 
@@ -35,6 +37,7 @@ pub(super) async fn workflow(Path(name): Path<Name>, write: WriteRequest) -> Api
 
 pub(super) async fn resume_workflow(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let Empty {} = write.read()?;
+    conversion::check_workflow(&write.context, &name)?;
     let command = ResumeWorkflow { workflow: name.clone() };
     let done = write.commit(Ok(Command::ResumeWorkflow(command))).await?;
     Ok(done.on(Json(WorkflowAccepted { name })))

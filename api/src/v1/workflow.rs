@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_model::command::{DeleteWorkflow, PutWorkflow};
 use quorate_model::format::Since;
-use quorate_model::workflow::{Definition, GitCommit, Workflow};
+use quorate_model::workflow::{GitCommit, Workflow};
 use quorate_model::{Command, LogIndex, Name, Reply, State, VersionTag, WorkflowUse};
 use quorate_spec::Parsed;
 use quorate_wire::encoding::ascii_url;
@@ -316,7 +316,7 @@ pub(super) async fn restore(
     let Empty {} = write.read()?;
     write.context.app.backend.catch_up().await?;
     let (_, definition) = workflow::find(&write, &name, Some(version))?;
-    let definition = Definition::clone(&definition);
+    let definition = crate::planning::conversion::restored(&write.context.app, &definition)?;
     let expected = expected(precondition, &write.context, &name).await;
     let git_commit = write
         .context

@@ -7,13 +7,34 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
-use jiff::tz::TimeZone;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use quorate_model::{DurationMs, UnixMs};
 use serde::{Deserialize, Serialize};
 
 type Clock = Box<dyn Fn() -> UnixMs + Send + Sync>;
 
 static CLOCK: RwLock<Option<Clock>> = RwLock::new(None);
+
+/// Returns the time zone of this process.
+#[must_use]
+pub fn host_zone() -> TimeZone {
+    zone_of_tz(std::env::var("TZ").ok().as_deref())
+}
+
+/// Resolves `TZ` as libc does: a zone name, a file or a POSIX rule, and `/etc/localtime` if unset.
+/// Falls back to UTC.
+///
+/// jiff's system zone support stays off, so that no date of a run can depend on the host's zone data.
+#[must_use]
+pub fn zone_of_tz(tz: Option<&str>) -> TimeZone {
+    let tz = tz.unwrap_or("/etc/localtime").trim_start_matches(':');
+    let zone = if tz.starts_with('/') {
+        std::fs::read(tz).ok().and_then(|bytes| TimeZone::tzif(tz, &bytes).ok())
+    } else {
+        TimeZoneDatabase::bundled().get(tz).or_else(|_| TimeZone::posix(tz)).ok()
+    };
+    zone.unwrap_or(TimeZone::UTC)
+}
 
 /// Returns the current time: the cluster's on a server, and otherwise this machine's.
 pub fn now() -> UnixMs {

@@ -4,15 +4,14 @@ use std::sync::LazyLock;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, Zoned};
-use quorate_wire::time::Time;
+use quorate_wire::time::{Time, host_zone};
 
 const SECONDS: &str = "%Y-%m-%d %H:%M:%S %Z";
 const MILLISECONDS: &str = "%Y-%m-%d %H:%M:%S%.3f %Z";
 
 /// Unit tests use UTC, so that their golden files do not depend on the machine.
-static USER_ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
-    if cfg!(test) { TimeZone::UTC } else { user_zone(std::env::var("TZ").ok().as_deref()) }
-});
+static USER_ZONE: LazyLock<TimeZone> =
+    LazyLock::new(|| if cfg!(test) { TimeZone::UTC } else { host_zone() });
 
 /// Returns the user's time zone.
 pub(crate) fn zone() -> &'static TimeZone {
@@ -47,20 +46,6 @@ fn zoned(time: Time, zone: &TimeZone) -> Zoned {
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX).to_zoned(zone.clone())
 }
 
-/// Resolves `TZ` as libc does: a zone name, a file or a POSIX rule, and `/etc/localtime` if unset.
-/// Falls back to UTC, which the output then names.
-///
-/// jiff's system zone support stays off, so that server code cannot depend on the host's zone data.
-fn user_zone(tz: Option<&str>) -> TimeZone {
-    let tz = tz.unwrap_or("/etc/localtime").trim_start_matches(':');
-    let zone = if tz.starts_with('/') {
-        std::fs::read(tz).ok().and_then(|bytes| TimeZone::tzif(tz, &bytes).ok())
-    } else {
-        TimeZoneDatabase::bundled().get(tz).or_else(|_| TimeZone::posix(tz)).ok()
-    };
-    zone.unwrap_or(TimeZone::UTC)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,7 +62,12 @@ mod tests {
             ("No/Where", "2026-04-29 16:30:00 UTC"),
             ("/no/such/file", "2026-04-29 16:30:00 UTC"),
         ] {
-            assert_eq!(zoned(time, &user_zone(Some(tz))).strftime(SECONDS).to_string(), expected);
+            assert_eq!(
+                zoned(time, &quorate_wire::time::zone_of_tz(Some(tz)))
+                    .strftime(SECONDS)
+                    .to_string(),
+                expected
+            );
         }
     }
 }

@@ -103,10 +103,6 @@ impl Copies {
         let _ = self.external.set(store);
     }
 
-    pub(crate) fn has_external(&self) -> bool {
-        self.external.get().is_some()
-    }
-
     pub(crate) fn packs(&self) -> &Arc<ReplicaStore> {
         self.holdings.packs()
     }

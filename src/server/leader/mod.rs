@@ -10,6 +10,7 @@ mod certificates;
 mod child_cap;
 mod children;
 mod clock;
+mod conversion;
 mod drift;
 mod freshness;
 mod leases;
@@ -98,10 +99,14 @@ fn begin(
     // Subscribe first, so that every effect is either received here or found as outstanding.
     let effects = node.effects();
     sessions.begin_term(term, stop.clone());
+    // The planner would fail a task whose workflow is about to be paused.
+    let is_settled = stop.child_token();
+    let planner =
+        planner::run(node.clone(), Arc::clone(sessions), Arc::clone(caps), term, stop.clone());
     let loops = [
+        conversion::run(node.clone(), term, is_settled.clone(), stop.clone()).boxed(),
         clock::run(node.clone(), term, stop.clone()).boxed(),
-        planner::run(node.clone(), Arc::clone(sessions), Arc::clone(caps), term, stop.clone())
-            .boxed(),
+        is_settled.cancelled_owned().then(|()| planner).boxed(),
         schedules::run(node.clone(), Arc::clone(caps), term, stop.clone()).boxed(),
         resolutions::run(node.clone(), term, stop.clone()).boxed(),
         freshness::run(node.clone(), term, stop.clone()).boxed(),

@@ -22,7 +22,7 @@ use quorate_api::channel::{
 };
 use quorate_api::view;
 use quorate_expression::{Piece, evaluate_condition, pieces};
-use quorate_model::{AlertKind, Channel, Name, Notification, Sealed, State, UnixMs};
+use quorate_model::{AlertKind, Channel, Name, Notification, Sealed, SettingKind, State, UnixMs};
 use quorate_raft::platform;
 use tracing::{info, warn};
 
@@ -67,6 +67,8 @@ pub(crate) struct Destination {
     name: Name,
     channel: Channel,
     secrets: BTreeMap<Name, Sealed>,
+    /// Whether the template of its body must be converted.
+    is_older: bool,
 }
 
 impl Destination {
@@ -76,7 +78,17 @@ impl Destination {
         let named = secrets_of(&channel.options).into_iter();
         let secrets = named.filter_map(|secret| state.channel_secret(&name.namespace(), secret));
         let secrets = secrets.map(|(name, sealed)| (name.clone(), sealed.clone())).collect();
-        Some(Self { name: name.clone(), channel, secrets })
+        let is_older = state.settings(SettingKind::Channel).get(name)?.is_older();
+        Some(Self { name: name.clone(), channel, secrets, is_older })
+    }
+
+    /// Brings the channel's opened options to today's rules.
+    fn convert(&self, options: &mut BTreeMap<String, String>) -> Result<(), String> {
+        if let Some(body) = options.get_mut(quorate_api::channel::BODY).filter(|_| self.is_older) {
+            let converted = quorate_expression::convert(body, false, &());
+            *body = converted.map_err(|error| format!("body: {error}"))?.into_owned();
+        }
+        Ok(())
     }
 
     /// Returns the channel's secrets that have a source.
@@ -190,6 +202,7 @@ impl Notifier {
         let outcome = match self
             .open(to)
             .await
+            .and_then(|mut open| to.convert(&mut open.0).map(|()| open))
             .and_then(|open| Ok((Kind::named(to.channel.kind.as_str())?, open)))
         {
             Ok((kind, (options, masks))) => {
@@ -385,7 +398,12 @@ mod tests {
             pace: DurationMs(0),
             notices_max: 50,
         };
-        let to = Destination { name: "ops".parse().unwrap(), channel, secrets: [].into() };
+        let to = Destination {
+            name: "ops".parse().unwrap(),
+            channel,
+            secrets: [].into(),
+            is_older: false,
+        };
         let (kind, detail) = (AlertKind::Test, String::new());
         let notices = [Notification::new(kind, UnixMs(0), Subject::Node(1), detail)];
         notifier.deliver(&to, Batch { key: "k", notices: &notices, count: 1 }).await
@@ -438,7 +456,12 @@ mod tests {
         let (kind, when) = ("email".parse().unwrap(), [].into());
         let channel =
             Channel { kind, options: options.into(), when, pace: DurationMs(0), notices_max: 50 };
-        let to = Destination { name: name.clone(), channel, secrets: [(name, sealed)].into() };
+        let to = Destination {
+            name: name.clone(),
+            channel,
+            secrets: [(name, sealed)].into(),
+            is_older: false,
+        };
         let notifier = Notifier { keyring, ..Notifier::default() };
         let (kind, detail) = (AlertKind::Test, String::new());
         let notices = [Notification::new(kind, UnixMs(0), Subject::Node(1), detail)];

@@ -3,25 +3,12 @@
 use std::cell::LazyCell;
 use std::sync::Arc;
 
-use quorate_expression::{
-    Context, ExpressionError, Type, Types, evaluate, evaluate_condition, with_values_of,
-};
+use quorate_expression::{Context, ExpressionError, evaluate, evaluate_condition, with_values_of};
 use quorate_model::plan::expectation::{BASELINES, EARLIER, Given, LAST, USUAL};
-use quorate_model::plan::{RESPONSE, Reads};
+use quorate_model::plan::{RESPONSE, Reads, TextParams};
 use serde_json::{Value, json};
 
 use super::child::{Outputs, log_line};
-
-/// The parameters that are declared as text. Every other value has the type of its JSON.
-#[derive(Debug)]
-struct TextParams(Vec<String>);
-
-impl Types for TextParams {
-    fn entry(&self, root: &str, key: Option<&str>) -> Type {
-        let is_text = root == "params" && self.0.iter().any(|name| Some(name.as_str()) == key);
-        if is_text { Type::Text } else { Type::Json }
-    }
-}
 
 /// Returns the condition with the values that it has read, unless it holds. `known` has the
 /// response, and `outputs` computes the task's outputs from it.

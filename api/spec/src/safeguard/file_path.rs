@@ -84,7 +84,7 @@ mod tests {
             ("file://${{ params['p'] }}", true),
             ("${{ params.copy }}.done", true),
             ("${{- (params.p) -}}", true),
-            ("${{ params.p['9'] }}", false),
+            ("${{ params.p[9] }}", false),
             ("s3://out/${{ params.p[9:] }}", true),
             ("https://${{ params.p[9:] }}/", false),
             ("${{ params.part }}", false),

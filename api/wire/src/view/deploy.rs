@@ -37,6 +37,9 @@ pub struct DeployedWorkflow {
     pub retention: Option<RetentionSpecView>,
     /// Whether the workflow is paused.
     pub paused: bool,
+    /// Whether it was written in edition 1 or 2, so that the same file may now mean something else.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_older_rules: bool,
 }
 
 impl DeployedWorkflow {
@@ -54,6 +57,7 @@ impl DeployedWorkflow {
             triggers: definition.triggers.iter().map(|one| one.name.clone()).collect(),
             retention: RetentionSpecView::of(definition.retention.0),
             paused,
+            has_older_rules: definition.is_from_older_edition(),
         }
     }
 
@@ -84,6 +88,7 @@ impl From<&WorkflowView> for DeployedWorkflow {
             triggers: view.triggers.iter().map(|one| one.name.clone()).collect(),
             retention: view.retention.clone(),
             paused: view.pause.is_some(),
+            has_older_rules: false,
         }
     }
 }

@@ -44,16 +44,15 @@ impl<D: Borrow<Definition>> DeclaredTypes<D> {
 #[must_use]
 pub fn with_types_of(context: Context, definition: &Arc<Definition>) -> Context {
     let types = Arc::new(DeclaredTypes::new(Arc::clone(definition)));
-    context.with_types(types).converting(!definition.conventions.checks_types)
+    context.with_types(types).converting(definition.is_older())
 }
 
 /// Like [`with_types_of`], for expressions that cannot read `tasks`.
 #[must_use]
 pub fn with_start_types_of(context: Context, definition: &Definition) -> Context {
     let (params, vars) = (definition.params.clone(), definition.vars.clone());
-    let head =
-        Definition { params, vars, conventions: definition.conventions, ..Definition::default() };
-    with_types_of(context, &Arc::new(head))
+    let head = Definition { params, vars, ..Definition::default() };
+    with_types_of(context, &Arc::new(head)).converting(definition.is_older())
 }
 
 impl<D: Borrow<Definition> + fmt::Debug + Send + Sync> Types for DeclaredTypes<D> {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_expression::{Context, ExpressionError, RENDERED_BYTES_MAX, evaluate};
+use quorate_expression::{Context, ExpressionError, RENDERED_BYTES_MAX, Type, Types, evaluate};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -43,6 +43,26 @@ pub struct Given {
     pub timezone: Option<String>,
     /// For each output that the condition compares, its earlier values, newest first.
     pub earlier: BTreeMap<String, Vec<Value>>,
+}
+
+/// The types that a worker knows: the names of the parameters that are declared as text.
+#[derive(Debug)]
+pub struct TextParams(pub Vec<String>);
+
+impl TextParams {
+    /// Returns those of a definition.
+    #[must_use]
+    pub fn of(definition: &Definition) -> Self {
+        let texts = definition.params.iter().filter(|(_, param)| param.kind == ParamKind::String);
+        Self(texts.map(|(name, _)| name.to_string()).collect())
+    }
+}
+
+impl Types for TextParams {
+    fn entry(&self, root: &str, key: Option<&str>) -> Type {
+        let is_text = root == "params" && self.0.iter().any(|name| Some(name.as_str()) == key);
+        if is_text { Type::Text } else { Type::Json }
+    }
 }
 
 /// Whether serialized parameters may have a [`GIVEN`]. Avoids parsing those of most tasks.
@@ -93,10 +113,8 @@ pub(super) fn fill(
         for path in reads.paths().filter(|path| path[0] != RESPONSE) {
             copy_path(&mut given.values, path, context)?;
         }
-        let texts = definition.params.iter().filter(|(name, param)| {
-            param.kind == ParamKind::String && reads.has("params", name.as_str())
-        });
-        given.texts = texts.map(|(name, _)| name.to_string()).collect();
+        given.texts = TextParams::of(definition).0;
+        given.texts.retain(|name| reads.has("params", name));
         // The item of a loop can have one of these names.
         let roots = BASELINES.into_iter().filter(|root| !given.values.contains_key(*root));
         let compared = roots.flat_map(|root| reads.names(root));

@@ -126,7 +126,6 @@ impl Rendering {
         }
         // These templates are ours, and need no conversion.
         expectation::fill(&mut params, &pass.context.clone().converting(false), definition)?;
-        pass.context = pass.context.converting(true);
         let connections = Since(connection::pin(state, &scope, &mut pass, (kind, &params), &env)?);
         let (params, secrets) = (Json::new(&params), pass.secrets);
         Ok(Some(Rendered { params, env, secrets, setup, connections }))

@@ -69,11 +69,12 @@ pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
 #[doc(hidden)]
 pub use declarations::Declarations;
-#[doc(hidden)]
 pub use declared_types::{DeclaredTypes, with_start_types_of, with_types_of};
 pub use demand::{DEMAND_MAX, Demand, WorkerOffer, demand};
 pub use draft::Draft;
 pub use event_params::{authored_params, claim_date, event_params, newer_event_params};
+#[doc(hidden)]
+pub use expectation::TextParams;
 pub use expression::{RESPONSE, TemplateError, concurrency_key, missing_outputs, render_outputs};
 pub use forecast::Forecast;
 pub use interval::{ScheduleChange, scheduled_interval_start};

@@ -181,14 +181,16 @@ impl RenderPass {
             [(&definition.environment, &definition.env), (&task.environment, &task.env)]
         {
             let picked = picked.as_ref().map(|name| self.environment(state, name)).transpose()?;
-            texts.extend(picked.into_iter().flatten().map(|(name, text)| (name, (text, true))));
-            texts.extend(own.iter().map(|(name, text)| (name, (text, false))));
+            if let Some((stored, is_older)) = picked {
+                texts.extend(stored.iter().map(|(name, text)| (name, (text, is_older))));
+            }
+            texts.extend(own.iter().map(|(name, text)| (name, (text, definition.is_older()))));
         }
         let own = self.context.clone();
-        let render = |(name, (text, is_stored)): (&String, (&String, bool))| {
+        let render = |(name, (text, is_older)): (&String, (&String, bool))| {
             let slot = SecretPlace::Env(name.clone());
             let place = format!("env.{name}");
-            self.context = if is_stored { own.clone().converting(true) } else { own.clone() };
+            self.context = own.clone().converting(is_older);
             Ok((name.clone(), self.text_with_secrets(state, &place, &slot, (text, false))?))
         };
         let rendered = texts.into_iter().map(render).collect();
@@ -196,12 +198,12 @@ impl RenderPass {
         rendered
     }
 
-    /// Looks up the named environment that a workflow or task selects.
+    /// Looks up the named environment that a workflow or task selects, and whether it is older.
     fn environment<'s>(
         &mut self,
         state: &'s State,
         name: &str,
-    ) -> Result<&'s BTreeMap<String, String>, TemplateError> {
+    ) -> Result<(&'s BTreeMap<String, String>, bool), TemplateError> {
         let place = "environment";
         let name = self.text(place, name)?;
         let found = state.find_setting(SettingKind::Environment, &self.namespace, &name);
@@ -212,7 +214,7 @@ impl RenderPass {
         if let Some(setup) = setup.filter(|setup| !self.setups.contains(setup)) {
             self.setups.push(setup);
         }
-        found.and_then(|(_, it)| it.value.env()).ok_or_else(|| {
+        found.and_then(|(_, it)| Some((it.value.env()?, it.is_older()))).ok_or_else(|| {
             let name = self.namespace.resolve_text(&name);
             let reason = format!(
                 "environment {name:?} not found; create it with `quorate environment set \

@@ -9,11 +9,22 @@ use crate::types::task::TaskEnd;
 use crate::types::workflow::{OnLost, TaskDefinition};
 
 pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
-    state.task_definition(task).is_ok_and(may_restart)
+    state.task_definition(task).is_ok_and(|spec| may_restart(state, task.run, spec))
 }
 
-fn may_restart(spec: &TaskDefinition) -> bool {
-    spec.on_lost == OnLost::Retry && !spec.conduct.refuses_preemption
+/// An older definition does not show whether its author allowed preemption, so it has none.
+fn may_restart(state: &State, run: RunId, spec: &TaskDefinition) -> bool {
+    spec.on_lost == OnLost::Retry
+        && !spec.conduct.refuses_preemption
+        && !(state.has(Feature::OneLanguage) && is_older(state, run))
+}
+
+/// The items of a `for_each` follow the run that has the task.
+fn is_older(state: &State, id: RunId) -> bool {
+    state.runs.get(&id).is_some_and(|run| match &run.parent {
+        Some(parent) if parent.items.is_some() => is_older(state, parent.task.run),
+        Some(_) | None => state.definition(run.definition).is_older(),
+    })
 }
 
 /// Whether a run is ending and is not held.
@@ -44,7 +55,7 @@ pub(crate) fn keeps_place(state: &State, id: RunId) -> bool {
 fn has_lasting_work(state: &State, id: RunId) -> bool {
     let Some(run) = state.runs.get(&id) else { return false };
     run.tasks.iter().zip(&state.definition(run.definition).tasks).any(|(task, spec)| {
-        let lasts = task.end() == Some(TaskEnd::Succeeded) || !may_restart(spec);
+        let lasts = task.end() == Some(TaskEnd::Succeeded) || !may_restart(state, id, spec);
         let mut children = task.children.iter();
         (spec.may_write() && task.attempts_begun.0 > 0 && lasts)
             || children.any(|child| child.ended.is_some() || has_lasting_work(state, child.run))

@@ -170,13 +170,10 @@ impl SettingValue {
         }
     }
 
-    /// Returns the strings that may be templates.
-    pub fn texts(&self) -> impl Iterator<Item = &String> {
-        let endpoint = self.connection().map(|it| &it.endpoint);
+    /// Returns the variables of an environment, or the options of a channel, that may be templates.
+    pub fn templates(&self) -> impl Iterator<Item = (&String, &String)> {
         let options = if let Self::Channel(channel) = self { Some(&channel.options) } else { None };
-        let map = self.env().or(options).or_else(|| Some(&endpoint?.options));
-        let address = endpoint.into_iter().flat_map(|it| std::iter::once(&it.url).chain(&it.user));
-        map.into_iter().flat_map(BTreeMap::values).chain(address).filter(|text| text.contains("${"))
+        self.env().or(options).into_iter().flatten().filter(|(_, text)| text.contains("${"))
     }
 
     /// Returns the size in bytes.
@@ -227,7 +224,7 @@ pub struct Setting {
 impl From<SettingValue> for Setting {
     fn from(value: SettingValue) -> Self {
         let (changed, workflows, shared_with, history, earlier_calendars) = Default::default();
-        let checks_types = Since(value.texts().next().is_some());
+        let checks_types = Since(value.templates().next().is_some());
         Self {
             value,
             version: 1,
@@ -242,6 +239,12 @@ impl From<SettingValue> for Setting {
 }
 
 impl Setting {
+    /// Whether its expressions must be converted when they are used.
+    #[must_use]
+    pub fn is_older(&self) -> bool {
+        !*self.checks_types && self.value.templates().next().is_some()
+    }
+
     /// Whether a workflow may use the setting.
     #[must_use]
     pub fn is_available_to(&self, workflow: &Name) -> bool {

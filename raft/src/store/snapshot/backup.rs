@@ -103,6 +103,15 @@ pub fn inspect(file: &Path) -> io::Result<Backup> {
     })
 }
 
+/// Decodes only the state of a backup. Blocks.
+///
+/// # Errors
+///
+/// If the file cannot be read, or its state is damaged.
+pub fn state_of_backup(file: &Path) -> io::Result<State> {
+    SnapshotReader::open(&SnapshotFile::at(file)?)?.state()
+}
+
 /// The decoded contents of a backup.
 #[derive(Debug)]
 pub struct Unpacked {

@@ -7,7 +7,7 @@ use quorate_wire::cluster::{ConsistencyCheck, Storage};
 use quorate_wire::page::Page;
 use quorate_wire::view::{ClusterView, MemberView, SecretKeyView, UpgradeView};
 
-use super::upgrade::{self, UpgradeVerb};
+use super::upgrade;
 use super::{clock, health};
 use crate::render::output::{
     BOLD, GREEN, OutputArgs, PLAIN, RED, counted, print_done, print_id, print_list, size,
@@ -49,9 +49,6 @@ pub enum ClusterVerb {
         #[arg(long)]
         force: bool,
     },
-    /// Check, show, hold or finalize a rolling upgrade
-    #[command(subcommand)]
-    Upgrade(UpgradeVerb),
 }
 
 /// Arguments of `quorate cluster add`.
@@ -128,7 +125,6 @@ async fn run(global: &Global, verb: ClusterVerb) -> anyhow::Result<Exit> {
             print_id(&mut out, &args.output, MEMBER, &joined.node, &joined)?;
         }
         ClusterVerb::Health(args) => return health::health(global, &args).await,
-        ClusterVerb::Upgrade(verb) => return upgrade::run(&mut out, global, &client, verb).await,
         ClusterVerb::Gc(args) => super::gc::run(&mut out, global, &client, args).await?,
         ClusterVerb::AcceptLoss => accept_loss(global, &client).await?,
         ClusterVerb::ResetClock { force } => clock::reset(global, &client, force).await?,

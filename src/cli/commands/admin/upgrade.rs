@@ -7,19 +7,14 @@ use quorate_model::FormatVersion;
 use quorate_wire::view::{MemberVersionView, MemberView, UpgradeView};
 
 use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
-use crate::session::connect::now_ms;
+use crate::render::stdio::stdout;
+use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
 
-/// Subcommands of `quorate cluster upgrade`.
+/// Subcommands of `quorate cluster upgrade` that use the API.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum UpgradeVerb {
-    /// List the stored workflows and settings that an upgrade to this release affects
-    #[command(
-        after_help = "Changes nothing, and covers all namespaces. Exits with 1 if it names a \
-                            workflow or a setting, or could not read everything."
-    )]
-    Check(OutputArgs),
     /// Show the cluster version and the release of each node
     Status(OutputArgs),
     /// Keep the cluster version unchanged, so that nodes can be rolled back
@@ -33,16 +28,9 @@ pub enum UpgradeVerb {
 /// # Errors
 ///
 /// If the cluster does not respond, or a node is too old to finalize.
-pub(crate) async fn run(
-    out: &mut dyn Write,
-    global: &Global,
-    client: &Client,
-    verb: UpgradeVerb,
-) -> anyhow::Result<Exit> {
+pub async fn run(global: &Global, verb: UpgradeVerb) -> anyhow::Result<Exit> {
+    let (client, out) = (&connect::cluster_client(global).await?, &mut stdout());
     let (view, args) = match verb {
-        UpgradeVerb::Check(args) => {
-            return Box::pin(super::upgrade_check::run(out, global, client, &args)).await;
-        }
         UpgradeVerb::Status(args) => (client.upgrade_status().await?, args),
         UpgradeVerb::Hold(args) => (client.hold_upgrade().await?, args),
         UpgradeVerb::Finalize(args) => (finalize(client).await?, args),
@@ -54,14 +42,6 @@ pub(crate) async fn run(
     writeln!(out, "Cluster version {}\n", summary(&view))?;
     print_list(out, &args, &view.members, &view.members, now_ms())?;
     Ok(Exit::Done)
-}
-
-/// Gets the cluster version and the release of each member.
-pub(super) async fn status(
-    _: &Global,
-    client: &Client,
-) -> Result<UpgradeView, quorate_client::Error> {
-    client.upgrade_status().await
 }
 
 async fn finalize(client: &Client) -> anyhow::Result<UpgradeView> {

@@ -109,6 +109,10 @@ pub(crate) struct FollowArgs {
 pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<Exit> {
     let client = connect_for(global, &args).await?;
     let (mut start, file) = start(&client, &args).await?;
+    if let Some(file) = &file {
+        crate::commands::workflows::older::check_server(&client, [&file.parsed].into_iter())
+            .await?;
+    }
     let saved = file.as_ref().map(|file| &file.parsed).filter(|_| !args.no_save);
     let mut before = None;
     if let Some(parsed) = saved {

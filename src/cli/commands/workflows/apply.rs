@@ -140,6 +140,7 @@ pub(crate) async fn deploy_all(
             switch.confirm(global, &client, &others)?;
         }
         let stored = deploy::look_up(&client, &one.workflows).await?;
+        super::older::check(&client, &one.workflows, &stored).await?;
         ready.push(Ready { one, client, switch, stored, is_dry: args.dry_run });
     }
     let owners = ready.iter().filter(|it| it.one.claim.is_owner && !args.dry_run);

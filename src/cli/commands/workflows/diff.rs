@@ -256,6 +256,8 @@ async fn in_namespace(global: &Global, part: Part, prefix: &str) -> anyhow::Resu
     }));
     changes.iter_mut().for_each(|change| change.path.insert_str(0, prefix));
     let mut sections = vec![Section { workflow: None, new_tasks: None, changes }];
+    let stored = super::deploy::look_up(&client, &workflows).await?;
+    super::older::print_differences(&client, &workflows, &stored).await?;
     let mut listings = Listings::default();
     for local in &workflows {
         let before = match workflow::find(&client, &local.parsed.name).await? {

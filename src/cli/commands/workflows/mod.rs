@@ -10,6 +10,7 @@ pub(crate) mod import;
 pub(crate) mod init;
 mod missing;
 pub(crate) mod notices;
+pub(crate) mod older;
 mod ownership;
 pub(crate) mod retention;
 pub(crate) mod schedule;

@@ -48,6 +48,6 @@ impl Sessions {
         // The planner defers a task whose secrets are not at hand.
         let assigned = assigned.into_iter().flatten().filter_map(|it| self.await_sources(it));
         let assigned = assigned.filter(|it| !matches!(it, Command::DeferTask(_)));
-        self.add_grace(assigned.collect(), &outdated)
+        self.add_grace(assigned.collect())
     }
 }

@@ -1,13 +1,11 @@
 //! Decides whether a Python script prefers installed packages to the task's own modules.
 //!
-//! Edition 1 prefers installed packages, and edition 2 the task's modules. No field of a definition
-//! says which, because earlier releases stored both editions without one, and a new field would
-//! change their ids. The edition is therefore read from the stored source.
+//! It does so only in a workflow that was stored in edition 1.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_api::spec::{is_plain_python, prefers_shipped_modules};
+use quorate_api::spec::{is_plain_python, migrate};
 use quorate_model::State;
 use quorate_model::workflow::{Definition, DefinitionId};
 use quorate_runtime::protocol::messages::StartTask;
@@ -53,7 +51,7 @@ fn runs_python(task: &StartTask) -> bool {
     })
 }
 
-/// Caches the order of each definition, since finding it parses the whole source.
+/// Caches the order of each definition, since finding it may parse the whole source.
 #[derive(Debug, Default)]
 pub(super) struct ImportOrders(Mutex<BTreeMap<DefinitionId, bool>>);
 
@@ -63,7 +61,7 @@ impl ImportOrders {
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
-        let read = || !prefers_shipped_modules(&origin.definition.source);
+        let read = || migrate::older_edition(&origin.definition) == Some(1);
         *cache.entry(origin.id).or_insert_with(read)
     }
 }

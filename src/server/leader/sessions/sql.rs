@@ -1,13 +1,9 @@
-//! Fits the SQL in a start order to the worker's release.
+//! Adds the facts about its workflow and run to the SQL in a start order.
 
-use std::collections::BTreeMap;
-
-use quorate_api::spec::sql::{Dialect, Scanner};
 use quorate_model::workflow::{KindFacts, WorkKind};
-use quorate_model::{COLLECTED_BYTES_MAX, Feature, FormatVersion, Json, State, TaskId};
+use quorate_model::{COLLECTED_BYTES_MAX, Json, State, TaskId};
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::sql::{FACTS, Facts};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 /// Returns the facts about a task of a live run.
@@ -17,18 +13,18 @@ pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
     Some(Facts {
         is_poll: state.task_definition(task).ok()?.poll.is_some(),
         keeps_types: *state.definition(owner.definition).keeps_types,
-        has_strict_names: state.definition(owner.definition).conventions.checks_types,
+        has_strict_names: !state.definition(owner.definition).is_from_older_edition(),
         // The list adds a comma for each item, and its brackets.
         share_bytes: items
             .map(|it| (COLLECTED_BYTES_MAX / it.values.len().max(1)).saturating_sub(2)),
     })
 }
 
-/// Adds the facts for a worker that knows them. Fails if an older worker would misread a list.
-pub(super) fn fit(task: &mut StartTask, facts: Facts, format: FormatVersion) -> Result<(), String> {
+/// Adds the facts to each query of a task.
+pub(super) fn add(task: &mut StartTask, facts: Facts) {
     let is_tracked = KindFacts::of(task.kind.as_str()).has_session;
     if !is_tracked && !WorkKind::Look.is(task.kind.as_str()) {
-        return Ok(());
+        return;
     }
     let mut params = task.params.value();
     let queries: Vec<&mut Value> = if is_tracked {
@@ -40,36 +36,8 @@ pub(super) fn fit(task: &mut StartTask, facts: Facts, format: FormatVersion) -> 
             .filter_map(|it| it.get_mut("params"))
             .collect()
     };
-    if format.has(Feature::SqlFacts) {
-        for query in queries.into_iter().filter_map(Value::as_object_mut) {
-            query.insert(FACTS.to_owned(), json!(facts));
-        }
-        task.params = Json::new(&params);
-    } else if queries.iter().any(|query| needs_expansion(query)) {
-        let reason = "the worker is too old to expand a list in SQL's IN, so no statement was run; \
-                      upgrade the worker to 0.3.0 or later";
-        return Err(reason.to_owned());
+    for query in queries.into_iter().filter_map(Value::as_object_mut) {
+        query.insert(FACTS.to_owned(), json!(facts));
     }
-    Ok(())
-}
-
-/// Returns whether `IN` gets a list, in any dialect that can read the statements.
-fn needs_expansion(query: &Value) -> bool {
-    let Ok(values) = BTreeMap::<String, Value>::deserialize(&query["params"]) else { return false };
-    let bound: Vec<&str> = values.keys().map(String::as_str).collect();
-    [Dialect::Postgres, Dialect::MySql, Dialect::Sqlite].into_iter().any(|dialect| {
-        let scanner = Scanner { dialect, bound: &bound };
-        let statements = if let Some(text) = query["query"].as_str() {
-            scanner.script(text).map(|read| read.statements)
-        } else if let Ok(items) = Vec::<String>::deserialize(&query["query"]) {
-            scanner.list(&items).map(|read| read.statements)
-        } else {
-            scanner.stored(&Vec::deserialize(&query["statements"]).unwrap_or_default())
-        };
-        let mut values = values.clone();
-        statements
-            .into_iter()
-            .flatten()
-            .any(|mut it| it.expand_lists(dialect, &mut values) != Ok(false))
-    })
+    task.params = Json::new(&params);
 }

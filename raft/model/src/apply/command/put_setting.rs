@@ -60,7 +60,8 @@ impl PutSetting {
         let is_limitable = matches!(kind, SettingKind::Secret | SettingKind::Connection);
         let workflows = workflows.0.filter(|_| is_limitable).map(Since);
         let workflows = workflows.or_else(|| Some(found?.workflows.clone())).unwrap_or_default();
-        let checks_types = Since(state.has(Feature::OneLanguage) && value.texts().next().is_some());
+        let checks_types =
+            Since(state.has(Feature::OneLanguage) && value.templates().next().is_some());
         if let Some(found) = found.filter(|found| {
             found.value == value
                 && found.workflows == workflows

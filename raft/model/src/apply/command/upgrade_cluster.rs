@@ -34,6 +34,9 @@ impl UpgradeCluster {
         }
         state.cluster_version = Since(state.cluster_version().max(to));
         state.wait_index = Since(WaitIndex::of(state));
+        if state.has(Feature::OneLanguage) {
+            state.preemptible.clone().into_iter().for_each(|task| state.update_preemptible(task));
+        }
         if release_hold && state.is_upgrade_held() {
             let variables = state.settings.entry(SettingKind::Variable).or_default();
             Arc::make_mut(variables).remove(UPGRADE_HOLD);

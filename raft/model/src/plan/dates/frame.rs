@@ -151,8 +151,9 @@ impl Dates<'_> {
         });
         let head = chosen.map(|spec| &spec.head(all).name);
         // `backfill --every` may have given the date a run with another interval.
-        let is_regular =
-            definition.conventions.checks_types && all.iter().all(|it| *it.shares_intervals);
+        let is_regular = definition.conventions.checks_types
+            && definition.converted_from.is_none()
+            && all.iter().all(|it| *it.shares_intervals);
         let mut since = recorded_since(&date, head, |run| !(is_regular && *run.is_requested));
         if since.is_none() {
             since = self.scheduled_since((name, definition), at, chosen)?;

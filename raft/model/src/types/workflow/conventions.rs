@@ -28,6 +28,18 @@ pub(crate) const INTERVAL_WINDOWS: [(&str, &str); 2] =
     [("same_day", "interval_day"), ("same_hour", "interval_hour")];
 
 impl Definition {
+    /// Whether an earlier release compiled it from a file of edition 1 or 2, and it is not converted.
+    #[must_use]
+    pub fn is_older(&self) -> bool {
+        !self.conventions.checks_types && !self.source.is_empty()
+    }
+
+    /// Whether it is [older](Self::is_older), or was converted from such a definition.
+    #[must_use]
+    pub fn is_from_older_edition(&self) -> bool {
+        self.is_older() || self.converted_from.is_some()
+    }
+
     /// Returns the window that the date of an `all` trigger reads besides the one that fires it.
     #[must_use]
     pub fn interval_window(&self, trigger: &TriggerDefinition) -> Option<&'static str> {

@@ -1,0 +1,369 @@
+//! Finds where a file without `edition` would change the meaning of its older workflow.
+//!
+//! The file may have been edited too. A difference therefore counts only if the stored workflow has
+//! an older rule, and the file leaves that rule to today's default.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::plan::{RESPONSE, interval_reader, mentions_interval};
+use quorate_model::workflow::{
+    Action, AfterStop, Bystands, DecidedBy, Definition, TaskDefinition, Term, WorkKind,
+};
+use quorate_model::{Name, ReusedTasks};
+use serde_json::Value;
+
+use super::source::Source;
+use super::{older_edition, texts};
+use crate::diagnostic::{Code, Diagnostic};
+use crate::kind::statement::HAS_ROWS;
+
+/// The facts outside the two definitions that decide whether a time zone changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Surroundings {
+    /// Whether scripts get another zone than UTC from their machine.
+    pub has_local_zone: bool,
+    /// Whether a workflow with a time zone calls or triggers this one.
+    pub has_starter_with_zone: bool,
+}
+
+/// Returns an error for each rule by which `new` would change the meaning of `stored`. There is none
+/// if `stored` has today's rules, or if the file of `new` says `edition: 3`.
+#[must_use]
+pub fn differences(stored: &Definition, new: &Definition, around: Surroundings) -> Vec<Diagnostic> {
+    // Nobody can add a key to the translation of an Airflow DAG, which states Airflow's rules.
+    let is_airflow = new.source.starts_with("# Generated from the Airflow DAG ");
+    let Some(edition) = older_edition(stored).filter(|_| !is_airflow) else { return Vec::new() };
+    let file = Source::of(&new.source);
+    if file.key("edition").is_some() {
+        return Vec::new();
+    }
+    let positions = stored.tasks.iter().map(|task| &task.id).zip(0..).collect();
+    let is_python = new.source.starts_with("# Generated from ");
+    let mut search = Search { stored, new, file, positions, is_python, found: Vec::new() };
+    search.workflow(around);
+    search.order();
+    search.expressions();
+    for (at, old, task) in search.pairs() {
+        search.task(at, old, task);
+        if edition == 1 {
+            search.task_of_edition_1(at, old, task);
+        }
+    }
+    search.found
+}
+
+struct Search<'a> {
+    stored: &'a Definition,
+    new: &'a Definition,
+    file: Source<'a>,
+    /// Of the stored tasks.
+    positions: BTreeMap<&'a Name, usize>,
+    is_python: bool,
+    found: Vec<Diagnostic>,
+}
+
+impl<'a> Search<'a> {
+    /// Lists the tasks that both definitions have, each with its new position.
+    fn pairs(&self) -> Vec<(usize, &'a TaskDefinition, &'a TaskDefinition)> {
+        let pair = |(at, task): (usize, &'a TaskDefinition)| {
+            Some((at, &self.stored.tasks[*self.positions.get(&task.id)?], task))
+        };
+        self.new.tasks.iter().enumerate().filter_map(pair).collect()
+    }
+
+    /// `keep` says how to keep the stored meaning, if the file can.
+    fn report(&mut self, task: Option<&Name>, change: &str, keep: Option<&str>) {
+        let place = task.map(|id| format!("task {id}: ")).unwrap_or_default();
+        let accept = self.written("edition", "3");
+        let advice = match keep {
+            Some(keep) => format!("{keep} to keep the stored meaning, or add {accept} to accept"),
+            None => format!("add {accept} to accept"),
+        };
+        let message = format!("{place}{change}; {advice} the change");
+        self.found.push(Diagnostic::error(Code::Edition, message));
+    }
+
+    fn report_keys(&mut self, task: Option<&Name>, change: &str, keys: &[(&str, &str)]) {
+        let keys: Vec<_> = keys.iter().map(|(key, value)| self.written(key, value)).collect();
+        self.report(task, change, Some(&format!("add {}", keys.join(" and "))));
+    }
+
+    /// Writes a key in the language of the file.
+    fn written(&self, key: &str, value: &str) -> String {
+        match value {
+            _ if !self.is_python => format!("`{key}: {value}`"),
+            "true" => format!("`{key}=True`"),
+            "false" => format!("`{key}=False`"),
+            _ if value == "3" || value.starts_with('[') => format!("`{key}={value}`"),
+            _ => format!("`{key}=\"{value}\"`"),
+        }
+    }
+
+    fn workflow(&mut self, around: Surroundings) {
+        let (stored, new) = (self.stored, self.new);
+        let (then, now) = (*stored.conventions, *new.conventions);
+        let reads_interval = interval_reader(new, &ReusedTasks::default(), false).is_some()
+            || mentions_interval(&new.source);
+        let all = &new.schedules;
+        let overlap =
+            (1..all.len()).any(|at| all[..at].iter().any(|it| it.params == all[at].params));
+        let shares = |it: &Definition| it.schedules.iter().any(|it| *it.shares_intervals);
+        let outlasts =
+            |(_, _, task): &(_, _, &TaskDefinition)| task.conduct.after_stop != AfterStop::Never;
+        let rules = [
+            (
+                !then.shares_timezone && self.changes_zone(around),
+                "dates, scripts or SQL sessions would get another time zone",
+                ("share_timezone", "false"),
+            ),
+            (
+                then.teardown_timeout.is_none() && self.pairs().iter().any(outlasts),
+                "teardowns and notices would still run after a cancel, a timeout or a stop",
+                ("teardown_timeout", "0s"),
+            ),
+            (
+                !then.hides_empty_interval && reads_interval,
+                "a run without a data interval could no longer read an empty one",
+                ("allow_empty_interval", "true"),
+            ),
+            (
+                overlap && !shares(stored) && shares(new),
+                "the schedules would share one sequence of data intervals",
+                ("share_intervals", "false"),
+            ),
+        ];
+        for (differs, change, key) in rules {
+            if differs && self.file.key(key.0).is_none() {
+                self.report_keys(None, change, &[key]);
+            }
+        }
+        if now.reads_upstream_interval && !then.reads_upstream_interval {
+            let change = "a date would also depend on the upstream dates in its data interval";
+            self.report(None, change, None);
+        }
+        let queues = |it: &Definition| it.concurrency.as_ref().map(|it| *it.queues_past_dates);
+        if (queues(stored), queues(new)) == (Some(false), Some(true)) {
+            let change = "`concurrency` would queue catch-up runs and awaited dates, not drop them";
+            self.report(None, change, None);
+        }
+        for trigger in new.triggers.iter().filter(|it| *it.ignores_overrides) {
+            if stored.triggers.iter().any(|it| it.name == trigger.name && !*it.ignores_overrides) {
+                let change = format!("trigger {} would ignore runs with `--var`", trigger.name);
+                self.report(None, &change, None);
+            }
+        }
+    }
+
+    fn changes_zone(&self, around: Surroundings) -> bool {
+        let zone = self.new.timezone.as_deref().filter(|zone| *zone != "UTC");
+        let is_of_schedule = zone.is_some() && self.file.key("timezone").is_none();
+        let lacks_zone = |task: &TaskDefinition| {
+            let names_zone = task.env.contains_key("TZ") || self.new.env.contains_key("TZ");
+            works(task).iter().any(|(kind, params)| {
+                if WorkKind::Sql.is(kind) {
+                    let url = params["connection"].as_str().unwrap_or_default();
+                    zone.is_some() && params["timezone"].is_null() && !url.starts_with("sqlite:")
+                } else {
+                    (zone.is_some() || around.has_local_zone)
+                        && !names_zone
+                        && !WorkKind::Http.is(kind)
+                }
+            })
+        };
+        is_of_schedule
+            || around.has_starter_with_zone && self.new.takes_zone()
+            || self.new.tasks.iter().any(lacks_zone)
+    }
+
+    /// Compares the dependencies that `order: sequential` implies.
+    fn order(&mut self) {
+        if !self.file.is_sequential() {
+            return;
+        }
+        let (stored, new) = (self.stored, self.new);
+        if !Source::of(&stored.source).is_sequential() {
+            let waits_longer = |&(_, old, task): &(usize, &TaskDefinition, &TaskDefinition)| {
+                let ids = task.needs.iter().map(|at| &new.tasks[*at as usize].id);
+                ids.filter_map(|id| self.positions.get(id)).any(|at| !follows(stored, old, *at))
+            };
+            // A skip or a rule also reaches other tasks in a sequence.
+            let differs = |pair: &(usize, &TaskDefinition, &TaskDefinition)| {
+                waits_longer(pair) || pair.1.trigger_rule != pair.2.trigger_rule
+            };
+            if self.is_python && self.pairs().iter().any(differs) {
+                let change = "tasks would run in the order of their statements";
+                self.report_keys(None, change, &[("order", "dag")]);
+            }
+            return;
+        }
+        for (at, old, task) in self.pairs() {
+            let (then, now) = (need_ids(stored, old), need_ids(new, task));
+            let has_gates = task.rules().requires.len() > old.rules().requires.len();
+            let is_link = now.len() <= 1 && old.trigger_rule == task.trigger_rule && !has_gates;
+            let is_same = then == now && old.trigger_rule == task.trigger_rule && !has_gates;
+            if !is_link && !is_same && !self.file.states(at, task, &["needs"]) {
+                let needs = serde_json::json!(then).to_string();
+                let rule = serde_json::json!(old.trigger_rule);
+                let mut keys = vec![("needs", needs.as_str())];
+                let is_default = old.trigger_rule == Default::default();
+                keys.extend(rule.as_str().filter(|_| !is_default).map(|it| ("trigger_rule", it)));
+                let change = "it would follow all tasks above it, and pass over skipped ones";
+                self.report_keys(Some(&task.id), change, &keys);
+            }
+        }
+    }
+
+    /// Finds the stored expressions that today's rules accept, but with another result.
+    fn expressions(&mut self) {
+        let (mut stored, mut changed) = (BTreeSet::new(), Vec::new());
+        texts::each(self.stored, &mut self.stored.clone(), &mut |site, text| {
+            stored.insert((site.task.cloned(), text.clone()));
+        });
+        let is_converted = !self.stored.is_older();
+        texts::each(self.new, &mut self.new.clone(), &mut |site, text| {
+            let is_stored = |text: &str| stored.contains(&(site.task.cloned(), text.to_owned()));
+            let keep = match site.convert(text) {
+                Ok(kept)
+                    if kept == *text || !is_stored(if is_converted { &kept } else { text }) =>
+                {
+                    return;
+                }
+                Ok(kept) => format!("write `{}`", first_change(text, &kept)),
+                Err(error) if !is_converted && is_stored(text) => error.help,
+                Err(_) => return,
+            };
+            changed
+                .push((format!("{}: the expression could have another value", site.place), keep));
+        });
+        for (change, keep) in changed {
+            self.report(None, &change, Some(&keep));
+        }
+    }
+
+    fn task(&mut self, at: usize, old: &TaskDefinition, task: &TaskDefinition) {
+        let id = Some(&task.id);
+        let reports = |it: &TaskDefinition| it.conduct.bystands == Bystands::Everywhere;
+        if reports(task) && !reports(old) && !self.file.states(at, task, &["handles_failure"]) {
+            let change = "the run would fail although this task follows the failure";
+            self.report_keys(id, change, &[("handles_failure", "true")]);
+        }
+        if gains(old, task, "/start_timeout_ms") && !has(old, "/timeout_ms") {
+            let change = "the request could take longer than 30 seconds";
+            let mut keep = format!("add {}", self.written("timeout", "30s"));
+            if !self.file.states(at, task, &["http", "max_wait"]) {
+                keep = format!("{keep} and {}", self.written("max_wait", "5m"));
+            }
+            self.report(id, change, Some(&format!("{keep} under `http`")));
+        }
+        if gains(old, task, "/keeps_method") {
+            let keep = format!("add {} under `http`", self.written("redirect_to_get", "true"));
+            let change = "a redirect that turns the request into a GET would fail the task";
+            self.report(id, change, Some(&keep));
+        }
+    }
+
+    fn task_of_edition_1(&mut self, at: usize, old: &TaskDefinition, task: &TaskDefinition) {
+        let id = Some(&task.id);
+        if gains(old, task, &format!("/{RESPONSE}/needs_value")) {
+            let keep = format!("add {} under `sql`", self.written("expect", HAS_ROWS));
+            self.report(
+                id,
+                "the sensor would keep waiting on a lone 0, false or null",
+                Some(&keep),
+            );
+        }
+        let rules = |it: &TaskDefinition| -> Vec<_> {
+            let all = it.action.wait().into_iter().flat_map(|wait| wait.dependencies());
+            all.map(|it| (it.workflow.local(), *it.every_time, *it.decided_by)).collect()
+        };
+        let is_looser = |(name, every_time, _): &(Name, bool, DecidedBy)| {
+            !every_time && rules(task).contains(&(name.clone(), true, DecidedBy::Date))
+        };
+        if rules(old).iter().any(is_looser) {
+            let keep = format!("add {} beside `workflow`", self.written("require", "latest"));
+            let change =
+                "the wait would require every scheduled time, and ignore runs with `--var`";
+            self.report(id, change, Some(&keep));
+        }
+        if gains(task, old, "/with/interpret") {
+            let keep = format!("add {} under `with`", self.written("interpret", "true"));
+            self.report(id, "the tool would no longer interpret special characters", Some(&keep));
+        }
+        let paths = |it: &'_ TaskDefinition| -> Vec<String> {
+            let inputs = it.inputs().iter().filter_map(|input| input.path.clone());
+            it.artifacts.iter().cloned().chain(inputs).collect()
+        };
+        let is_whole = |path: &String| {
+            path.strip_suffix("/**").is_some_and(|folder| paths(task).iter().any(|it| it == folder))
+        };
+        let is_python = |(_, params): &(&str, Value)| {
+            crate::is_plain_python(&crate::preload::words_of(&params["shell"]))
+        };
+        let has_modules = self.new.bundle.is_some() || task.workspace.is_some();
+        let changes = [
+            (
+                gains(old, task, "/strict"),
+                "the container's script would get the shell of a `run` task",
+            ),
+            (paths(old).iter().any(is_whole), "`FOLDER/**` would also take hidden files"),
+            (
+                has_modules
+                    && works(task).iter().any(is_python)
+                    && self.file.states(at, task, &["run"]),
+                "the script would import a shipped module ahead of an installed package",
+            ),
+        ];
+        for (_, change) in changes.into_iter().filter(|(differs, _)| *differs) {
+            self.report(id, change, None);
+        }
+        if !*self.stored.keeps_types && texts::binds_types(self.new, at) {
+            let change = "a number, a boolean or null in `params` or `with` would keep its type";
+            self.report(id, change, Some("quote it, or add `| string` to its expression,"));
+        }
+    }
+}
+
+/// Returns the kind and the parameters of a task's work, or of each of its sensors.
+pub(super) fn works(task: &TaskDefinition) -> Vec<(&str, Value)> {
+    if let Action::Work { kind, params } = &task.action {
+        return vec![(kind.as_str(), params.value())];
+    }
+    let terms = task.action.wait().into_iter().flat_map(|wait| wait.terms());
+    let looks = terms.filter_map(|term| {
+        let Term::Look { kind, params } = term else { return None };
+        Some((kind.as_str(), params.value()))
+    });
+    looks.collect()
+}
+
+fn has(task: &TaskDefinition, pointer: &str) -> bool {
+    works(task).iter().any(|(_, params)| params.pointer(pointer).is_some())
+}
+
+/// Whether only the second of two tasks of one kind has a parameter.
+fn gains(old: &TaskDefinition, new: &TaskDefinition, pointer: &str) -> bool {
+    old.action.kind() == new.action.kind() && has(new, pointer) && !has(old, pointer)
+}
+
+fn need_ids<'a>(definition: &'a Definition, task: &TaskDefinition) -> Vec<&'a str> {
+    task.direct_needs().map(|at| definition.tasks[*at as usize].id.as_str()).collect()
+}
+
+/// Whether a task depends on the task at a position, directly or not.
+fn follows(definition: &Definition, task: &TaskDefinition, wanted: usize) -> bool {
+    let (mut open, mut seen) = (vec![task], BTreeSet::new());
+    while let Some(next) = open.pop() {
+        if next.needs.iter().any(|at| *at as usize == wanted) {
+            return true;
+        }
+        let unseen = next.needs.iter().filter(|at| seen.insert(**at));
+        open.extend(unseen.map(|at| &definition.tasks[*at as usize]));
+    }
+    false
+}
+
+/// Returns the first line that a conversion has changed. The rest may be a long script.
+fn first_change<'k>(text: &str, kept: &'k str) -> &'k str {
+    let changed = text.lines().zip(kept.lines()).find(|(old, new)| old != new);
+    changed.map_or(kept, |(_, line)| line).trim()
+}
