@@ -30,7 +30,7 @@ fn run_all(user: &User, lines: &[&str]) {
 fn apply(user: &User, name: &str, text: &str) -> Ran {
     let (namespace, local) = name.split_once("::").unwrap();
     let note = format!("echo >> {}/ledger $QUORATE_NAMESPACE", user.home.path().display());
-    let text = format!("edition: 2\n{}", text.replace("NOTE", &note));
+    let text = text.replace("NOTE", &note);
     let file = user.file(&format!("{local}.yaml"), &text);
     user.run(&format!("quorate apply -f {file} --namespace {namespace}"))
 }

@@ -1,4 +1,4 @@
-//! Rules about dates in combination: editions, data intervals, `depends_on_past`, `all` triggers and
+//! Rules about dates in combination: data intervals, `depends_on_past`, `all` triggers and
 //! concurrency limits. Tasks write to a ledger, by which each test judges.
 
 use std::fs;
@@ -10,7 +10,7 @@ use crate::user::{Server, User, until};
 /// Stores a workflow whose tasks know the test's folder as `$DIR`, and their date as `$DAY`.
 pub(crate) fn apply(user: &User, name: &str, text: &str) {
     let env = format!("env: {{DIR: {}, DAY: \"${{{{ ds }}}}\"}}", user.home.path().display());
-    let file = user.file(&format!("{name}.yaml"), &format!("edition: 2\n{env}\n{text}"));
+    let file = user.file(&format!("{name}.yaml"), &format!("{env}\n{text}"));
     user.run(&format!("quorate apply -f {file}")).exits(0);
 }
 
@@ -38,30 +38,10 @@ const INTERVAL: &str =
     "run: echo ${{ data_interval_start }} ${{ data_interval_end }} >> $DIR/ledger";
 
 #[test]
-fn edition_note_appears_only_where_the_meaning_differs_and_passes_strict() {
-    let user = User::new();
-    for (head, window, has_note) in [
-        ("", "yesterday", true),
-        ("", "same", false),
-        ("edition: 1", "today", false),
-        ("edition: 2", "today", false),
-    ] {
-        let text =
-            format!("{head}\ntasks: [{{id: w, wait: {{workflow: up, logical_time: {window}}}}}]");
-        let checked =
-            user.run(&format!("quorate validate --strict {}", user.file("w.yaml", &text)));
-        assert_eq!(
-            checked.exits(0).out.contains("without `edition`, a window"),
-            has_note,
-            "{text}"
-        );
-    }
-}
-
-#[test]
 fn manual_run_at_a_scheduled_time_gets_its_interval() {
     let user = User::new();
-    let text = "timezone: Europe/Paris\nschedule: 0 2 * * MON-FRI\nrun: echo from ${{ data_interval_start }}";
+    let text = "allow_empty_interval: true\ntimezone: Europe/Paris\nschedule: 0 2 * * MON-FRI\n\
+                run: echo from ${{ data_interval_start }}";
     let line = format!("quorate run {} --logical-time", user.file("w.yaml", text));
     user.run(&format!("{line} 2026-01-05T02:00")).exits(0).prints("from 2026-01-02T02:00");
     user.run(&format!("{line} 2026-01-05T03:00")).exits(0).prints("from 2026-01-05T03:00");
@@ -210,28 +190,4 @@ fn first_date_may_leave_out_the_wait_for_its_predecessor() {
     user.run("quorate submit w --logical-time 2025-03-02 --from add --wait").exits(0);
     let dates = user.run("quorate dates w").exits(0).prints("2025-03-02").out;
     assert!(!dates.contains("stale"), "{dates}");
-}
-
-#[test]
-fn edition_1_skips_catch_up_runs_and_awaited_dates_as_its_preview_says() {
-    let mut user = User::new();
-    let _server = Server::start(&mut user);
-    let text = "concurrency: {on_conflict: skip}\ncatchup: all\nschedule: {every: 1s, paused: true}\n\
-                tasks: [{id: a, wait: {workflow: w, logical_time: yesterday}}]";
-    user.run(&format!("quorate apply -f {}", user.file("w.yaml", text))).exits(0);
-    let schedule =
-        || serde_json::from_str::<Value>(&user.run("quorate api get /v1/schedules/w").out).unwrap();
-    until("three times are pending", || {
-        schedule()["backlog"]["leaves_out"].as_u64().filter(|n| *n > 1)
-    });
-    assert_eq!(schedule()["backlog"]["starts"], 1);
-    user.run("quorate schedule resume w").exits(0);
-    until("the times are decided", || schedule()["skipped"].as_u64().filter(|n| *n > 1));
-    assert_eq!(runs(&user, "-W w").len(), 1);
-
-    user.run("quorate schedule pause w").exits(0);
-    user.run("quorate bulk cancel --workflow w --yes").exits(0);
-    user.run("quorate submit w --logical-time 2025-03-02").exits(0);
-    until_printed(&user, "quorate ls tasks @last -o json", "w to succeed");
-    user.run("quorate submit w --logical-time 2025-03-01").exits(7);
 }

@@ -10,9 +10,9 @@ use quorate_test_support::skip::{lacks, skipped};
 use crate::user::{Server, User, until};
 
 #[test]
-fn edition_1_pattern_names_the_files_that_it_leaves_out() {
+fn pattern_names_the_files_that_it_leaves_out() {
     let user = User::new();
-    let text = "artifacts: out/**\nrun: mkdir out; cd out; touch 'a?' .b; ln -s .b c\n";
+    let text = "artifacts: out/**/*\nrun: mkdir out; cd out; touch 'a?' .b; ln -s .b c\n";
     let (file, to) = (user.file("w.yaml", text), user.home.path().join("to"));
     user.run(&format!("quorate run {file} --artifacts {}", to.display()))
         .exits(0)

@@ -9,7 +9,7 @@ use crate::user::{Server, User, until};
 /// Starts a run whose tasks can write to `$LEDGER`.
 fn start(user: &User, tasks: &str) -> String {
     let ledger = user.file("ledger", "");
-    let text = format!("edition: 2\nname: w\nenv: {{LEDGER: {ledger}}}\ntasks:{tasks}");
+    let text = format!("name: w\nenv: {{LEDGER: {ledger}}}\ntasks:{tasks}");
     user.run(&format!("quorate submit {} -q", user.file("w.yaml", &text))).exits(0).word()
 }
 

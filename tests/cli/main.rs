@@ -13,6 +13,7 @@ mod conditions;
 mod control;
 mod date_rules;
 mod dates;
+mod default_rules;
 mod deploy;
 mod documents;
 mod dolphin;

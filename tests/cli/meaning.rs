@@ -58,7 +58,7 @@ fn validate_points_out_date_mistakes_and_only_wrong_formats_fail_strict() {
         ),
         ("tasks: [{id: a, http: {url: 'https://h', json: 1}}]".to_owned(), 0, "add `method: POST`"),
     ] {
-        let file = user.file("w.yaml", &format!("edition: 2\n{source}"));
+        let file = user.file("w.yaml", &source);
         let ran = user.run(&format!("quorate validate --strict {file}"));
         assert!(format!("{}{}", ran.out, ran.err).contains(text), "{ran:#?}");
         ran.exits(code);
@@ -67,7 +67,7 @@ fn validate_points_out_date_mistakes_and_only_wrong_formats_fail_strict() {
         "run: echo\nschedule: {every: 1d}",
         "schedule: 0 1,23 * * *\ntasks: [{id: a, wait: '02:00'}]",
     ] {
-        let file = user.file("w.yaml", &format!("edition: 2\n{fine}"));
+        let file = user.file("w.yaml", fine);
         let ran = user.run(&format!("quorate validate --strict {file}")).exits(0);
         assert!(!format!("{}{}", ran.out, ran.err).contains("note"), "{ran:#?}");
     }
@@ -77,9 +77,9 @@ fn validate_points_out_date_mistakes_and_only_wrong_formats_fail_strict() {
 fn wait_that_had_nothing_to_wait_for_says_so() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    let source = user.file("source.yaml", "edition: 2\nschedule: 30 2 * * *\nrun: echo");
+    let source = user.file("source.yaml", "schedule: 30 2 * * *\nrun: echo");
     user.run(&format!("quorate apply {source}")).exits(0);
-    let waiter = "edition: 2\nschedule: 30 4 * * *\ntasks:
+    let waiter = "schedule: 30 4 * * *\ntasks:
   - {id: never, wait: {workflow: source, logical_time: same_hour}}
   - {id: night, wait: '02:00'}
   - {id: usual, disabled: true, wait: {workflow: source}}";

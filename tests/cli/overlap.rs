@@ -29,7 +29,7 @@ impl Team {
     fn apply(&self, name: &str, text: &str) {
         let text = text.replace("AWAIT", "w() ( until test -e $1; do sleep 0.05; done ); w");
         let text = text.replace("~/", &format!("{}/", self.user.home.path().display()));
-        let text = format!("edition: 2\nname: {name}\n{text}\n");
+        let text = format!("name: {name}\n{text}\n");
         self.run(&format!("apply -f {}", self.user.file("file.yaml", &text))).exits(0);
     }
 
@@ -322,7 +322,7 @@ fn call_from_another_namespace_counts_for_no_date_and_replaces_no_run() {
     team.apply("export", "triggers: [{workflow: load}]\nrun: 'true'");
     team.run("namespace create shop").exits(0);
     team.run("namespace grant default call --to shop --workflow load").exits(0);
-    let caller = "edition: 2\nname: caller\ntasks: [{id: call, workflow: 'default::load'}]";
+    let caller = "name: caller\ntasks: [{id: call, workflow: 'default::load'}]";
     team.run(&format!("--namespace shop apply -f {}", team.user.file("caller.yaml", caller)))
         .exits(0);
     let own = team.run(&format!("submit load {DATE} -p then=false")).exits(0).word();

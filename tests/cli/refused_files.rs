@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::user::{Server, User, until};
 
-const INBOX: &str = "edition: 2
+const INBOX: &str = "\
 concurrency: {limit: 1, on_conflict: queue}
 params: {object: none}
 triggers:

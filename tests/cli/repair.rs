@@ -27,7 +27,7 @@ impl Team {
     fn apply(&self, name: &str, text: &str) {
         let home = self.user.home.path().display();
         let text = text.replace("NOTE", &format!("echo >> {home}/ledger $(date -d $DS +%-d)"));
-        let text = format!("edition: 2\nname: {name}\nenv: {{DS: '${{{{ ds }}}}'}}\n{text}\n");
+        let text = format!("name: {name}\nenv: {{DS: '${{{{ ds }}}}'}}\n{text}\n");
         self.run(&format!("apply -f {}", self.user.file("file.yaml", &text))).exits(0);
     }
 
@@ -249,7 +249,7 @@ fn run_with_overridden_variables_neither_completes_nor_spoils_its_date() {
 }
 
 #[test]
-fn partial_run_passes_an_unmet_wait_only_in_edition_1_or_when_marked() {
+fn partial_run_passes_an_unmet_wait_only_if_it_requires_the_latest_or_is_marked() {
     let team = Team::new();
     team.apply("sales", &format!("{DAILY}params: {{code: 0}}\nrun: exit ${{{{ params.code }}}}"));
     team.apply("report", &reader("sales", "same_day", "NOTE report; exit 1"));
@@ -270,8 +270,8 @@ fn partial_run_passes_an_unmet_wait_only_in_edition_1_or_when_marked() {
     team.run("retry @last --wait").exits(3);
     assert_eq!(team.ledger().len(), 2);
 
-    let old = team.user.file("old.yaml", &reader("sales", "same_day", "'true'"));
-    submit(&format!("{old} --from work")).exits(0).prints_stderr("is not met");
+    let lax = team.user.file("lax.yaml", &reader("sales", "same_day, require: latest", "'true'"));
+    submit(&format!("{lax} --from work")).exits(0).prints_stderr("is not met");
 }
 
 #[test]

@@ -42,7 +42,7 @@ impl Office {
 
     fn apply(&self, name: &str, text: &str) {
         let text = text.replace("LOG", self.user.home.path().join("log").to_str().unwrap());
-        let file = self.user.file(&format!("{name}.yaml"), &format!("edition: 2\n{text}\n"));
+        let file = self.user.file(&format!("{name}.yaml"), &format!("{text}\n"));
         self.run(&format!("apply {file}")).exits(0);
     }
 

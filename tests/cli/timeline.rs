@@ -14,13 +14,13 @@ const SHOW: &str =
 /// Fires in 2025 only, so that no run starts by itself.
 const BERLIN: &str = "timezone: Europe/Berlin\nschedule: {cron: 30 0 * * *, end: 2025-12-31}";
 
-fn file(user: &User, edition: u32, name: &str, text: &str) -> String {
+fn file(user: &User, name: &str, text: &str) -> String {
     let env = format!("env: {{DIR: {}}}", user.home.path().display());
-    user.file(&format!("{name}.yaml"), &format!("edition: {edition}\n{env}\n{text}"))
+    user.file(&format!("{name}.yaml"), &format!("{env}\n{text}"))
 }
 
-fn apply(user: &User, edition: u32, name: &str, text: &str) -> Ran {
-    user.run(&format!("quorate apply {}", file(user, edition, name, text))).exits(0)
+fn apply(user: &User, name: &str, text: &str) -> Ran {
+    user.run(&format!("quorate apply {}", file(user, name, text))).exits(0)
 }
 
 /// Waits until the ledger has `count` lines, and empties it. Returns them sorted.
@@ -43,9 +43,9 @@ fn json(user: &User, line: &str) -> Value {
 fn triggered_date_has_one_interval_and_zone_however_it_starts() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    apply(&user, 3, "sales", &format!("{BERLIN}\nrun: 'true'"));
-    apply(&user, 3, "report", &format!("triggers: {{workflow: sales}}\n{SHOW}")).has_no_remark();
-    apply(&user, 3, "daily", &format!("triggers: {{all: [sales]}}\n{SHOW}")).has_no_remark();
+    apply(&user, "sales", &format!("{BERLIN}\nrun: 'true'"));
+    apply(&user, "report", &format!("triggers: {{workflow: sales}}\n{SHOW}")).has_no_remark();
+    apply(&user, "daily", &format!("triggers: {{all: [sales]}}\n{SHOW}")).has_no_remark();
     let day = |name: &str, start: &str| format!("{name} 2025-03-31 2025-03-30T{start}:00+01:00");
     let (report, daily) = (day("report", "00:30"), day("daily", "00:00"));
     user.run("quorate backfill sales --at 2025-03-31 --dry-run")
@@ -70,20 +70,15 @@ fn triggered_date_has_one_interval_and_zone_however_it_starts() {
     assert_eq!(take(&user, 1), [&*report]);
     user.run("quorate describe @last").prints("2025-03-30 00:30:00");
 
-    let older = apply(
-        &user,
-        2,
-        "export",
-        &format!("triggers: [{{workflow: now}}, {{workflow: typo}}]\n{SHOW}"),
-    );
-    older.prints_stderr("workflow typo, which does not exist");
+    let two = "share_intervals: false\ntriggers: [{workflow: now}, {workflow: typo}]";
+    apply(&user, "export", &format!("{two}\n{SHOW}"))
+        .prints_stderr("workflow typo, which does not exist");
     apply(
         &user,
-        3,
         "now",
         "timezone: Europe/Berlin\nschedule: {cron: 30 0 * * *, start: 2090-01-01}\nrun: x",
     );
-    apply(&user, 2, "export", &format!("triggers: {{workflow: now}}\n{SHOW}"))
+    apply(&user, "export", &format!("share_timezone: false\ntriggers: {{workflow: now}}\n{SHOW}"))
         .prints_stderr("[trigger-zone-differs]");
 }
 
@@ -91,12 +86,11 @@ fn triggered_date_has_one_interval_and_zone_however_it_starts() {
 fn run_without_an_interval_cannot_read_one() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    apply(&user, 2, "old", &format!("{BERLIN}\n{SHOW}"));
-    let ran = user.run("quorate submit old --wait").exits(0);
-    ran.prints_stderr("[empty-interval]").prints_stderr("2025-12-31T00:30:00+01:00");
+    apply(&user, "allowed", &format!("allow_empty_interval: true\n{BERLIN}\n{SHOW}"));
+    user.run("quorate submit allowed --wait").exits(0).has_no_remark();
     assert_eq!(take(&user, 1).len(), 1);
 
-    apply(&user, 3, "new", &format!("{BERLIN}\n{SHOW}"));
+    apply(&user, "new", &format!("{BERLIN}\n{SHOW}"));
     user.run("quorate submit new --wait").exits(1).prints_stderr("--logical-time last");
     user.run("quorate backfill new --at 2025-06-01T12:00")
         .exits(1)
@@ -107,12 +101,12 @@ fn run_without_an_interval_cannot_read_one() {
 
     let hidden =
         format!("params: {{go: true}}\n{BERLIN}\ntasks:\n- id: a\n  when: params.go\n  {SHOW}");
-    apply(&user, 3, "hidden", &hidden);
+    apply(&user, "hidden", &hidden);
     user.run("quorate submit hidden -p go=false --wait").exits(0).has_no_remark();
     user.run("quorate submit hidden --wait").exits(3);
     user.run("quorate describe @last").prints("this run has no data interval");
     let guarded = "run: echo ${{ data_interval_start | default('all') }} >> $DIR/ledger";
-    apply(&user, 3, "guarded", &format!("{BERLIN}\n{guarded}"));
+    apply(&user, "guarded", &format!("{BERLIN}\n{guarded}"));
     user.run("quorate submit guarded --wait").exits(0).has_no_remark();
     assert_eq!(take(&user, 1), ["all"]);
 }
@@ -135,19 +129,19 @@ fn moved_schedule_names_the_day_without_a_run_or_with_two() {
             "timezone: {zone}\nschedule: 0 {hour} * * *\nrun: echo ${{{{ ds }}}} >> $DIR/ledger"
         )
     };
-    for edition in [2, 3] {
-        let (name, reader) = (format!("moved{edition}"), format!("reader{edition}"));
-        apply(&user, edition, &name, &at(22));
-        assert!(!apply(&user, edition, &name, &at(21)).err.contains("[day-"));
+    for (name, keys) in [("own", "share_intervals: false\n"), ("shared", "")] {
+        let (at, reader) = (|hour| format!("{keys}{}", at(hour)), format!("{name}-reader"));
+        apply(&user, name, &at(22));
+        assert!(!apply(&user, name, &at(21)).err.contains("[day-"));
         let lost = format!("the day {today} gets no run");
-        let path = file(&user, edition, &name, &at(6));
+        let path = file(&user, name, &at(6));
         user.run(&format!("quorate apply {path} --dry-run")).prints_stderr(&lost);
-        let applied = apply(&user, edition, &name, &at(6)).prints_stderr(&lost);
+        let applied = apply(&user, name, &at(6)).prints_stderr(&lost);
         assert_eq!(json(&user, &format!("dates {name}"))["items"][0]["state"], "missing");
 
         let wait = format!("{{id: w, wait: {{workflow: {name}, logical_time: same_day}}}}");
         let read = "{id: r, needs: w, run: echo read >> $DIR/ledger}";
-        apply(&user, edition, &reader, &format!("timezone: {zone}\ntasks: [{wait}, {read}]"));
+        apply(&user, &reader, &format!("timezone: {zone}\ntasks: [{wait}, {read}]"));
         let run = user.run(&format!("quorate submit {reader}")).exits(0).word();
         until("the wait names the missing date", || {
             user.run(&format!("quorate why {run}/w"))
@@ -158,7 +152,7 @@ fn moved_schedule_names_the_day_without_a_run_or_with_two() {
         let mend = applied.err.split('`').find(|part| part.starts_with("quorate repair")).unwrap();
         user.run(&format!("{mend} --yes --wait")).exits(0);
         assert_eq!(take(&user, 2), [&*today, "read"]);
-        let doubled = apply(&user, edition, &name, &at(22));
+        let doubled = apply(&user, name, &at(22));
         doubled.prints_stderr(&format!("the day {today} gets two runs"));
     }
 }
@@ -171,21 +165,14 @@ fn schedules_with_the_same_parameters_share_their_intervals() {
         ["30 8", "0 17"].map(|it| format!("{{cron: {it} * * *, end: 2025-12-31}}"));
     let text = format!("schedule: [{morning}, {evening}]\n{SHOW}");
     let repair = "quorate repair NAME --from 2025-12-01 --to 2025-12-01 --yes --wait";
-    apply(&user, 2, "old", &text).prints_stderr("[older-edition]");
+    apply(&user, "old", &format!("share_intervals: false\n{text}"));
     user.run(&repair.replace("NAME", "old")).exits(0);
     let old = ["old 2025-12-01 2025-11-30T08:30:00Z", "old 2025-12-01 2025-11-30T17:00:00Z"];
     assert_eq!(take(&user, 2), old);
-    apply(&user, 3, "new", &text);
+    apply(&user, "new", &text);
     user.run("quorate backfill new --at 2025-12-01 --wait").exits(0);
     let new = ["new 2025-12-01 2025-11-30T17:00:00Z", "new 2025-12-01 2025-12-01T08:30:00Z"];
     assert_eq!(take(&user, 2), new);
-
-    let moved = file(&user, 2, "old", &text);
-    user.run(&format!("quorate fmt --edition 3 {moved}")).exits(0);
-    let moved = fs::read_to_string(moved).unwrap();
-    assert!(
-        moved.contains("share_intervals: false") && moved.contains("allow_empty_interval: true")
-    );
 }
 
 #[test]
@@ -194,12 +181,11 @@ fn trigger_on_a_task_follows_that_task_alone() {
     let _server = Server::start(&mut user);
     let load = r#"{id: load, run: 'echo rows=7 > "$QUORATE_OUTPUT"'}"#;
     let parts = "{id: parts, for_each: [eu, us], run: 'test ${{ item }} = eu -o -e $DIR/fixed'}";
-    apply(&user, 3, "sales", &format!("{BERLIN}\ntasks: [{load}, {parts}]"));
+    apply(&user, "sales", &format!("{BERLIN}\ntasks: [{load}, {parts}]"));
     let trigger =
         "triggers: {workflow: sales, task: load, params: {n: '${{ event.outputs.rows }}'}}";
     apply(
         &user,
-        3,
         "report",
         &format!("params: {{n: 0}}\n{trigger}\nrun: echo ${{{{ params.n }}}} >> $DIR/ledger"),
     );
@@ -222,11 +208,11 @@ fn wait_for_a_workflow_with_several_calls_names_its_caller() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let reader = "tasks: [{id: w, wait: {workflow: part}}]";
-    apply(&user, 3, "part", "run: x");
-    apply(&user, 3, "both", "tasks: [{id: eu, workflow: part}]");
-    apply(&user, 3, "reader", reader).has_no_remark();
-    apply(&user, 3, "both", "tasks: [{id: eu, workflow: part}, {id: us, workflow: part}]");
-    apply(&user, 3, "reader", reader).prints_stderr("wait for its caller instead: both");
+    apply(&user, "part", "run: x");
+    apply(&user, "both", "tasks: [{id: eu, workflow: part}]");
+    apply(&user, "reader", reader).has_no_remark();
+    apply(&user, "both", "tasks: [{id: eu, workflow: part}, {id: us, workflow: part}]");
+    apply(&user, "reader", reader).prints_stderr("wait for its caller instead: both");
 }
 
 #[test]
@@ -244,8 +230,8 @@ fn date_that_has_run_keeps_its_zone() {
         until("the report has ended", || report().then_some(()));
     };
     for zone in ["UTC", "Asia/Tokyo"] {
-        apply(&user, 3, "sales", &format!("timezone: {zone}\n{sales}"));
-        apply(&user, 3, "report", &format!("timezone: {zone}\n{report}"));
+        apply(&user, "sales", &format!("timezone: {zone}\n{sales}"));
+        apply(&user, "report", &format!("timezone: {zone}\n{report}"));
         check(&format!("submit sales --logical-time {at}"));
     }
     check(&format!("backfill sales --from {at} --to {at}"));
@@ -256,10 +242,10 @@ fn date_that_has_run_keeps_its_zone() {
 fn change_from_a_schedule_to_a_trigger_keeps_the_past() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    apply(&user, 3, "sales", &format!("{BERLIN}\nrun: 'true'"));
+    apply(&user, "sales", &format!("{BERLIN}\nrun: 'true'"));
     let own = BERLIN.replace("30 0", "0 4");
     for text in [&*own, "triggers: {workflow: sales}"] {
-        apply(&user, 3, "report", &format!("{text}\n{SHOW}"));
+        apply(&user, "report", &format!("{text}\n{SHOW}"));
         user.run("quorate backfill report --from 2025-06-02 --to 2025-06-02 --wait").exits(0);
         assert_eq!(take(&user, 1), ["report 2025-06-02 2025-06-01T04:00:00+02:00"]);
     }
@@ -270,22 +256,17 @@ fn trigger_whose_task_is_skipped_or_removed() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let tasks = "tasks: [{id: a, run: 'true'}, {id: extra, when: 'false', run: 'true'}]";
-    apply(&user, 3, "sales", &format!("{BERLIN}\n{tasks}"));
-    apply(&user, 3, "report", &format!("triggers: {{workflow: sales, task: extra}}\n{SHOW}"));
+    apply(&user, "sales", &format!("{BERLIN}\n{tasks}"));
+    apply(&user, "report", &format!("triggers: {{workflow: sales, task: extra}}\n{SHOW}"));
     user.run("quorate backfill sales --at 2025-06-01 --wait").exits(0);
     let repair = "quorate repair sales --from 2025-06-01 --to 2025-06-01 --downstream --yes --wait";
     user.run(&format!("{repair} --task a")).exits(0);
     assert_eq!(json(&user, "ls runs --workflow report")["items"], Value::Array(Vec::new()));
 
     let often = "schedule: '* * * * * *'\ntasks: [{id: ID, run: 'true'}]";
-    apply(&user, 3, "ticks", &often.replace("ID", "load"));
-    apply(
-        &user,
-        3,
-        "copy",
-        "triggers: {workflow: ticks, task: load}\nfresh_within: 2s\nrun: 'true'",
-    );
-    apply(&user, 3, "ticks", &often.replace("ID", "other"))
+    apply(&user, "ticks", &often.replace("ID", "load"));
+    apply(&user, "copy", "triggers: {workflow: ticks, task: load}\nfresh_within: 2s\nrun: 'true'");
+    apply(&user, "ticks", &often.replace("ID", "other"))
         .prints_stderr("copy is triggered by task load of ticks, which is removed");
     until("the cause is named", || {
         user.run("quorate describe workflow/copy")
@@ -299,8 +280,8 @@ fn trigger_whose_task_is_skipped_or_removed() {
 fn submitted_file_runs_a_triggered_date_in_its_zone() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    apply(&user, 3, "sales", &format!("{BERLIN}\nrun: 'true'"));
-    let report = file(&user, 3, "report", &format!("triggers: {{workflow: sales}}\n{SHOW}"));
+    apply(&user, "sales", &format!("{BERLIN}\nrun: 'true'"));
+    let report = file(&user, "report", &format!("triggers: {{workflow: sales}}\n{SHOW}"));
     for flags in ["", " --no-save"] {
         user.run(&format!(
             "quorate submit {report} --logical-time 2025-03-30T22:30:00Z --wait{flags}"
@@ -318,11 +299,11 @@ fn past_date_keeps_the_zone_and_the_interval_of_its_schedule() {
     let daily = |zone: &str| {
         format!("timezone: {zone}\nschedule: {{cron: 0 2 * * *, end: 2025-12-31}}\n{SHOW}")
     };
-    apply(&user, 3, "load", &daily("UTC"));
+    apply(&user, "load", &daily("UTC"));
     let parts = "--every 12h --from 2025-03-01T14:00 --to 2025-03-02T02:00";
     user.run(&format!("quorate backfill load {parts} --wait")).exits(0);
     take(&user, 2);
-    apply(&user, 3, "load", &daily("America/New_York"));
+    apply(&user, "load", &daily("America/New_York"));
     user.run("quorate backfill load --from 2025-03-01T12:00 --to 2025-03-03T12:00 --wait").exits(0);
     let day = |day: u8| format!("load 2025-03-0{day} 2025-03-0{}T02:00:00Z", day - 1);
     assert_eq!(take(&user, 2), [day(2), day(3)]);
@@ -332,12 +313,12 @@ fn past_date_keeps_the_zone_and_the_interval_of_its_schedule() {
 fn date_of_an_all_trigger_keeps_its_day_and_is_repaired_with_its_interval() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    apply(&user, 3, "parts", "schedule: {cron: '0 0,12 * * *', end: 2025-12-31}\nrun: 'true'");
+    apply(&user, "parts", "schedule: {cron: '0 0,12 * * *', end: 2025-12-31}\nrun: 'true'");
     let joined = format!("triggers: {{all: [parts]}}\n{SHOW}");
-    apply(&user, 3, "day", &joined);
+    apply(&user, "day", &joined);
     user.run("quorate backfill parts --from 2025-03-02 --to 2025-03-03 --wait").exits(0);
     let first = take(&user, 2);
-    apply(&user, 3, "day", &format!("timezone: Europe/Paris\n{joined}"));
+    apply(&user, "day", &format!("timezone: Europe/Paris\n{joined}"));
     let noon = "--from 2025-03-02T12:00 --to 2025-03-02T12:01";
     user.run(&format!("quorate repair parts {noon} --task main --downstream --yes --wait"))
         .exits(0);
@@ -350,16 +331,16 @@ fn trigger_follows_a_task_that_is_marked_in_a_retry_and_then_renamed() {
     let _server = Server::start(&mut user);
     let sales = |task: &str| format!("{BERLIN}\ntasks: [{{id: {task}, run: 'false'}}]");
     let report = |task: &str| format!("triggers: {{workflow: sales, task: {task}}}\n{SHOW}");
-    apply(&user, 3, "sales", &sales("load"));
-    apply(&user, 3, "report", &report("load"));
+    apply(&user, "sales", &sales("load"));
+    apply(&user, "report", &report("load"));
     let run = user.run("quorate submit sales --logical-time 2025-03-31T00:30 -q").exits(0).word();
     user.run(&format!("quorate wait {run}")).exits(3);
     user.run(&format!("quorate retry {run} --mark-success load --yes --wait")).exits(0);
     let expected = ["report 2025-03-31 2025-03-30T00:30:00+01:00"];
     assert_eq!(take(&user, 1), expected);
 
-    apply(&user, 3, "sales", &sales("publish"));
-    apply(&user, 3, "report", &report("publish"));
+    apply(&user, "sales", &sales("publish"));
+    apply(&user, "report", &report("publish"));
     user.run("quorate backfill report --at 2025-03-31 --wait").exits(0);
     assert_eq!(take(&user, 1), expected);
 }
@@ -370,7 +351,7 @@ fn edit_of_a_calendar_adds_no_past_date() {
     let _server = Server::start(&mut user);
     let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
     user.run(&format!("quorate calendar set days --exclude {today},{}", today + 1.day())).exits(0);
-    apply(&user, 3, "load", "schedule: {cron: '* * * * * *', calendar: days}\nrun: 'true'");
+    apply(&user, "load", "schedule: {cron: '* * * * * *', calendar: days}\nrun: 'true'");
     std::thread::sleep(std::time::Duration::from_millis(2_100));
     let edited = Timestamp::now();
     user.run("quorate calendar set days --exclude 2020-01-01").exits(0);
@@ -385,10 +366,8 @@ fn edit_of_a_calendar_adds_no_past_date() {
 fn two_sources_of_intervals_must_be_declared() {
     let user = User::new();
     let both = format!("schedule: 0 22 * * *\ntriggers: {{workflow: sales}}\n{SHOW}");
-    let validate = |edition, text: &str| {
-        user.run(&format!("quorate validate {}", file(&user, edition, "both", text)))
-    };
-    validate(3, &both).exits(1).prints("each give it intervals");
-    validate(3, &format!("share_intervals: false\n{both}")).exits(0);
-    validate(2, &both).exits(0).has_no_remark();
+    let validate =
+        |text: &str| user.run(&format!("quorate validate {}", file(&user, "both", text)));
+    validate(&both).exits(1).prints("each give it intervals");
+    validate(&format!("share_intervals: false\n{both}")).exits(0);
 }

@@ -87,7 +87,7 @@ fn overdue_period_alerts_once_across_a_leader_kill_and_ends_with_a_recovery() {
         cluster.client.request(&Request::new("PUT", "/v1/channels/ops").json(&channel)).is_ok()
     );
     let store = |cluster: &Cluster, name: &str, head: &str| {
-        let text = format!("edition: 3\n{head}\ntasks: [{{id: a, noop: true}}]");
+        let text = format!("{head}\ntasks: [{{id: a, noop: true}}]");
         let put = Request::new("PUT", format!("/v1/workflows/{name}")).yaml(&text);
         assert!(cluster.client.request(&put).is_ok());
     };

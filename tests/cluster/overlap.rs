@@ -33,7 +33,7 @@ fn deploy(cluster: &Cluster) {
         {"id": "read", "needs": "ready", "run": enter(copy("load", "report"))},
     ]});
     for (name, mut file) in [("load", load), ("export", export), ("report", report)] {
-        (file["edition"], file["env"]) = (json!(2), json!({"DAY": "${{ ds }}"}));
+        file["env"] = json!({"DAY": "${{ ds }}"});
         let put = Request::new("PUT", format!("/v1/workflows/{name}")).yaml(file.to_string());
         let stored = cluster.client.request(&put);
         assert!(stored.is_ok(), "{}", stored.text());

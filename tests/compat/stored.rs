@@ -40,6 +40,21 @@ fn answers_of_backup(release: Release) -> Value {
     answers
 }
 
+/// Moves the recorded audit log behind the records that were added since, and returns those.
+fn skip_new_audit_records(sandbox: &Sandbox, answers: &mut Value) -> Vec<Value> {
+    let audit = answers.as_object_mut().and_then(|it| it.remove("/v1/audit")).expect("a log");
+    let last = audit["items"][0]["number"].as_u64();
+    let mut new = sandbox.get("/v1/audit")["items"].as_array().expect("a list").clone();
+    new.retain(|record| record["number"].as_u64() > last);
+    let mut path = "/v1/audit".to_owned();
+    if !new.is_empty() {
+        let page = sandbox.get(&format!("{path}?limit={}", new.len()));
+        path += &format!("?page_token={}", page["next_page_token"].as_str().expect("a token"));
+    }
+    answers[path] = audit;
+    new
+}
+
 /// Lists the recorded facts that `served` lacks. Additional fields are allowed.
 fn differences(at: &str, recorded: &Value, served: &Value) -> Vec<String> {
     match (recorded, served) {

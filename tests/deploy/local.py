@@ -9,7 +9,6 @@ from pathlib import Path
 from harness import DEPLOY, IMAGE, Site, attempt, expect, run
 
 WORKFLOW = """
-edition: 3
 params: {word: hello, folder: /work}
 tasks:
   write:

@@ -151,12 +151,12 @@ fn clean_exit_after_a_signal_from_outside_is_no_success() {
 }
 
 #[test]
-fn edition_1_script_runs_with_a_new_workdir_and_more_cpu_than_the_machine_has() {
+fn script_runs_with_a_new_workdir_and_more_cpu_than_the_machine_has() {
     let Some(scene) = Scene::start() else { return skipped() };
     let _worker = scene.worker("w", "4", &scene.engine.host());
     let run = scene.rig.submit(&format!(
         "tasks: [{{id: job, limits: {{cpu: 512}}, capture: stdout, docker: {{image: {IMAGE}, \
-         pull: never, user: 1234, workdir: out/new, run: 'false | pwd > x; cat x'}}}}]"
+         pull: never, user: 1234, workdir: out/new, run: 'pwd > x; cat x'}}}}]"
     ));
     scene.rig.finished(&run);
     let task = scene.rig.task(&run, "job");

@@ -47,7 +47,6 @@ const ROWS: &str = "with recursive r (n) as (select 1 union all select n + 1 fro
      select :day as day, n from r";
 
 const COPY: &str = r#"
-edition: 3
 name: sales
 params: {rows: 100, fails: false}
 tasks:
@@ -93,7 +92,6 @@ fn a_tenant_is_compared_with_the_runs_that_have_its_parameters() {
 }
 
 const LOOP: &str = r#"
-edition: 3
 name: sales
 params: {sizes: {type: map}}
 tasks:
@@ -124,7 +122,6 @@ fn deleted_rows_cannot_pass_for_loaded_ones() {
 }
 
 const VALUES: &str = r#"
-edition: 3
 name: sales
 timezone: Asia/Shanghai
 params: {least: 3, code: "007"}

@@ -259,7 +259,7 @@ fn job_polls_wait_for_retry_after() {
 }
 
 #[test]
-fn in_edition_3_a_write_is_not_redirected_to_a_read_and_gets_its_tasks_timeout() {
+fn a_write_is_not_redirected_to_a_read_and_gets_its_tasks_timeout() {
     let user = User::new();
     let site = Site::start(|request| match request.path.as_str() {
         "/moved" => (301, vec![("location", "/end".to_owned())], String::new()),
@@ -272,7 +272,7 @@ fn in_edition_3_a_write_is_not_redirected_to_a_read_and_gets_its_tasks_timeout()
     let post = |path: &str, follows: Option<bool>| {
         let http = json!({"method": "POST", "url": site.url(path), "redirect_to_get": follows});
         let task = json!({"id": "send", "timeout": "10m", "http": http});
-        let file = user.file("w.json", &json!({"edition": 3, "tasks": [task]}).to_string());
+        let file = user.file("w.json", &json!({"tasks": [task]}).to_string());
         user.run(&format!("quorate run {file}"))
     };
     post("/moved", None).exits(3).prints("redirect_to_get: true");

@@ -19,7 +19,6 @@ const IS_INSIDE: &str = "SILENT_PEER_NAMESPACE";
 /// The first attempt of a task sleeps for as long as `pause` says. With `cut_sending`, the task sends
 /// its next statement into the broken connection.
 const WORKFLOW: &str = "
-edition: 2
 name: silent
 env: {NATIVE: 'NATIVE_URL', JDBC: 'JDBC_URL'}
 defaults: {retry: 1}

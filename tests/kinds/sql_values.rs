@@ -12,8 +12,8 @@ use crate::user::{Ran, User};
 const FILL: &str = "delete from s; insert into s values (1, 'eu', '2026-01-01'), \
      (2, 'us', '2026-01-02'), (4, 'a,b', '2026-01-03'), (8, null, null)";
 
-fn run(edition: u32, tasks: &Value) -> Ran {
-    let file = json!({"edition": edition, "name": "w", "tasks": tasks});
+fn run(tasks: &Value) -> Ran {
+    let file = json!({"name": "w", "tasks": tasks});
     User::new().run_with_stdin("quorate run -", &file.to_string())
 }
 
@@ -84,7 +84,7 @@ fn assert_sensors_judge_the_value(url: &str) {
     all.iter_mut().for_each(|task| task["continue_on_failure"] = json!(true));
     all.push(json!({"id": "tell", "needs": ids, "env": {"S": states.join(" ")}, "run": "echo $S"}));
     let expected = "timed_out ".repeat(5) + &"succeeded ".repeat(3) + "failed failed";
-    run(2, &all.into()).prints(&expected).prints("syntax").prints("`rows` is left out");
+    run(&all.into()).prints(&expected).prints("syntax").prints("`rows` is left out");
 }
 
 pub(crate) fn assert_strings_stay_text(tasks: &Tasks) {
@@ -158,28 +158,27 @@ fn sqlite_expands_lists_and_refuses_unclear_ones_before_any_change() {
 }
 
 #[test]
-fn edition_2_refuses_an_inequality_with_a_list() {
+fn inequality_with_a_list_is_refused() {
     let (_folder, url) = sqlite();
     let tasks = Tasks::on(&url);
     tasks.query(&format!("create table s (id int, region text, day date); {FILL}"));
-    let delete = |edition: u32, condition: &str, keep: Value| {
+    let delete = |condition: &str, keep: Value| {
         let query = format!("delete from s where {condition}");
         let sql = json!({"connection": url, "query": query, "params": {"keep": keep}});
-        run(edition, &json!([{"id": "prune", "sql": sql}]))
+        run(&json!([{"id": "prune", "sql": sql}]))
     };
     for condition in ["region <> :keep", "region != ( :keep )", ":keep<>region"] {
         for keep in [json!(["eu"]), json!("${{ ['eu'] }}"), json!("${{ ['eu'] | list }}")] {
-            delete(2, condition, keep).exits(3).prints_stderr("not in (:keep)");
+            delete(condition, keep).exits(3).prints_stderr("not in (:keep)");
         }
     }
     assert_eq!(remaining(&tasks), 15);
-    delete(2, "id = 1 and region <> cast(:keep as text)", json!(["eu"])).exits(0);
-    delete(1, "id = 2 and region <> :keep", json!(["us"])).exits(0);
-    assert_eq!(remaining(&tasks), 12);
+    delete("id = 1 and region <> cast(:keep as text)", json!(["eu"])).exits(0);
+    assert_eq!(remaining(&tasks), 14);
 }
 
 #[test]
-fn edition_1_expands_a_computed_list_and_loops_over_a_single_row() {
+fn computed_list_expands_in_a_loop_over_a_single_row() {
     let (_folder, url) = sqlite();
     let tasks = Tasks::on(&url);
     tasks.query(&format!("create table s (id int, region text, day date); {FILL}"));
@@ -187,7 +186,6 @@ fn edition_1_expands_a_computed_list_and_loops_over_a_single_row() {
         |query: &str, params: Value| json!({"connection": url, "query": query, "params": params});
     let keep = json!({"keep": "${{ [item.region, 'us'] }}"});
     let file = json!([
-        {"id": "zero", "wait": {"sql": sql("select 0 as n", json!({}))}},
         {"id": "one", "sql": sql("select region from s where id = 1", json!({}))},
         {
             "id": "prune", "needs": "one", "for_each": "${{ tasks.one.outputs.rows }}",
@@ -199,12 +197,12 @@ fn edition_1_expands_a_computed_list_and_loops_over_a_single_row() {
             "sql": sql("select hex(zeroblob(15000)) as t", json!({})),
         },
     ]);
-    run(1, &file).exits(0).prints("the query returned 0, which counts as a row");
+    run(&file).exits(0);
     assert_eq!(remaining(&tasks), 11);
 }
 
 #[test]
-fn edition_note_names_only_sensors_that_can_return_a_lone_zero() {
+fn only_a_sensor_that_can_return_a_lone_zero_needs_a_value() {
     for (query, differs) in [
         ("select count(*) from a, b", true),
         ("select coalesce(a, 0) from t", true),
@@ -213,8 +211,8 @@ fn edition_note_names_only_sensors_that_can_return_a_lone_zero() {
     ] {
         let task = json!({"id": "a", "wait": {"sql": {"connection": "DB", "query": query}}});
         let parsed = quorate_api::spec::parse(&json!({"tasks": [task]}).to_string(), Some("w"));
-        let notes = parsed.unwrap().warnings;
-        assert_eq!(notes.iter().any(|it| it.message.contains("count of 0")), differs, "{query}");
+        let action = &parsed.unwrap().definition.tasks[0].action;
+        assert_eq!(format!("{action:?}").contains("needs_value"), differs, "{query}");
     }
 }
 
@@ -232,14 +230,12 @@ fn postgresql_expands_lists_keeps_types_and_logs_notices() {
     }
     let search = json!({"query": "select position('1' in (:a)) n", "params": {"a": "[1]"}});
     assert_eq!(tasks.outputs(&search)["n"], 2);
-    for (edition, expected) in [(1, "false|"), (2, "true|y")] {
-        let query = r#"update s set region = concat((:a > :b)::text, '|', '["x", "y"]'::jsonb ->> :i)
+    let query = r#"update s set region = concat((:a > :b)::text, '|', '["x", "y"]'::jsonb ->> :i)
              where id = :i and region <> :a"#;
-        let params = json!({"a": 10, "b": 9, "i": 1});
-        let sql = json!({"connection": server.tcp_url("localhost"), "query": query, "params": params, "once": true});
-        run(edition, &json!([{"id": "a", "sql": sql}])).exits(0);
-        assert_eq!(server.query("select region from s where id = 1"), expected);
-    }
+    let params = json!({"a": 10, "b": 9, "i": 1});
+    let sql = json!({"connection": server.tcp_url("localhost"), "query": query, "params": params, "once": true});
+    run(&json!([{"id": "a", "sql": sql}])).exits(0);
+    assert_eq!(server.query("select region from s where id = 1"), "true|y");
 }
 
 fn assert_postgresql_values_work(url: &str) {

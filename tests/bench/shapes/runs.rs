@@ -164,7 +164,6 @@ fn tree(count: usize, script: &str) -> Vec<Value> {
 }
 
 async fn put(servers: &Servers, name: &str, mut workflow: Value) -> Result<()> {
-    workflow["edition"] = json!(2);
     workflow["env"]["LEDGER"] = json!(servers.folder().join("ledger"));
     let path = format!("/v1/workflows/{name}");
     call(servers.address(0), "PUT", &path, &workflow.to_string()).await.map(drop)

@@ -2,7 +2,7 @@
 
 use super::Repo;
 
-const NEEDY: &str = "edition: 2
+const NEEDY: &str = "\
 params: {stage: dev}
 secrets: [PIN]
 tasks:

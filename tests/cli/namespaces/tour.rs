@@ -14,7 +14,7 @@ environments: {tools: {env: {UNIT: yuan}}}
 channels: {ops: {kind: log}}
 ";
 
-const ORDERS: &str = "edition: 2
+const ORDERS: &str = "\
 schedule: {cron: 0 2 * * *, calendar: days, paused: true}
 files: [rows.txt]
 environment: tools
@@ -30,7 +30,7 @@ tasks:
     run: test ${{ ds }} != 2026-03-02 -o -e SHARED/fixed && RECORD load ${{ ds }} $(cat out.txt)
 ";
 
-const REPORT: &str = "edition: 2
+const REPORT: &str = "\
 schedule: {cron: 0 2 * * *, paused: true}
 tasks:
   - {id: ready, wait: {workflow: orders}}
@@ -39,7 +39,7 @@ tasks:
     run: RECORD report ${{ ds }}
 ";
 
-const SHOPS: &str = "edition: 2
+const SHOPS: &str = "\
 tasks:
   - {id: each, for_each: [a, b], workflow: {name: shop, params: {id: '${{ item }}'}}}
   - {id: sign, needs: each, approval: 'Publish?'}

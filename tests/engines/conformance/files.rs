@@ -144,7 +144,7 @@ fn loops_child_runs_sql_and_reruns_pass_on_every_file() {
         {"id": "last", "needs": ["each", "call", "query"], "inputs": inputs,
          "run": format!("cp -R . {}", got.display())},
     ]);
-    let run = run_to_success(rig, &json!({"edition": 2, "files": "out/*", "tasks": tasks}));
+    let run = run_to_success(rig, &json!({"files": "out/*", "tasks": tasks}));
     let mut findings = Findings::default();
     let mut judge = || {
         for folder in ["each/0", "each/1", "call/main", "q"] {

@@ -88,19 +88,17 @@ fn uses_receives_every_value() {
     for (form, body) in [("run", json!(script)), ("hooks", hooks)] {
         let template = json!({"kind": "template", "inputs": inputs, form: body});
         rig.user.file("own.yaml", &template.to_string());
-        for (edition, is_loop) in [(1, false), (2, false), (2, true)] {
-            let to = format!("{form}-{edition}-{is_loop}");
+        for is_loop in [false, true] {
+            let to = format!("{form}-{is_loop}");
             let task = json!({"id": "a", "uses": "./own.yaml", "with": with, "env": {"TO": to}});
             let mut file = workflow(&[task]);
-            file["edition"] = json!(edition);
             if is_loop {
                 file["tasks"][0]["for_each"] = json!([1]);
             }
             run_to(rig, &file, "succeeded");
             let read = |name| recorded(rig, &format!("{to}.{name}"));
             let [each, whole] = [0, 1].map(|at| read("json")[at].parse::<Value>().unwrap());
-            let compare = if edition == 1 { Findings::texts } else { Findings::typed };
-            compare(&mut found, &format!("{to}/each"), &each, &all);
+            found.typed(&format!("{to}/each"), &each, &all);
             found.typed(&format!("{to}/whole"), &whole, &all);
             let pairs = entries(read("each").iter().map(String::as_str));
             found.texts(&format!("{to}/entries"), &pairs, &all);

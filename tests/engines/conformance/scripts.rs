@@ -79,7 +79,7 @@ fn submit<'s>(host: &Host, scripts: impl IntoIterator<Item = (&'s str, &'s str)>
         task
     });
     let tasks: Vec<Value> = tasks.collect();
-    host.rig.submit(&json!({"edition": 2, "on_failure": "continue", "tasks": tasks}).to_string())
+    host.rig.submit(&json!({"on_failure": "continue", "tasks": tasks}).to_string())
 }
 
 fn check_table(host: &Host) {

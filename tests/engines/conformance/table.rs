@@ -59,9 +59,9 @@ pub(super) fn samples() -> Vec<Sample> {
     rows.into_iter().map(|(name, value)| Sample { name, value }).collect()
 }
 
-/// Returns a workflow of the newest edition, whose tasks can use [`Sample::expression`].
+/// Returns a workflow whose tasks can use [`Sample::expression`].
 pub(super) fn workflow(tasks: &[Value]) -> Value {
     let table: Value = samples().into_iter().map(|it| (it.name, it.value)).collect();
     let params = json!({"table": {"type": "string", "default": table.to_string()}});
-    json!({"edition": 2, "name": "conformance", "params": params, "tasks": tasks})
+    json!({"name": "conformance", "params": params, "tasks": tasks})
 }

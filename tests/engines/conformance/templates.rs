@@ -159,7 +159,7 @@ fn shipped_templates_pass_each_value_whole_or_refuse_it() {
 }
 
 #[test]
-fn tools_interpret_values_in_edition_1_and_on_request() {
+fn tools_interpret_values_on_request() {
     let host = start();
     for (template, mut with, last) in [
         ("dbt", json!({"vars": {"a": "{{ ref('b') }}"}}), r#"{"a":"{{ ref('b') }}"}"#),
@@ -167,14 +167,9 @@ fn tools_interpret_values_in_edition_1_and_on_request() {
         ("seatunnel", json!({"config": "a", "args": ["--name b"]}), "b"),
         ("sqoop", json!({"tool": "eval", "args": ["-e", "\"a\""]}), "\"a\""),
     ] {
-        for edition in [1, 2] {
-            let id = format!("{template}{edition}");
-            let mut file = workflow(&[task(&host, &id, template, &with)]);
-            file["edition"] = json!(edition);
-            run_to(&host.rig, &file, "succeeded");
-            assert_eq!(recorded(&host.rig, &id).last().unwrap(), last, "{id}");
-            with["interpret"] = json!(true);
-        }
+        with["interpret"] = json!(true);
+        run_to(&host.rig, &workflow(&[task(&host, template, template, &with)]), "succeeded");
+        assert_eq!(recorded(&host.rig, template).last().unwrap(), last, "{template}");
     }
 }
 

@@ -32,7 +32,7 @@ fn submit(rig: &Rig, script: &str, mut tasks: Vec<Value>) -> String {
     let run = format!("mkdir out; cd out; touch none; {script}");
     tasks.insert(0, json!({"id": "make", "run": run, "artifacts": ["out"]}));
     let retry = json!({"limit": 2, "delay": "0s"});
-    rig.submit(&json!({"edition": 3, "defaults": {"retry": retry}, "tasks": tasks}).to_string())
+    rig.submit(&json!({"defaults": {"retry": retry}, "tasks": tasks}).to_string())
 }
 
 #[cfg(feature = "sql")]

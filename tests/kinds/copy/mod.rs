@@ -11,7 +11,6 @@ mod values;
 use std::fs;
 use std::process::{Command, Stdio};
 
-use quorate_model::FormatVersion;
 use quorate_model::workflow::Action;
 use serde_json::{Value, json};
 
@@ -62,7 +61,6 @@ fn attempt(user: &User, copy: &Value) -> Ran {
 fn command(user: &User, copy: &Value) -> Command {
     let file = json!({"tasks": [{"id": "a", "copy": copy}]}).to_string();
     let definition = quorate_api::spec::parse(&file, Some("w")).unwrap().definition;
-    assert!(FormatVersion::required_by(&definition) >= FormatVersion::V3);
     let Action::Work { params, .. } = &definition.tasks[0].action else { panic!("{file}") };
     let spec = user.file("spec.json", &params.value().to_string());
     let mut command = user.command(&format!("quorate task copy {spec}"));
@@ -90,7 +88,6 @@ const NUMBERS: &str = "create table digits (d int); create table numbers (n int)
     from digits a, digits b, digits c, digits e";
 
 const DAILY: &str = r#"
-edition: 2
 name: daily
 params: {suffix: eu}
 env: {SHOP: "URL"}

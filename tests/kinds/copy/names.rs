@@ -8,9 +8,9 @@ use super::clients::Store;
 use crate::database::MySql;
 use crate::user::{Ran, User};
 
-fn in_edition(edition: u32, task: &Value) -> Ran {
+fn run_task(task: &Value) -> Ran {
     let user = User::new();
-    let file = user.file("a.json", &json!({"edition": edition, "tasks": [task]}).to_string());
+    let file = user.file("a.json", &json!({"tasks": [task]}).to_string());
     user.run(&format!("quorate run {file}"))
 }
 
@@ -66,8 +66,7 @@ fn a_parameter_names_a_table_and_cannot_carry_sql() {
             let params = json!({"t": name, "n": 5});
             json!({"id": "a", "sql": {"connection": store.url, "query": script, "params": params}})
         };
-        let run = |name| in_edition(3, &sql(name));
-        in_edition(2, &sql(json!("order"))).exits(3);
+        let run = |name| run_task(&sql(name));
         for (name, stored) in
             [("order", "order"), ("订单", "订单"), ("[a :n; 'b' --]", "a :n; 'b' --")]
         {
@@ -80,7 +79,7 @@ fn a_parameter_names_a_table_and_cannot_carry_sql() {
         let from = json!({"connection": store.url, "query": "select n from identifier(:t)"});
         let to = json!({"connection": store.url, "table": "订单"});
         let copy = json!({"from": from, "to": to, "params": {"t": "order"}});
-        in_edition(3, &json!({"id": "a", "copy": copy})).exits(0);
+        run_task(&json!({"id": "a", "copy": copy})).exits(0);
         assert_eq!(store.run("select sum(n) from 订单;"), "10");
     }
 }
@@ -92,15 +91,13 @@ fn sqlite_reads_no_misspelled_column_as_a_string() {
         "create table t (status text);\ninsert into t values ('keep'), ('old');
          create view kept as select * from t where status = \"keep\";",
     );
-    let run = |edition: u32, query: &str| {
-        in_edition(edition, &json!({"id": "a", "sql": {"connection": store.url, "query": query}}))
+    let run = |query: &str| {
+        run_task(&json!({"id": "a", "sql": {"connection": store.url, "query": query}}))
     };
-    run(2, r#"delete from t where "statsu" <> 'keep'"#).exits(3).prints("no such column: statsu");
-    run(3, r#"update t set status = "statsu""#).exits(3).prints("no such column: statsu");
-    run(3, r#"select "status" from "kept""#).exits(0);
+    run(r#"delete from t where "statsu" <> 'keep'"#).exits(3).prints("no such column: statsu");
+    run(r#"update t set status = "statsu""#).exits(3).prints("no such column: statsu");
+    run(r#"select "status" from "kept""#).exits(0);
     assert_eq!(store.run("select status from t order by 1;"), "keep\nold");
-    run(2, r#"delete from t where "status" = "old""#).exits(0);
-    assert_eq!(store.run("select status from t;"), "keep");
 }
 
 #[test]

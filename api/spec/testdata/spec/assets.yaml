@@ -1,4 +1,3 @@
-edition: 3
 name: report
 schedule:
   - assets: {any: [[orders, "s3://lake/rates"], fixes]}

@@ -1,4 +1,3 @@
-edition: 2
 name: copy
 tasks:
   - id: orders

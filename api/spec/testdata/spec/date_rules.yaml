@@ -1,4 +1,3 @@
-edition: 2
 triggers: {all: [sales, rates], logical_time: same_hour, when: event.runs.sales.outputs.rows > 0}
 defaults: {depends_on_past: true}
 tasks:

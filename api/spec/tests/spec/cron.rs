@@ -1,7 +1,6 @@
 //! Cron patterns from Quartz, crontabs and Kubernetes.
 
 use quorate_expression::Zone;
-use quorate_model::FormatVersion;
 use quorate_model::UnixMs;
 use quorate_model::plan::Ticks;
 use quorate_model::workflow::Timing;
@@ -22,8 +21,6 @@ fn in_dialect(dialect: &str, pattern: &str) -> Value {
 /// The first scheduled times from the start of 2027 on, in UTC.
 fn times(schedule: &Value, count: usize) -> Vec<String> {
     let parsed = parse(schedule).unwrap_or_else(|found| panic!("{schedule}: {found:?}"));
-    // Every node of a mixed cluster must be able to evaluate the schedule.
-    assert_eq!(FormatVersion::required_by(&parsed.definition), FormatVersion::V1);
     let ticks = Ticks::of(&parsed.definition.schedules[0], None).unwrap();
     let before = UnixMs(Zone::default().unix_ms("2027-01-01").unwrap() - 1);
     let times = std::iter::successors(ticks.next(before), |at| ticks.next(*at));
@@ -120,7 +117,7 @@ fn unambiguous_pattern_is_stored_as_written_without_warning() {
 }
 
 #[test]
-fn pattern_that_tools_read_differently_gets_a_warning() {
+fn pattern_that_tools_read_differently_is_refused_or_gets_a_warning() {
     for (dialect, pattern, expected) in [
         ("", "0 0 12 ? * 2-6 *", "means TUE-SAT in the default dialect, but MON-FRI in Quartz"),
         ("", "0 0 12 ? * 6#3", "means SAT#3 in the default dialect, but FRI#3 in Quartz"),
@@ -134,9 +131,10 @@ fn pattern_that_tools_read_differently_gets_a_warning() {
         ("quartz", "0 0 0 1 JAN/3 ?", "Quartz ignores a step after a name"),
         ("quartz", "0 0 0 1 * MON", "Quartz refuses a pattern with both"),
     ] {
-        let said = said(&parse(&in_dialect(dialect, pattern)).unwrap().warnings);
-        // A pattern that only another dialect reads differently may be correct.
-        let level = if said.contains("`dialect: posix` keeps") { "note: " } else { "warning: " };
+        let found = parse(&in_dialect(dialect, pattern));
+        let said = said(&found.map_or_else(|errors| errors, |parsed| parsed.warnings));
+        // A pattern that another dialect reads differently must name its own.
+        let level = if said.contains("`dialect: posix` keeps") { "error: " } else { "warning: " };
         assert!(said.starts_with(level) && said.contains(expected), "{pattern}: {said}");
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use quorate_model::workflow::Action;
-use quorate_model::{AlertKind, BundleId, FormatVersion, Shift};
+use quorate_model::{AlertKind, BundleId, Shift};
 use quorate_spec::project::{self, FileKind, MISSING_BUNDLE, Origin, ProjectFiles, READ_BYTES_MAX};
 use quorate_spec::{self as spec, Diagnostic, Parsed};
 use serde_json::json;
@@ -56,8 +56,8 @@ fn sql_errors_name_the_file_and_the_line() {
     ] {
         assert_eq!(error(LOAD, sql), expected);
     }
-    let warnings = compile(LOAD, "select :day,\n'{{ ds }}'").unwrap().warnings;
-    assert!(spec::one_line(warnings).starts_with("sql/a.sql:2: `{{ ds }}` is another tool's"));
+    let placeholder = error(LOAD, "select :day,\n'{{ ds }}'");
+    assert!(placeholder.starts_with("sql/a.sql:2: `{{ ds }}` is another tool's"));
 }
 
 #[test]
@@ -89,19 +89,6 @@ fn definition_compiled_without_its_files_refers_to_no_real_bundle() {
         let parsed = spec::parse(source, Some("w")).unwrap();
         assert_eq!(*parsed.definition.bundle, Some(MISSING_BUNDLE), "{source}");
     }
-}
-
-#[test]
-fn workflow_without_the_new_keys_stays_in_the_old_format() {
-    let format = |source| {
-        assert!(!project::needs_files(source));
-        FormatVersion::required_by(&spec::parse(source, Some("w")).unwrap().definition)
-    };
-    let old = format("run: x");
-    assert_eq!(old, FormatVersion::V1);
-    assert_eq!(format("tasks: [{name: 抽取, run: x}]"), old);
-    assert_eq!(format("{workdir: ., path: [], run: x}"), old);
-    assert_eq!(format("{workdir: src, run: x}"), FormatVersion::V2);
 }
 
 #[test]

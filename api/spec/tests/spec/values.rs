@@ -13,8 +13,7 @@ fn parse(text: &str) -> Parsed {
 
 /// A workflow with the parameter `x`, which one template uses.
 fn using(declaration: &str, template: &str) -> Parsed {
-    let rest = "run: ls\naccept_warnings: older-edition";
-    parse(&format!("params:\n  x: {declaration}\nenv:\n  A: {}\n{rest}", json!(template)))
+    parse(&format!("params:\n  x: {declaration}\nenv:\n  A: {}\nrun: ls", json!(template)))
 }
 
 fn resolve(definition: &Definition, given: &Value) -> Result<Value, String> {
@@ -65,7 +64,7 @@ fn text_operations_keep_the_spelling() {
         "${{ 'v-' ~ params.x }} ${{ 1 + 1 }}",
         "${{ params.x }} ${{ params.x | float * 2 }}",
         "${{ params.x if params.x > 1 else 'none' }}",
-        "${% if params.x == '3.10' or params.x in ['3.9'] %}a${% endif %}",
+        "${% if params.x | string == '3.10' or params.x | string in ['3.9'] %}a${% endif %}",
     ] {
         let parsed = using("3.10", template);
         assert_eq!(
@@ -161,8 +160,7 @@ fn decimals_that_are_passed_on_as_json_stay_numbers() {
 #[test]
 fn schedules_triggers_and_calls_pass_values_as_written() {
     let Parsed { definition, warnings, .. } = parse(
-        "edition: 1\n\
-         params: {x: 1, v: {type: string, default: a}, r: {type: float, default: 1}}\n\
+        "params: {x: 1, v: {type: string, default: a}, r: {type: float, default: 1}}\n\
          schedule: {cron: '0 0 * * *', params: {x: 09, v: 3.10, r: 0.50}}\n\
          triggers: {workflow: other, params: {x: 09, v: 3.10, r: 0.50}}\n\
          tasks: [{id: a, workflow: {name: child, params: {v: 3.10, x: '${{ params.x }}'}}}]",

@@ -51,6 +51,13 @@ fn only_the_listed_names_are_accepted() {
 }
 
 #[test]
+fn retired_name_is_ignored() {
+    let list = "accept_warnings: [older-edition, missing-edition, changed-expression]";
+    assert_eq!(names(&format!("{DOUBTFUL}{list}")), names(DOUBTFUL));
+    assert!(project::read_project(list).is_ok());
+}
+
+#[test]
 fn accepted_warnings_do_not_count_toward_the_limit() {
     let tasks: Vec<_> = (0..300).map(|at| format!("{{id: t{at}, command: ls}}")).collect();
     let source = format!("tasks: [{}]\naccept_warnings: other-key-spelling", tasks.join(", "));
@@ -86,8 +93,7 @@ fn correct_workflows_draw_no_remark() {
         "params: {n: 3, on: true}\nrun: seq ${{ params.n }} ${{ params['on'] }}",
         "params: {r: {type: string, enum: [eu, us]}}\nrun: echo ${{ params.r }}",
         "params: {n: {type: integer}}\nrun: ls",
-        "shell: python3\nrun: print(${{ vars.n | int }}, ${{ vars['m'] | length }})\n\
-         accept_warnings: older-edition",
+        "shell: python3\nrun: print(${{ vars.n | int }}, ${{ vars['m'] | length }})",
         "run: dbt show --inline \"select {{ var('day') }}\"",
         "env: {VIEW: V$SESSION}\nrun: ls",
         "run: echo ${{ ds | date('%G') }}/${{ ds | date('%V') }}",
@@ -95,7 +101,7 @@ fn correct_workflows_draw_no_remark() {
         "tasks: [{id: a, run: ls, artifacts: out}, \
          {id: b, needs: a, run: ls, inputs: [{task: a, path: out/*}]}]",
     ] {
-        assert_eq!(names(&format!("edition: 2\n{source}")), [""; 0], "{source}");
+        assert_eq!(names(source), [""; 0], "{source}");
     }
 }
 
@@ -111,7 +117,6 @@ fn text_beside_a_number_can_still_inject() {
 #[test]
 fn files_that_may_be_correct_draw_only_a_note() {
     for source in [
-        "schedule: 0 0 9 ? * 1-5\nrun: ls",
         "params: {rate: 0.10}\nrun: echo ${{ params.rate * 2 }}",
         "timezone: Europe/Paris\nshare_timezone: false\nrun: echo ${{ ds | date('%FT%TZ') }}",
         "tasks: [{id: a, depends_on_past: true, run: ls}]",

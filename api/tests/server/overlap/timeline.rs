@@ -38,7 +38,8 @@ const TASK: &str =
 struct World {
     site: Site,
     worker: Holder,
-    edition: u32,
+    /// Further keys of both workflows.
+    keys: &'static str,
     random: u64,
     zone: &'static str,
     is_paused: bool,
@@ -57,7 +58,7 @@ fn name(text: &str) -> Name {
 }
 
 impl World {
-    async fn new(seed: u64, edition: u32) -> Self {
+    async fn new(seed: u64, keys: &'static str) -> Self {
         let site = site();
         site.bare.start_clock_at(START);
         Leader(&site.bare).upgrade();
@@ -65,7 +66,7 @@ impl World {
         let (partitions, green_until, repeated, overdue_periods, seen) = Default::default();
         #[rustfmt::skip]
         let mut world = Self {
-            site, worker, edition, random: seed, zone, is_paused: false, partitions, green_until,
+            site, worker, keys, random: seed, zone, is_paused: false, partitions, green_until,
             repeated, overdue_periods, seen,
         };
         let channel = json!({"kind": "log", "when": ["overdue"]});
@@ -88,7 +89,7 @@ impl World {
 
     async fn store(&self, name: &str, body: &str) {
         let (path, bearer) = (format!("/v1/workflows/{name}"), format!("Bearer {OWN}"));
-        let file = format!("edition: {}\n{body}", self.edition);
+        let file = format!("{}{body}", self.keys);
         println!("{} {name}: {file:?}", Time(self.now()));
         let stored = self.site.put_yaml(&path, &[("authorization", &bearer)], &file).await;
         assert!(stored.status.is_success(), "{}", stored.text);
@@ -305,9 +306,9 @@ impl World {
     }
 }
 
-async fn history(seed: u64, edition: u32) -> Verdict<BTreeSet<&'static str>> {
+async fn history(seed: u64, keys: &'static str) -> Verdict<BTreeSet<&'static str>> {
     println!("QUORATE_SEED={seed}");
-    let mut world = World::new(seed, edition).await;
+    let mut world = World::new(seed, keys).await;
     while world.now() < END {
         world.step().await?;
     }
@@ -330,7 +331,7 @@ async fn each_row_is_in_one_date_and_each_overdue_period_alerts_once() {
     let all = 0..number("QUORATE_SEEDS").unwrap_or_else(|| short_or_full(3, 6));
     let (mut seen, mut failures) = (BTreeSet::new(), Vec::new());
     for seed in number("QUORATE_SEED").map_or(all, |seed| seed..seed + 1) {
-        match history(seed, 3).await {
+        match history(seed, "").await {
             Ok(events) => seen.extend(events),
             Err(broken) => failures.push(format!("seed {seed}: {broken}")),
         }
@@ -343,7 +344,8 @@ async fn each_row_is_in_one_date_and_each_overdue_period_alerts_once() {
 
 /// Shows that the judge can see a fault.
 #[tokio::test]
-async fn edition_2_loads_rows_twice_in_the_same_history() {
-    let broken = history(0, 2).await.expect_err("edition 2 has no shared intervals");
+async fn separate_intervals_load_rows_twice_in_the_same_history() {
+    let keys = "share_intervals: false\nshare_timezone: false\nallow_empty_interval: true\n";
+    let broken = history(0, keys).await.expect_err("the schedules do not share their intervals");
     assert!(broken.contains(": row "), "{broken}");
 }

@@ -116,7 +116,7 @@ impl World {
         }
         tasks.rotate_left(self.pick(&[0, 1, 2]));
         let schedule = json!([{"cron": cron, "start": time(start), "end": END}]);
-        let file = json!({"edition": 2, "schedule": schedule, "tasks": tasks}).to_string();
+        let file = json!({"schedule": schedule, "tasks": tasks}).to_string();
         let stored =
             self.site.put_yaml(&format!("/v1/workflows/{}", flow.name()), &[], &file).await;
         assert!(stored.status.is_success(), "{}", stored.text);

@@ -1,4 +1,3 @@
-edition: 3
 name: 日报
 description: 汇总每日销售数据
 labels: {团队: 数据}

@@ -1,4 +1,3 @@
-edition: 2
 name: 对账
 schedule: {cron: "0 */6 * * *", paused: true}
 triggers: {name: 失败后, workflow: 日报, state: failed}

@@ -1,4 +1,3 @@
-edition: 2
 name: 发布
 concurrency: 1
 tasks:
