@@ -9,7 +9,6 @@ use minijinja::value::{Enumerator, Object, Serde, Value as Item};
 use serde_json::{Value, json};
 
 use crate::time::Zone;
-use crate::typing::reading::stated;
 use crate::{ExpressionError, Type, Types};
 
 /// Context keys for our own functions. They are not identifiers, so templates cannot refer to them.
@@ -17,7 +16,6 @@ pub(crate) const OUTCOME: &str = "@outcome";
 pub(crate) const ZONE: &str = "@zone";
 pub(crate) const MARKS_VALUES: &str = "@marks_values";
 const LOOP: &str = "@loop";
-const DECLARATIONS: &str = "@declarations";
 
 /// Longer keys are not cached if they have no value: a template can make up any number of them.
 const MISSING_KEY_BYTES_MAX: usize = 256;
@@ -51,13 +49,6 @@ impl SharedValue {
     #[must_use]
     pub fn new(value: &Value) -> Self {
         Self(Item::from(Serde(value)))
-    }
-
-    /// Converts a string that is known to be text, as the `string` filter does.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn text(text: &str) -> Self {
-        Self(stated(text))
     }
 
     /// Builds a map without copying its values.
@@ -121,7 +112,7 @@ impl Context {
         self.set("data_interval_end", &time.clone().into());
         let day = time.split('T').next().unwrap_or_default();
         self.set("ds", &day.into());
-        self.insert("ds_nodash", stated(&day.replace('-', "")));
+        self.set("ds_nodash", &day.replace('-', "").into());
         self.insert(ZONE, Item::from_object(zone.clone()));
     }
 
@@ -169,13 +160,6 @@ impl Context {
         self.insert(LOOP, Item::from(vec![Item::from(name), Item::from(task)]));
     }
 
-    /// Sets the lookup that has the keys `env.NAME` and `items.TASK` if the workflow file alone
-    /// determines those values. Their strings are then text, like those of a parameter.
-    #[doc(hidden)]
-    pub fn set_declarations(&mut self, declared: Arc<dyn Lookup>) {
-        self.set_lookup(DECLARATIONS, declared);
-    }
-
     /// Sets the types of `params`, `vars`, `env` and `tasks`. Without them, those hold results.
     #[doc(hidden)]
     #[must_use]
@@ -205,18 +189,6 @@ impl Context {
         }
         let converted = crate::convert(text, is_condition, self);
         converted.map_err(|error| ExpressionError::Failed { reason: error.to_string() })
-    }
-
-    /// Whether a name is a declared loop item, or is `env` with a declared variable as its `field`.
-    pub(crate) fn is_declared(&self, name: &str, field: Option<&str>) -> bool {
-        let of_loop = |at| self.names.0.get(LOOP)?.get_item_by_index(at).ok();
-        let key = match (of_loop(0).zip(of_loop(1)), field) {
-            (Some((item, task)), _) if item.as_str() == Some(name) => format!("items.{task}"),
-            (_, Some(field)) if name == "env" => format!("env.{field}"),
-            _ => return false,
-        };
-        let declared = self.names.0.get(DECLARATIONS);
-        declared.is_some_and(|all| all.get_attr(&key).is_ok_and(|it| !it.is_undefined()))
     }
 
     /// Sets a name to a value without copying it.

@@ -1,6 +1,5 @@
 //! The template engine's configuration, and the entry points for evaluation and analysis.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
@@ -11,9 +10,8 @@ use serde_json::Value;
 
 use crate::checked::{self, Usage};
 use crate::limits::{EXPRESSION_BYTES_MAX, FUEL, RENDERED_BYTES_MAX};
-use crate::sandbox::source::{self, Form, Refusal};
 use crate::syntax::{SyntaxError, Tree};
-use crate::{Context, ExpressionError, filter, sandbox, typing};
+use crate::{Context, ExpressionError, filter, reading, sandbox};
 
 /// Bytes kept of an error message. It can quote the template or a value, and is written to the log.
 const REASON_BYTES_MAX: usize = 4 * 1024;
@@ -110,7 +108,7 @@ pub fn evaluate_condition(text: &str, context: &Context) -> Result<bool, Express
     if value.kind() == ValueKind::Bool {
         return Ok(value.is_true());
     }
-    if let Some(holds) = value.as_str().and_then(typing::reading::parse_bool) {
+    if let Some(holds) = value.as_str().and_then(reading::parse_bool) {
         return Ok(holds);
     }
     let mut shown = if value.is_none() {
@@ -173,24 +171,9 @@ fn value_of(text: &str, usage: Usage, context: &Context) -> Result<Item, Express
     Ok(value)
 }
 
-/// Prepares a source for the engine. A panic in the rewrite would leave its task waiting forever.
-pub(crate) fn rewritten<'s>(
-    text: &'s str,
-    form: Form<'_>,
-    rewrite: fn(&'s str, Form<'_>) -> Cow<'s, str>,
-) -> Result<Cow<'s, str>, ExpressionError> {
-    sandbox::without_panic(|| Ok(source::prepare_rewritten(text, form, |text| rewrite(text, form))))
-        .map_err(|error| ExpressionError::Failed { reason: error.to_string() })?
-        .map_err(too_deep)
-}
-
 pub(crate) fn too_long(expression: &str) -> String {
     let bytes = expression.len();
     format!("the expression is too long: {bytes} bytes, limit {EXPRESSION_BYTES_MAX}")
-}
-
-fn too_deep(refusal: Refusal) -> ExpressionError {
-    failed_at(Refusal::reason(), refusal.line)
 }
 
 fn bounded(bytes: usize) -> Result<(), ExpressionError> {
@@ -271,7 +254,6 @@ fn engine() -> Environment<'static> {
     engine.set_fuel(Some(sandbox::ENGINE_FUEL));
     engine.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
     filter::add(&mut engine);
-    typing::add(&mut engine);
     checked::add(&mut engine);
     engine
 }
@@ -477,11 +459,5 @@ mod tests {
     fn json_is_not_escaped_for_html() {
         assert_eq!(rendered("${{ {'a': '<&>'} | json }}").unwrap(), r#"{"a":"<&>"}"#);
         assert!(reason("${{ 'nope' | from_json }}").starts_with("from_json: invalid JSON"));
-    }
-
-    #[test]
-    fn panic_in_a_rewrite_becomes_an_error() {
-        let found = rewritten("1 > 0", Form::Expression, |_, _| panic!("a faulty rewrite"));
-        assert!(matches!(found, Err(ExpressionError::Failed { .. })), "{found:?}");
     }
 }

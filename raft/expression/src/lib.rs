@@ -22,10 +22,8 @@
 //! Never call it while applying the log, because results may differ between releases of the engine
 //! or the time zone database. Evaluate before proposing, and store the result in the command.
 
-mod change;
 mod checked;
 mod context;
-mod convert;
 mod cron;
 mod cron_words;
 mod date_filters;
@@ -38,25 +36,20 @@ mod engine;
 mod explain;
 mod filter;
 mod format_review;
-mod inputs;
 mod json;
 mod limits;
+mod reading;
 mod sandbox;
 mod secret;
 mod shell;
 pub mod syntax;
 mod time;
-mod typing;
 mod url;
 mod window;
-pub mod words;
 
 #[doc(hidden)]
-pub use change::Change;
-#[doc(hidden)]
-pub use checked::{CHECKED_DEPTH_MAX, Checked, Type, TypeError, Types, check_types};
+pub use checked::{CHECKED_DEPTH_MAX, Type, TypeError, Types, check_types, convert};
 pub use context::{Context, Lookup, Outcome, RunFacts, SharedValue};
-pub use convert::convert;
 pub use cron::{ClockChange, Cron, CronError, Dialect, Repeated};
 pub use days::{DaySet, DaysError, WorkingDays};
 pub use engine::{
@@ -68,8 +61,6 @@ pub use filter::FILTERS;
 pub use format_review::check_format;
 #[doc(hidden)]
 pub use format_review::{FormatMistake, claims_utc, review_format};
-#[doc(hidden)]
-pub use inputs::inputs;
 pub use json::{loses_digits, parse_json, quote_numbers};
 pub use limits::{
     EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, FUEL, ITEM_VISITS_MAX, RENDERED_BYTES_MAX,

@@ -100,7 +100,7 @@ impl Response {
             if let Ok(body) = parse_json(&text) {
                 response.insert("json", SharedValue::new(&body));
             }
-            response.insert("text", SharedValue::text(&text));
+            response.insert("text", SharedValue::new(&json!(text)));
         }
         let mut context = Context::default();
         context.set_shared(RESPONSE, SharedValue::map(response));

@@ -182,14 +182,14 @@ pub(super) fn binds_types(definition: &Definition, at: usize) -> bool {
     types.looping = Some(at);
     let is_typed = |value: &Value| {
         let text = value.as_str().filter(|text| is_one_expression(text));
-        text.and_then(|text| check_types(text, false, &types).ok()).is_some_and(|checked| {
+        text.and_then(|text| check_types(text, false, &types).ok()).is_some_and(|of| {
             // Only a variable can bring a type where outside text is expected.
             let is_variable = Reads::of_template(value.as_str().unwrap_or_default())
                 .names("vars")
                 .next()
                 .is_some();
-            matches!(checked.result, Type::Number | Type::Bool | Type::Json | Type::Null)
-                || checked.result == Type::Outside && is_variable
+            matches!(of, Type::Number | Type::Bool | Type::Json | Type::Null)
+                || of == Type::Outside && is_variable
         })
     };
     works(&definition.tasks[at]).iter().any(|(kind, params)| {

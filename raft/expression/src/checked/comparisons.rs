@@ -8,7 +8,7 @@ use super::run::{COMPARE, Mode, Operator, TEST};
 use super::tree::{TO_NUMBER, TO_TEXT, Typed, call, constant};
 use super::{Checker, Checking, Type};
 use crate::Zone;
-use crate::typing::reading::{instant, looks_like_time};
+use crate::reading::{instant, looks_like_time};
 
 /// The tests that take the value as it is.
 const PLAIN_TESTS: [&str; 11] = [
@@ -25,24 +25,27 @@ const PLAIN_TESTS: [&str; 11] = [
     "test",
 ];
 
-const TO_ORDER: &str = "add `| int` or `| float` to one side to order numbers, `| timestamp` to order times, or \
+pub(super) const TO_ORDER: &str = "add `| int` or `| float` to one side to order numbers, `| timestamp` to order times, or \
      `| string` to both sides to order text";
+
+pub(super) fn operator_of_link(link: CompareOpKind) -> Operator {
+    match link {
+        CompareOpKind::Eq => Operator::Eq,
+        CompareOpKind::Ne => Operator::Ne,
+        CompareOpKind::Lt => Operator::Lt,
+        CompareOpKind::Lte => Operator::Le,
+        CompareOpKind::Gt => Operator::Gt,
+        CompareOpKind::Gte => Operator::Ge,
+        CompareOpKind::In => Operator::In,
+        CompareOpKind::NotIn => Operator::NotIn,
+    }
+}
 
 impl<'s> Checker<'s, '_> {
     pub(super) fn chain(&mut self, chain: &ast::Compare<'s>, span: Span) -> Node<'s> {
         let (first, mut links) = (self.value(&chain.expr)?, Vec::new());
         for link in &chain.ops {
-            let operator = match link.op {
-                CompareOpKind::Eq => Operator::Eq,
-                CompareOpKind::Ne => Operator::Ne,
-                CompareOpKind::Lt => Operator::Lt,
-                CompareOpKind::Lte => Operator::Le,
-                CompareOpKind::Gt => Operator::Gt,
-                CompareOpKind::Gte => Operator::Ge,
-                CompareOpKind::In => Operator::In,
-                CompareOpKind::NotIn => Operator::NotIn,
-            };
-            links.push((operator, self.value(&link.expr)?));
+            links.push((operator_of_link(link.op), self.value(&link.expr)?));
         }
         self.comparisons(first, links, span)
     }
@@ -65,19 +68,12 @@ impl<'s> Checker<'s, '_> {
         Ok((call(COMPARE, arguments, span), Type::Bool))
     }
 
-    fn mode(&mut self, operator: Operator, left: &Typed<'s>, right: &Typed<'s>) -> Checking<Mode> {
-        let mode = match operator {
-            Operator::Eq | Operator::Ne => self.equality(left, right)?,
-            Operator::Lt | Operator::Le | Operator::Gt | Operator::Ge => self.order(left, right)?,
-            Operator::In | Operator::NotIn => self.membership(left, right)?,
-        };
-        let may_be_failed = |other: &Typed<'s>| {
-            let other = other.tree.as_const();
-            other.is_none_or(|it| it.to_string().split(['"', '\'']).any(|word| word == "failed"))
-        };
-        self.widens_state |= mode == Mode::LeftState && may_be_failed(right);
-        self.widens_state |= mode == Mode::RightState && may_be_failed(left);
-        Ok(mode)
+    fn mode(&self, operator: Operator, left: &Typed<'s>, right: &Typed<'s>) -> Checking<Mode> {
+        match operator {
+            Operator::Eq | Operator::Ne => self.equality(left, right),
+            Operator::Lt | Operator::Le | Operator::Gt | Operator::Ge => self.order(left, right),
+            Operator::In | Operator::NotIn => self.membership(left, right),
+        }
     }
 
     fn equality(&self, left: &Typed<'s>, right: &Typed<'s>) -> Checking<Mode> {

@@ -17,11 +17,7 @@ const TO_TRUTH: &str = "add `| bool` for `true` or `false`, compare it as in `> 
 impl<'s> Checker<'s, '_> {
     pub(super) fn expression(&mut self, node: &Expr<'s>) -> Checking<Typed<'s>> {
         let (tree, of) = self.nested(|this| this.node(node))?;
-        let at = extent(node);
-        if of == Type::State && matches!(node, Expr::GetAttr(_) | Expr::GetItem(_)) {
-            self.states.push(at.end);
-        }
-        Ok(Typed { tree, of, at })
+        Ok(Typed { tree, of, at: extent(node) })
     }
 
     /// Like [`expression`](Self::expression), for a value that is stored or passed on.
@@ -109,7 +105,7 @@ impl<'s> Checker<'s, '_> {
 
     /// The type of the result says whether it is a boolean.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are tested as values")]
-    fn tested(&mut self, node: &Expr<'s>) -> Checking<Typed<'s>> {
+    pub(super) fn tested(&mut self, node: &Expr<'s>) -> Checking<Typed<'s>> {
         let (span, at) = (node.span(), extent(node));
         let (tree, of) = self.nested(|this| match node {
             Expr::BinOp(it) if matches!(it.op, BinOpKind::ScAnd | BinOpKind::ScOr) => {

@@ -286,7 +286,7 @@ fn item_of<'s>(list: &Typed<'s>, of: Type) -> Typed<'s> {
 }
 
 /// The type at a path such as `address.city`.
-fn along(item: &Type, path: &str) -> Type {
+pub(super) fn along(item: &Type, path: &str) -> Type {
     path.split('.').fold(item.clone(), |of, step| of.field(Some(step)))
 }
 

@@ -1,4 +1,4 @@
-//! Expressions whose types are checked on the syntax tree, as edition 3 requires.
+//! Expressions whose types are checked on the syntax tree.
 //!
 //! The checker gives each operand a [`Type`] without looking at a value. From the types it picks
 //! one operation, or reports a [`TypeError`]. It builds a second tree that names the chosen
@@ -10,6 +10,7 @@
 
 mod calls;
 mod comparisons;
+mod convert;
 mod expressions;
 mod filters;
 mod names;
@@ -23,10 +24,12 @@ mod types;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use minijinja::machinery::ast::Expr;
 use minijinja::machinery::{self, CodeGenerator, Instructions};
 use minijinja::value::Value as Item;
 use minijinja::{Error, ErrorKind};
 
+pub use self::convert::convert;
 pub use self::names::Types;
 pub(crate) use self::run::add;
 use self::tree::Typed;
@@ -53,65 +56,38 @@ pub struct TypeError {
     pub help: String,
 }
 
-/// The result of checking a correct template.
-#[derive(Clone, Debug)]
-pub struct Checked {
-    /// The type of the template's value.
-    pub result: Type,
-    /// The byte offset after each state that is compared with `failed`, which covers `timed_out`.
-    pub widened_states: Vec<usize>,
-    /// The operations that may have another result in an older edition, and that no edit can keep.
-    pub changed: Vec<TypeError>,
-}
-
-/// Checks the types in a template or a condition. Syntax errors are left to
-/// [`references`](crate::references).
+/// Checks the types in a template or a condition, and returns the type of its value. Syntax errors
+/// are left to [`references`](crate::references).
 ///
 /// # Errors
 ///
 /// If the types do not settle an operation.
-pub fn check_types(
-    text: &str,
-    is_condition: bool,
-    types: &dyn Types,
-) -> Result<Checked, TypeError> {
-    let offset = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
-    let mut found = Checked { result: Type::Text, widened_states: Vec::new(), changed: Vec::new() };
-    let mut check = |part: &str, usage: Usage| {
-        let mut checker = Checker::new(part, types);
-        let result = match checker.compile(usage) {
-            Ok((_, result)) => result,
-            Err(Fault::Type(error)) => return Err(*error),
-            Err(Fault::Syntax(_)) => Type::Json,
-        };
-        let states = checker.states.iter().filter(|_| checker.widens_state);
-        found.widened_states.extend(states.map(|end| end + offset(part)));
-        found.changed.append(&mut checker.narrowed);
-        if checker.widens_state && checker.states.is_empty() {
-            let reason =
-                "in edition 3, a state that is compared with `failed` also covers `timed_out`";
-            let help = "name the states, as in `tasks.ID.state`";
-            found.changed.push(*checker.fault(&(0..part.len()), reason.to_owned(), help));
+pub fn check_types(text: &str, is_condition: bool, types: &dyn Types) -> Result<Type, TypeError> {
+    let mut result = Type::Text;
+    for (source, usage) in sources(text, is_condition) {
+        let of = Checker::new(source, types).check(usage)?;
+        if usage != Usage::Template {
+            result = of;
         }
-        Ok(result)
-    };
+    }
+    Ok(result)
+}
+
+/// The parts of a text that the engine parses on their own.
+fn sources(text: &str, is_condition: bool) -> Vec<(&str, Usage)> {
     let (expression, parts) = (only_expression(text), pieces(text));
-    let result = match (expression, &parts[..]) {
-        _ if is_condition => check(expression.unwrap_or(text), Usage::Condition)?,
+    match (expression, &parts[..]) {
+        _ if is_condition => vec![(expression.unwrap_or(text), Usage::Condition)],
         (Some(expression), [Piece::Text(_)]) if is_expression(expression) => {
-            check(expression, Usage::Value)?
+            vec![(expression, Usage::Value)]
         }
         _ => {
-            for part in parts {
-                let Piece::Text(part) = part else { continue };
-                if is_template(part) {
-                    check(part, Usage::Template)?;
-                }
-            }
-            Type::Text
+            let texts = parts.into_iter().filter_map(|part| {
+                if let Piece::Text(text) = part { Some((text, Usage::Template)) } else { None }
+            });
+            texts.filter(|(text, _)| is_template(text)).collect()
         }
-    };
-    Ok(Checked { result, ..found })
+    }
 }
 
 /// Whitespace control makes a template of a single block.
@@ -127,6 +103,15 @@ pub(crate) enum Usage {
     Condition,
 }
 
+/// What a statement or a caller takes from an outermost expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Value,
+    Items,
+    Test,
+    Condition,
+}
+
 /// Checks a source and runs it. A template writes to `output`.
 pub(crate) fn evaluate(
     source: &str,
@@ -139,7 +124,7 @@ pub(crate) fn evaluate(
         Fault::Syntax(error) => error,
         Fault::Type(error) => Error::new(ErrorKind::InvalidOperation, error.to_string()),
     })?;
-    let run = || sandbox::run(&ENGINE, &compiled, None, context.item(), output);
+    let run = || sandbox::run(&ENGINE, &compiled, context.item(), output);
     sandbox::without_panic(run).map(Option::unwrap_or_default)
 }
 
@@ -160,11 +145,8 @@ struct Checker<'s, 't> {
     /// Whether the current statement may not run.
     is_in_branch: bool,
     depth: usize,
-    /// Where each read of a state ends.
-    states: Vec<usize>,
-    widens_state: bool,
-    /// The operations that accept fewer values than in older editions.
-    narrowed: Vec<TypeError>,
+    /// While the source is being [converted](convert()), the new text of each changed part.
+    edits: Option<Vec<(Range<usize>, String)>>,
 }
 
 impl<'s, 't> Checker<'s, 't> {
@@ -176,9 +158,16 @@ impl<'s, 't> Checker<'s, 't> {
             frames: vec![BTreeMap::new()],
             is_in_branch: false,
             depth: 0,
-            states: Vec::new(),
-            widens_state: false,
-            narrowed: Vec::new(),
+            edits: None,
+        }
+    }
+
+    /// A source with a syntax error passes.
+    fn check(&mut self, usage: Usage) -> Result<Type, TypeError> {
+        match self.compile(usage) {
+            Ok((_, result)) => Ok(result),
+            Err(Fault::Type(error)) => Err(*error),
+            Err(Fault::Syntax(_)) => Ok(Type::Json),
         }
     }
 
@@ -194,15 +183,23 @@ impl<'s, 't> Checker<'s, 't> {
             } else {
                 source::prepare(source, Form::Expression).map_err(Refusal::into_error)?;
                 let parsed = machinery::parse_expr(source)?;
-                let checked = match usage {
-                    Usage::Condition => self.condition(&parsed),
-                    Usage::Template | Usage::Value => self.expression(&parsed),
-                };
+                let role = if usage == Usage::Condition { Role::Condition } else { Role::Value };
+                let checked = self.outermost(&parsed, role);
                 checked.inspect(|it| generator.compile_expr(&it.tree)).map(|it| it.of)
             };
             Ok(result.map(|result| (generator.finish().0, result)))
         });
         compiled.map_err(Fault::Syntax)?.map_err(Fault::Type)
+    }
+
+    fn outermost(&mut self, node: &Expr<'s>, role: Role) -> Checking<Typed<'s>> {
+        match role {
+            _ if self.edits.is_some() => self.rewrite(node, role),
+            Role::Value => self.expression(node),
+            Role::Items => self.value(node),
+            Role::Test => self.tested(node),
+            Role::Condition => self.condition(node),
+        }
     }
 
     /// Runs `check` one level deeper in the tree.

@@ -74,9 +74,6 @@ impl<'s> Checker<'s, '_> {
             let sides = [self.text(left)?, self.text(right)?];
             return Ok((binary(BinOpKind::Add, sides, span), Type::Text));
         } else if sides.iter().all(|side| side.of.is_result()) {
-            let reason = "edition 3 adds two results as numbers or lists, and never joins them";
-            let help = "add `| float` or `| list` to one side, or join text with `~`";
-            self.narrowed.push(*self.fault(&sides[0].at, reason.to_owned(), help));
             (Type::Json, Mode::Summand)
         } else {
             return self.arithmetic(BinOpKind::Add, sides, span);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minijinja::machinery::ast::{self, Expr, Spanned, Stmt};
 
 use super::tree::extent;
-use super::{Checker, Checking, Type};
+use super::{Checker, Checking, Role, Type};
 
 impl<'s> Checker<'s, '_> {
     pub(super) fn statement(&mut self, node: &Stmt<'s>) -> Checking<Stmt<'s>> {
@@ -15,7 +15,7 @@ impl<'s> Checker<'s, '_> {
                 Stmt::Template(Spanned::new(ast::Template { children }, it.span()))
             }
             Stmt::EmitExpr(it) => {
-                let expr = self.expression(&it.expr)?.tree;
+                let expr = self.outermost(&it.expr, Role::Value)?.tree;
                 Stmt::EmitExpr(Spanned::new(ast::EmitExpr { expr }, it.span()))
             }
             Stmt::EmitRaw(it) => {
@@ -25,7 +25,7 @@ impl<'s> Checker<'s, '_> {
             Stmt::IfCond(it) => Stmt::IfCond(Spanned::new(self.branches(it)?, it.span())),
             Stmt::WithBlock(it) => Stmt::WithBlock(Spanned::new(self.with(it)?, it.span())),
             Stmt::Set(it) => {
-                let value = self.expression(&it.expr)?;
+                let value = self.outermost(&it.expr, Role::Value)?;
                 let set =
                     ast::Set { target: self.assign(&it.target, &value.of)?, expr: value.tree };
                 Stmt::Set(Spanned::new(set, it.span()))
@@ -52,7 +52,7 @@ impl<'s> Checker<'s, '_> {
     }
 
     fn branches(&mut self, choice: &ast::IfCond<'s>) -> Checking<ast::IfCond<'s>> {
-        let expr = self.truth(&choice.expr)?;
+        let expr = self.outermost(&choice.expr, Role::Test)?.tree;
         let was_in_branch = std::mem::replace(&mut self.is_in_branch, true);
         let (true_body, false_body) =
             (self.body(&choice.true_body)?, self.body(&choice.false_body)?);
@@ -82,7 +82,7 @@ impl<'s> Checker<'s, '_> {
         self.framed(|this| {
             let mut assignments = Vec::new();
             for (target, value) in &block.assignments {
-                let value = this.expression(value)?;
+                let value = this.outermost(value, Role::Value)?;
                 assignments.push((this.assign(target, &value.of)?, value.tree));
             }
             Ok(ast::WithBlock { assignments, body: this.body(&block.body)? })
@@ -90,12 +90,13 @@ impl<'s> Checker<'s, '_> {
     }
 
     fn for_loop(&mut self, each: &ast::ForLoop<'s>) -> Checking<ast::ForLoop<'s>> {
-        let items = self.value(&each.iter)?;
+        let items = self.outermost(&each.iter, Role::Items)?;
         self.check_container(&items, "as the items of a loop", true)?;
         let item = items.of.items();
         let (target, filter_expr, body) = self.framed(|this| {
             let target = this.assign(&each.target, &item)?;
-            let filter = each.filter_expr.as_ref().map(|test| this.truth(test)).transpose()?;
+            let filter = each.filter_expr.as_ref().map(|test| this.outermost(test, Role::Test));
+            let filter = filter.transpose()?.map(|test| test.tree);
             let neighbours = [("previtem", item.clone()), ("nextitem", item.clone())];
             this.set("loop", &Type::map(neighbours, Type::Json));
             Ok((target, filter, this.body(&each.body)?))

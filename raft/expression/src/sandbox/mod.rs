@@ -59,9 +59,6 @@ pub(crate) const COSTLY_FILTERS: [&str; 17] = [
 const COMPARING_TESTS: [&str; 10] =
     ["eq", "equalto", "ge", "greaterthan", "gt", "in", "le", "lessthan", "lt", "ne"];
 
-/// A rewrite of the compiled template that runs before the checks are added.
-pub(crate) type Pass<'p> = Option<&'p dyn for<'s> Fn(&Instructions<'s>) -> Instructions<'s>>;
-
 /// Creates an engine with the functions that instrumented templates call.
 pub(crate) fn engine() -> Environment<'static> {
     let mut engine = Environment::new();
@@ -70,17 +67,12 @@ pub(crate) fn engine() -> Environment<'static> {
 }
 
 /// Renders a template that [`source::prepare`] has returned.
-pub(crate) fn render(
-    engine: &Environment<'_>,
-    source: &str,
-    pass: Pass<'_>,
-    root: Item,
-) -> Result<String, Error> {
+fn render(engine: &Environment<'_>, source: &str, root: Item) -> Result<String, Error> {
     without_panic(|| {
         let mut generator = CodeGenerator::new("<string>", source);
         generator.compile_stmt(&machinery::parse(source, "<string>", engine.syntax().clone())?);
         let mut output = String::new();
-        run(engine, &generator.finish().0, pass, root, &mut output)?;
+        run(engine, &generator.finish().0, root, &mut output)?;
         Ok(output)
     })
 }
@@ -99,7 +91,6 @@ pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Resul
 pub(crate) fn run(
     engine: &Environment<'_>,
     compiled: &Instructions<'_>,
-    pass: Pass<'_>,
     root: Item,
     output: &mut String,
 ) -> Result<Option<Item>, Error> {
@@ -110,8 +101,7 @@ pub(crate) fn run(
         )));
     }
     limits::charge(1 + compiled.source().len() as u64 / SOURCE_BYTES_PER_STEP);
-    let passed = pass.map(|pass| pass(compiled));
-    let checked = rewrite(passed.as_ref().unwrap_or(compiled), |_, one, out| expand(one, out));
+    let checked = with_checks(compiled);
     let blocks = BTreeMap::new();
     let mut output = machinery::make_string_output(output);
     match machinery::eval(engine, &checked, root, &blocks, &mut output, AutoEscape::None) {
@@ -140,18 +130,14 @@ pub(crate) fn visit(state: &mut State<'_, '_>, items: usize) -> Result<(), Error
     values::Checker::of(state).visit(items)
 }
 
-/// Copies a compiled template. `expand` replaces each instruction, and the jump targets move to
-/// match.
-pub(crate) fn rewrite<'s>(
-    compiled: &Instructions<'s>,
-    expand: impl Fn(u32, &Instruction<'s>, &mut Vec<Instruction<'s>>),
-) -> Instructions<'s> {
+/// Copies a compiled template with the checks, and moves the jump targets to match.
+fn with_checks<'s>(compiled: &Instructions<'s>) -> Instructions<'s> {
     let mut checked = Instructions::new(compiled.name(), compiled.source());
     let (mut moved, mut count, mut expanded) = (Vec::new(), 0, Vec::new());
     for (at, instruction) in (0..).zip(all(compiled)) {
         moved.push(count);
         let line = compiled.get_line(at).and_then(|line| u16::try_from(line).ok()).unwrap_or(1);
-        expand(at, instruction, &mut expanded);
+        expand(instruction, &mut expanded);
         for one in expanded.drain(..) {
             count = checked.add_with_line(one, line) + 1;
         }
@@ -193,7 +179,7 @@ fn expand<'s>(instruction: &Instruction<'s>, out: &mut Vec<Instruction<'s>>) {
         I::Eq | I::Ne | I::Lt | I::Lte | I::Gt | I::Gte | I::In | I::CompareAndPreserve(_) => {
             out.extend([I::CallFunction(COMPARED, Some(2)), unpack, I::DiscardTop, same]);
         }
-        // A `Pass` adds these calls, which return their operands or a boolean.
+        // The checker adds these calls, which return their operands or a boolean.
         I::CallFunction(name, _) if name.starts_with('@') => out.push(same),
         I::SetAttr(_) => out.extend([I::CallFunction(ASSIGN, Some(2)), I::UnpackList(2), same]),
         I::CallMethod("changed", count) => out.extend([I::CallFunction(CHANGED, count), result]),
@@ -235,5 +221,5 @@ pub fn check_jinja(template: &str) -> Result<(), Error> {
 pub fn render_jinja(template: &str, root: impl Into<Item>) -> Result<String, Error> {
     let engine = engine();
     let source = source::prepare(template, Form::Template(&engine)).map_err(Refusal::into_error)?;
-    render(&engine, &source, None, root.into())
+    render(&engine, &source, root.into())
 }

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use minijinja::machinery::{Span, Token, parse, parse_expr, tokenize};
+use minijinja::machinery::{Span, Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, Error, ErrorKind};
 
@@ -50,51 +50,10 @@ impl Refusal {
 /// during validation. In a source with a list, `a * b` therefore becomes `a * _one * b`, which is
 /// evaluated at run time, where the limits apply.
 pub(crate) fn prepare<'s>(source: &'s str, form: Form<'_>) -> Result<Cow<'s, str>, Refusal> {
-    prepare_within(source, form, EXPRESSION_DEPTH_MAX)
-}
-
-/// Like [`prepare`], for a source that `rewrite` changes first. The rewrite adds a few levels,
-/// which must not count against the author.
-pub(crate) fn prepare_rewritten<'s>(
-    source: &'s str,
-    form: Form<'_>,
-    rewrite: impl FnOnce(&'s str) -> Cow<'s, str>,
-) -> Result<Cow<'s, str>, Refusal> {
-    let prepared = prepare(source, form)?;
-    let Cow::Owned(rewritten) = rewrite(source) else { return Ok(prepared) };
-    // A rewrite must not repair a syntax error, as its brackets would make `0 '2'` a call.
-    let is_valid = match form {
-        Form::Template(engine) => parse(source, "<string>", engine.syntax().clone()).is_ok(),
-        Form::Expression => parse_expr(source).is_ok(),
-    };
-    if !is_valid {
-        return Ok(prepared);
-    }
-    let depth_max = EXPRESSION_DEPTH_MAX + EXPRESSION_DEPTH_MAX / 4;
-    Ok(prepare_within(&rewritten, form, depth_max)?.into_owned().into())
-}
-
-/// The tokens before the first bad one. The parser stops there too, and reports it.
-pub(crate) fn tokens<'s>(
-    source: &'s str,
-    form: Form<'_>,
-) -> impl Iterator<Item = (Token<'s>, Span)> + use<'s> {
-    let tokens = match form {
-        Form::Template(engine) => tokenize(source, false, engine.syntax().clone()),
-        Form::Expression => tokenize(source, true, SyntaxConfig::default()),
-    };
-    tokens.map_while(Result::ok)
-}
-
-fn prepare_within<'s>(
-    source: &'s str,
-    form: Form<'_>,
-    depth_max: usize,
-) -> Result<Cow<'s, str>, Refusal> {
     let (mut depth, mut before) = (Depth::default(), Token::VariableStart);
     let (mut products, mut has_list) = (Vec::new(), false);
     for (token, span) in tokens(source, form) {
-        if depth.after(&token, &before) > depth_max {
+        if depth.after(&token, &before) > EXPRESSION_DEPTH_MAX {
             return Err(Refusal { line: span.start_line.into() });
         }
         has_list |= matches!(token, Token::BracketOpen);
@@ -114,6 +73,18 @@ fn prepare_within<'s>(
     }
     prepared.push_str(&source[from..]);
     Ok(prepared.into())
+}
+
+/// The tokens before the first bad one. The parser stops there too, and reports it.
+pub(crate) fn tokens<'s>(
+    source: &'s str,
+    form: Form<'_>,
+) -> impl Iterator<Item = (Token<'s>, Span)> + use<'s> {
+    let tokens = match form {
+        Form::Template(engine) => tokenize(source, false, engine.syntax().clone()),
+        Form::Expression => tokenize(source, true, SyntaxConfig::default()),
+    };
+    tokens.map_while(Result::ok)
 }
 
 /// An upper bound for the depth of the syntax tree, updated token by token.

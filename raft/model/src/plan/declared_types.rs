@@ -101,7 +101,7 @@ impl<D: Borrow<Definition> + fmt::Debug + Send + Sync> Types for DeclaredTypes<D
 }
 
 fn of_template(text: &str, types: &dyn Types) -> Type {
-    check_types(text, false, types).map_or(Type::Json, |checked| checked.result)
+    check_types(text, false, types).unwrap_or(Type::Json)
 }
 
 fn of_param(param: &Param) -> Type {

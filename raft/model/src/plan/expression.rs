@@ -378,7 +378,6 @@ impl Renderer {
         let env = Env { definition: Arc::clone(definition), context: context.clone() };
         context.set_lookup("env", Arc::new(env));
         context.set_lookup("tasks", Arc::new(tasks));
-        context.set_declarations(Arc::new(super::Declarations(Arc::clone(definition))));
         Ok(Self { context, named })
     }
 }

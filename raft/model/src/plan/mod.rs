@@ -14,7 +14,6 @@ mod child;
 mod connection;
 mod dates;
 mod decision;
-mod declarations;
 mod declared_types;
 mod demand;
 mod draft;
@@ -67,8 +66,6 @@ pub use dates::{
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};
 pub use decision::{DECISIONS_MAX, decisions};
-#[doc(hidden)]
-pub use declarations::Declarations;
 pub use declared_types::{DeclaredTypes, with_start_types_of, with_types_of};
 pub use demand::{DEMAND_MAX, Demand, WorkerOffer, demand};
 pub use draft::Draft;

@@ -5,7 +5,7 @@ use minijinja::{Error, State};
 
 use super::super::Type;
 use super::invalid;
-use crate::typing::reading::{self, scalar};
+use crate::reading::{self, scalar};
 use crate::{filter, sandbox};
 
 /// Bytes of JSON whose parsing counts as one visit.

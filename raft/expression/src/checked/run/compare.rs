@@ -6,13 +6,48 @@ use minijinja::value::{Value as Item, ValueKind};
 use minijinja::{Error, ErrorKind, State};
 
 use super::cast::{is_word, measures, shown};
-use super::{Mode, Operator, about, invalid, word};
+use super::{Mode, about, invalid, word};
 use crate::limits::VALUE_DEPTH_MAX;
+use crate::reading::{is_scalar, is_sequence, looks_like_time};
 use crate::sandbox;
-use crate::typing::reading::{is_scalar, is_sequence, looks_like_time};
 
 /// Bytes of two strings whose comparison counts as one visit.
 const BYTES_PER_VISIT: usize = 64;
+
+/// A comparison operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::checked) enum Operator {
+    Eq,
+    Ne,
+    Lt,
+    Le,
+    Gt,
+    Ge,
+    In,
+    NotIn,
+}
+
+impl Operator {
+    /// The name of the operator's test.
+    pub(in crate::checked) fn name(self) -> &'static str {
+        ["eq", "ne", "lt", "le", "gt", "ge", "in", "not in"][self as usize]
+    }
+
+    /// Returns the operator behind a test.
+    pub(in crate::checked) fn of_test(name: &str) -> Option<Self> {
+        Some(match name {
+            "eq" | "equalto" | "==" => Self::Eq,
+            "ne" | "!=" => Self::Ne,
+            "lt" | "lessthan" | "<" => Self::Lt,
+            "le" | "<=" => Self::Le,
+            "gt" | "greaterthan" | ">" => Self::Gt,
+            "ge" | ">=" => Self::Ge,
+            "in" => Self::In,
+            "not in" => Self::NotIn,
+            _ => return None,
+        })
+    }
+}
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature of a function")]
 pub(super) fn chain(state: &mut State<'_, '_>, all: Vec<Item>) -> Result<Item, Error> {
@@ -21,7 +56,7 @@ pub(super) fn chain(state: &mut State<'_, '_>, all: Vec<Item>) -> Result<Item, E
         if left.is_undefined() || right.is_undefined() {
             return Err(ErrorKind::UndefinedError.into());
         }
-        let operator = Operator::ALL.into_iter().find(|it| it.name() == word(operator));
+        let operator = Operator::of_test(word(operator));
         let (operator, mode) = (operator.unwrap_or(Operator::Eq), Mode::named(word(mode)));
         let holds = holds(state, (operator, mode), left, right);
         if !holds.map_err(|error| about(word(&all[0]), error))? {
@@ -143,10 +178,14 @@ fn is_equal(
         state.as_str() == Some("timed_out") && wanted.as_str() == Some("failed")
     };
     let is_one_text = left.as_str().is_some() != right.as_str().is_some();
+    let has_number = sides.into_iter().any(Item::is_number);
     let are_times = sides.iter().all(|side| side.as_str().is_some_and(looks_like_time));
     let (left, right) = match mode {
         Mode::LeftState => return Ok(left == right || is_timeout(left, right)),
         Mode::RightState => return Ok(left == right || is_timeout(right, left)),
+        Mode::Number | Mode::Bool | Mode::Json if is_one_text && has_number => {
+            both(state, Mode::Number)
+        }
         Mode::Number | Mode::Bool => both(state, Mode::Spelled),
         Mode::Words | Mode::Json if are_times => both(state, Mode::Time),
         Mode::Text | Mode::Words | Mode::Time => both(state, mode),

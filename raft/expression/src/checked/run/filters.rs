@@ -4,8 +4,8 @@ use minijinja::value::Value as Item;
 use minijinja::{Error, ErrorKind, State};
 
 use super::cast::measures;
-use super::{Mode, about, compare, word};
-use crate::typing::ordering;
+use super::{Mode, about, compare, invalid, ordering, word};
+use crate::reading;
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature of a filter")]
 pub(super) fn apply(state: &mut State<'_, '_>, all: Vec<Item>) -> Result<Item, Error> {
@@ -35,12 +35,27 @@ pub(super) fn apply(state: &mut State<'_, '_>, all: Vec<Item>) -> Result<Item, E
         "default" | "d" => state.apply_filter(name, &with(input.clone())),
         "from_json" if input.is_undefined() => Err(ErrorKind::UndefinedError.into()),
         "from_json" => mode.cast(state, input).map_err(named),
-        // These read a number with blanks around it, and name a malformed one.
-        "int" | "float" => state.apply_filter(&format!("@{name}"), &with(input.clone())),
+        "int" | "float" => to_number(state, name, with(input.clone())),
         _ => {
             let input = mode.cast(state, input).map_err(named)?;
             state.apply_filter(name, &with(input))
         }
+    }
+}
+
+/// Reads a number with blanks around it, and names a malformed one.
+fn to_number(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Result<Item, Error> {
+    let (positional, keywords) = ordering::split(&all);
+    // With a base, the digits mean something else.
+    if positional.len() < 3 && !keywords.contains_key("base") {
+        all[0] = Mode::Spelled.cast(state, &all[0])?;
+    }
+    let word = all.first().filter(|input| input.as_str().is_some() && all.len() == 1);
+    let refusal = |word| invalid(format!("{name}: {} is not a number", reading::shown(word)));
+    match (state.apply_filter(name, &all), word) {
+        // The engine would make `nan` the integer 0.
+        (result, Some(word)) if result.is_err() || name == "int" => Err(refusal(word)),
+        (result, _) => result,
     }
 }
 

@@ -4,12 +4,13 @@
 mod cast;
 mod compare;
 mod filters;
+mod ordering;
 
 use minijinja::value::{Rest, Value as Item, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State};
 
 pub(super) use self::cast::Mode;
-pub(super) use crate::typing::compare::Operator;
+pub(super) use self::compare::Operator;
 
 /// `@cast(value, mode, source)`
 pub(super) const CAST: &str = "@cast";
