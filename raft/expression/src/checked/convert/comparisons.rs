@@ -15,11 +15,11 @@ use crate::reading::{instant, looks_like_time, scalar};
 pub(super) const TYPE_TESTS: [&str; 6] = ["number", "integer", "int", "float", "boolean", "sameas"];
 
 impl<'s> Checker<'s, '_> {
-    pub(super) fn old_comparison(
+    pub(super) fn old_comparison<'n>(
         &self,
         operator: Operator,
-        left: &mut Operand<'_, 's>,
-        right: &mut Operand<'_, 's>,
+        left: &mut Operand<'n, 's>,
+        right: &mut Operand<'n, 's>,
     ) -> Rewrite {
         let symbol = match operator {
             Operator::Eq | Operator::Ne => {
@@ -86,11 +86,11 @@ impl<'s> Checker<'s, '_> {
     }
 
     /// `value is name(arguments)`.
-    pub(super) fn old_is(
+    pub(super) fn old_is<'n>(
         &self,
         name: &str,
-        value: &mut Operand<'_, 's>,
-        arguments: &mut [Operand<'_, 's>],
+        value: &mut Operand<'n, 's>,
+        arguments: &mut [Operand<'n, 's>],
     ) -> Rewrite {
         if let (Some(operator), [other]) = (Operator::of_test(name), arguments) {
             return self.old_comparison(operator, value, other);

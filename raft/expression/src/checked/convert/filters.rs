@@ -12,12 +12,12 @@ use super::operand::Operand;
 use super::{Rewrite, truth};
 
 impl<'s> Checker<'s, '_> {
-    pub(super) fn old_filter(
+    pub(super) fn old_filter<'n>(
         &self,
         filter: &Filter<'s>,
         at: &Range<usize>,
-        input: &mut Operand<'_, 's>,
-        arguments: &mut [Operand<'_, 's>],
+        input: &mut Operand<'n, 's>,
+        arguments: &mut [Operand<'n, 's>],
     ) -> Rewrite {
         let keyword = |name: &str| {
             filter
@@ -44,11 +44,29 @@ impl<'s> Checker<'s, '_> {
                     (_, Some(path)) => path.map_or(Type::Json, |path| along(&item, path)),
                     (_, None) => item,
                 };
-                // Declared text kept the order of text.
-                if key == Type::Json && !input.is_outside {
-                    return Err(self.changed(at, "add `type=\"number\"` or `type=\"text\"`"));
+                if key != Type::Json || input.is_outside {
+                    return Ok(None);
                 }
-                Ok(None)
+                // Declared text kept the order of text.
+                let (list, name) = (input.term(), filter.name);
+                let keys = match path {
+                    None if name != "dictsort" => list.clone(),
+                    Some(Some(path)) if !path.contains([',', '\'', '\\']) => {
+                        format!("{list} | map(attribute='{path}')")
+                    }
+                    _ => return Err(self.changed(at, "add `type=\"number\"` or `type=\"text\"`")),
+                };
+                let given =
+                    filter.args.iter().zip(&*arguments).map(|(written, it)| match written {
+                        CallArg::Kwarg(name, _) => format!("{name}={}, ", it.text),
+                        CallArg::Pos(_) | CallArg::PosSplat(_) | CallArg::KwargSplat(_) => {
+                            format!("{}, ", it.text)
+                        }
+                    });
+                let call = format!("{list} | {name}({}", given.collect::<String>());
+                Ok(Some(format!(
+                    "({call}) if {keys} | reject('string') | list else {call}type='text'))"
+                )))
             }
             ("select" | "reject", arguments) => {
                 self.old_selection(filter, at, input, item, arguments)
@@ -62,13 +80,13 @@ impl<'s> Checker<'s, '_> {
     }
 
     /// `of` is the type of what is tested in each item.
-    fn old_selection(
+    fn old_selection<'n>(
         &self,
         filter: &Filter<'s>,
         at: &Range<usize>,
-        input: &mut Operand<'_, 's>,
+        input: &mut Operand<'n, 's>,
         of: Type,
-        arguments: &mut [Operand<'_, 's>],
+        arguments: &mut [Operand<'n, 's>],
     ) -> Rewrite {
         let mut item = input.clone();
         item.replace(String::new(), of);

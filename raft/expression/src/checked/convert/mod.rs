@@ -116,6 +116,9 @@ impl<'s> Checker<'s, '_> {
                     BinOpKind::ScAnd => return Ok(truth::and(left, right)),
                     BinOpKind::ScOr => return Ok(truth::or(left, right)),
                     BinOpKind::Add => return self.old_sum(at, left, right),
+                    BinOpKind::Mul if [&*left, right].into_iter().any(may_be_repeated) => {
+                        return Err(self.changed(at, "add `| int` or `| float` to the text"));
+                    }
                     _ => return Ok(None),
                 };
                 self.old_comparison(operator, left, right)
@@ -149,13 +152,18 @@ impl<'s> Checker<'s, '_> {
     ) -> Rewrite {
         let is_open = |one: &Operand<'_, 's>, other: &Operand<'_, 's>| {
             let may_be_added = other.of == Type::Json || other.is_text() && !other.is_stated();
-            one.may_be_any() && may_be_added && !other.is_word() && other.of != Type::Time
+            one.may_be_any() && may_be_added && !has_word(other.node) && other.of != Type::Time
         };
-        if is_open(left, right) || is_open(right, left) {
+        if !is_open(left, right) && !is_open(right, left) {
+            return Ok(None);
+        }
+        if left.of != Type::Text && right.of != Type::Text {
             let help = "add `| int`, `| float` or `| list` to one side, or join text with `~`";
             return Err(self.changed(at, help));
         }
-        Ok(None)
+        let (one, other) = (left.term(), right.term());
+        let sum = format!("{one} | json | from_json + {other} | json | from_json");
+        Ok(Some(format!("({one} ~ {other} if {one} is string and {other} is string else {sum})")))
     }
 
     /// The source of a node, with the new text of its operands.
@@ -188,6 +196,21 @@ impl<'s> Checker<'s, '_> {
         let reason = format!("`{}` may have another result under today's rules", self.written(at));
         self.fault(at, reason, help)
     }
+}
+
+/// Whether outside text may have come from a literal, which `*` repeated even if it spelled a number.
+fn may_be_repeated(operand: &Operand<'_, '_>) -> bool {
+    operand.of.is_untyped() && operand.is_mixed
+}
+
+/// Whether text is joined from parts of which one keeps it from being a number.
+fn has_word(node: &Expr<'_>) -> bool {
+    if let Expr::BinOp(it) = node {
+        return matches!(it.op, BinOpKind::Add | BinOpKind::Concat)
+            && (has_word(&it.right) || has_word(&it.left));
+    }
+    let is_in_no_number = |c: char| !c.is_ascii_digit() && !" .+-eE".contains(c);
+    matches!(node, Expr::Const(it) if it.value.as_str().is_some_and(|it| it.contains(is_in_no_number)))
 }
 
 /// Whether an operation read text as a number or as characters, as it reads a result today.

@@ -24,7 +24,7 @@ pub(super) struct Operand<'n, 's> {
     /// Whether a pair of parentheses encloses the text.
     pub(super) is_enclosed: bool,
     /// Whether a filter after the text applies to all of it.
-    is_term: bool,
+    pub(super) is_term: bool,
     /// Whether its text came from outside. Other text, such as `"0"` in a parameter, stayed text.
     pub(super) is_outside: bool,
     /// Whether it may be a variable, which can hold a number although its type is text.
@@ -92,6 +92,14 @@ impl<'n, 's> Operand<'n, 's> {
     /// Replaces the text with one that parentheses enclose.
     pub(super) fn replace(&mut self, text: String, of: Type) {
         (self.text, self.of, self.is_enclosed, self.is_term) = (text, of, true, true);
+    }
+
+    /// Replaces the operand with a test of it, if it needs one.
+    pub(super) fn tested_by(mut self, test: fn(&Self) -> Option<String>) -> Self {
+        if let Some(test) = test(&self) {
+            self.replace(format!("({test})"), Type::Bool);
+        }
+        self
     }
 
     pub(super) fn add_filter(&mut self, filter: &str, of: Type) {

@@ -28,14 +28,11 @@ impl<'s> Checker<'s, '_> {
         {
             let is_typed = matches!((it.op, &it.right), (BinOpKind::ScOr, Expr::Const(_)));
             let sides = self.nested(|this| {
-                let mut left = if is_typed {
-                    this.operand(&it.left)?
+                let left = if is_typed {
+                    this.operand(&it.left)?.tested_by(as_typed_test)
                 } else {
                     this.old_test(&it.left, false)?
                 };
-                if is_typed && left.is_text() {
-                    left.make_result();
-                }
                 Ok([left, this.old_test(&it.right, is_condition)?])
             })?;
             let at = bytes(self.source, node);
@@ -43,10 +40,11 @@ impl<'s> Checker<'s, '_> {
             return Ok(Operand::new(node, at, text, Type::Bool, &[], false));
         }
         let mut value = self.operand(node)?;
-        if is_condition && value.is_text() {
-            value.add_filter("bool", Type::Bool);
-        } else if let Some(test) = as_test(&value).filter(|_| !is_condition) {
-            value.replace(test, Type::Bool);
+        match (is_condition, value.is_text()) {
+            (false, _) => return Ok(value.tested_by(as_test)),
+            (true, true) if self.depth == 0 => value.make_result(),
+            (true, true) => value.add_filter("bool", Type::Bool),
+            (true, false) => {}
         }
         Ok(value)
     }
@@ -67,11 +65,7 @@ impl<'s> Checker<'s, '_> {
         if !is_fallback {
             return self.old_test(&choice.test_expr, false);
         }
-        let mut value = self.operand(&choice.test_expr)?;
-        if let Some(test) = as_presence(&value) {
-            value.replace(format!("({test})"), Type::Bool);
-        }
-        Ok(value)
+        Ok(self.operand(&choice.test_expr)?.tested_by(as_presence))
     }
 }
 
@@ -111,8 +105,16 @@ pub(super) fn as_test(value: &Operand<'_, '_>) -> Option<String> {
         || is_read(value) && !(value.of == Type::Json && value.is_outside);
     differs.then(|| {
         let is_present = as_presence(value).unwrap_or_else(|| value.term());
-        format!("({is_present} and {})", is_not_false(value))
+        format!("{is_present} and {}", is_not_false(value))
     })
+}
+
+/// The old test before a number or a boolean, unless today's agrees with it.
+fn as_typed_test(value: &Operand<'_, '_>) -> Option<String> {
+    let (term, mut result) = (value.term(), value.clone());
+    result.make_result();
+    let is_filled = format!("{term} != none and {term} | string | trim not in ['[]', '{{}}']");
+    (value.is_text() || value.is_mixed).then(|| format!("{is_filled} and not not {}", result.text))
 }
 
 pub(super) fn and(left: &Operand<'_, '_>, right: &Operand<'_, '_>) -> Option<String> {
@@ -124,14 +126,11 @@ pub(super) fn and(left: &Operand<'_, '_>, right: &Operand<'_, '_>) -> Option<Str
     })
 }
 
-pub(super) fn or(left: &mut Operand<'_, '_>, right: &Operand<'_, '_>) -> Option<String> {
+pub(super) fn or(left: &Operand<'_, '_>, right: &Operand<'_, '_>) -> Option<String> {
     let test = if is_text_fallback(right.node) {
         as_presence(left)?
     } else if right.literal().is_some() {
-        if left.is_text() || left.is_mixed {
-            left.make_result();
-        }
-        return None;
+        as_typed_test(left)?
     } else {
         as_test(left)?
     };
@@ -139,24 +138,20 @@ pub(super) fn or(left: &mut Operand<'_, '_>, right: &Operand<'_, '_>) -> Option<
 }
 
 /// `default(FALLBACK, true)`, which read text only before a number or a boolean.
-pub(super) fn default(value: &mut Operand<'_, '_>, fallback: &Operand<'_, '_>) -> Option<String> {
-    if matches!(fallback.of, Type::Number | Type::Bool) {
-        return None;
-    }
-    let either = value.of.join(&fallback.of);
+pub(super) fn default(value: &Operand<'_, '_>, fallback: &Operand<'_, '_>) -> Option<String> {
+    let test = match value.of.join(&fallback.of) {
+        _ if matches!(fallback.of, Type::Number | Type::Bool) => None,
+        Type::Json => as_presence(&Operand { of: Type::Json, ..value.clone() }),
+        _ => as_presence(value).filter(|_| !value.of.is_untyped()),
+    }?;
     let (term, fallback) = (value.term(), fallback.term());
-    (either == Type::Json || value.is_mixed && matches!(either, Type::Number | Type::Bool)).then(|| {
-        format!("({fallback} if {term} is none or {term} is undefined or {term} | json in {EMPTY} else {term})")
-    })
+    Some(format!("({term} if {term} is defined and {test} else {fallback})"))
 }
 
 /// The filter `bool`.
 pub(super) fn bool(value: &Operand<'_, '_>) -> Option<String> {
-    let (term, mut result) = (value.term(), value.clone());
-    result.make_result();
-    let word = format!("{term} | string | trim | lower");
-    (value.is_text() || is_read(value)).then(|| {
-        let other = format!("{word} not in ['[]', '{{}}'] and not not {}", result.text);
-        format!("({term} | bool if {term} is undefined or {word} in {DENIALS} else {other})")
-    })
+    let is_mixed = value.is_mixed || value.of == Type::Json;
+    let (term, test) = (value.term(), as_typed_test(&Operand { is_mixed, ..value.clone() })?);
+    let fails = format!("{term} is undefined or {term} | string | trim | lower in {DENIALS}");
+    Some(format!("({term} | bool if {fails} else {test})"))
 }
