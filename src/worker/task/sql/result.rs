@@ -69,8 +69,8 @@ fn unmet(
         }
         if params.facts.is_poll && condition == HAS_ROWS {
             log_line(format_args!(
-                "warning: the query returned {zero}, which counts as a row; to keep waiting, use \
-                 `edition: 2` without `expect`, or check the value in `expect`"
+                "warning: the query returned {zero}, which counts as a row; to keep waiting, \
+                 check the value in `expect`"
             ));
         }
     }
