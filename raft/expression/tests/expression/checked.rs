@@ -1,4 +1,4 @@
-//! The rule of edition 3: the types decide the operation before any value is known.
+//! The types decide the operation before any value is known.
 
 use std::sync::Arc;
 

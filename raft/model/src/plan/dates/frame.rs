@@ -54,7 +54,7 @@ impl Dates<'_> {
         Ok(Frame { timezone: self.kept_zone(of, at)?.or(taken), ..frame })
     }
 
-    /// Returns the zone in which a date has run or was due, if a workflow of edition 3 would now give
+    /// Returns the zone in which a date has run or was due, if its workflow would now give
     /// it another. A run in the new zone could have another day, and so write another partition.
     ///
     /// # Errors

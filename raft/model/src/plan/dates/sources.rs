@@ -16,7 +16,7 @@ pub(super) fn followed(triggers: &[TriggerDefinition]) -> Option<&Name> {
     (is_certain && *wanted != ExpectedResult::Failed).then_some(workflow)
 }
 
-/// Returns when a workflow of edition 3 last changed between its own schedules and triggers, or
+/// Returns when a workflow with today's intervals last changed between its own schedules and triggers, or
 /// between upstream workflows. Its earlier dates keep the times that they had.
 pub(super) fn changed_at(state: &State, workflow: &Name) -> Option<UnixMs> {
     state.latest_definition(workflow).filter(|it| it.conventions.hides_empty_interval)?;
