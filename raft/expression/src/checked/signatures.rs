@@ -90,6 +90,7 @@ impl Signature {
             "float" => new(T::Scalar, G::Number).with(0, &[DEFAULT]),
             "bool" => new(T::Anything, G::Bool),
             "string" | "json" | "shell_quote" => new(T::Anything, G::Text),
+            super::run::GUARD => new(T::Anything, G::Computed).and(T::Anything),
             "from_json" => new(T::Anything, G::Json),
             "default" | "d" => new(T::Anything, G::Computed).with(0, &[ANYTHING, ("", T::Flag)]),
             "add_seconds" | "add_minutes" | "add_hours" | "add_days" | "add_weeks" | "add_months"

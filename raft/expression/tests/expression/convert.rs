@@ -27,7 +27,8 @@ impl Types for Declared {
 fn context() -> Context {
     let texts = json!({
         "no": "False", "yes": "yes", "zero": "0", "nine": "9", "ten": "10", "empty": "",
-        "word": "eu", "month": "2026-03", "noon": "2026-03-01T13:00:00+01:00",
+        "word": "eu", "list": r#"["eu-west","us"]"#, "none": "[]", "sizes": "15,25",
+        "month": "2026-03", "noon": "2026-03-01T13:00:00+01:00",
     });
     let mut params = texts.clone();
     params["day"] = "2026-03-01".into();
@@ -38,7 +39,7 @@ fn context() -> Context {
     context.set("params", &params);
     context.set("vars", &json!({"count": 9, "off": 0, "text": "9"}));
     context.set("tasks", &json!({"a": {"state": "timed_out", "outputs": texts}}));
-    context.set("response", &json!({"json": {"zero": "0", "nine": "9"}}));
+    context.set("response", &json!({"json": {"zero": "0", "nine": "9", "n": 2, "w": "a"}}));
     context
 }
 
@@ -82,6 +83,11 @@ fn rewritten_expression_keeps_its_value() {
         ),
         ("[params.codes | max, params.sizes | sort(reverse=true)]", r#"["9",[10,9]]"#),
         ("[out.zero] | select | reject('number') | list", r#"["0"]"#),
+        ("['us' in out.list, 'x' in out.list, 15 in out.sizes]", "[true,false,true]"),
+        (
+            "[response.json.n + response.json.n, response.json.w + response.json.nine]",
+            r#"[4,"a9"]"#,
+        ),
         ("params.day | add_days(params.nine)", "2026-03-10"),
         ("${% set a = params.no %}${% if (a) %}1${% elif (out.ten) > 9 -%} 2${% endif %}", "2"),
         ("${% for c in out.word if c %}<${{ c }}>${% endfor %}", "<e><u>"),
@@ -115,7 +121,7 @@ fn usual_expression_stays_as_it_is_written() {
 fn expression_with_two_readings_is_refused() {
     for (expression, help) in [
         ("out.nine + out.ten", "join text with `~`"),
-        ("response.json.zero + response.json.nine", "join text with `~`"),
+        ("params.codes[0] + params.codes[1]", "join text with `~`"),
         ("out.nine < out.ten", "`| int`"),
         ("params.nine < params.ten", "`| string` to both sides"),
         ("out.nine > '10'", "`| int`"),
@@ -126,6 +132,25 @@ fn expression_with_two_readings_is_refused() {
     ] {
         let error = convert(&template(expression), false, &context()).expect_err(expression);
         assert!(error.help.contains(help), "{expression}: {error}");
+    }
+}
+
+#[test]
+fn text_with_two_readings_still_fails() {
+    for expression in [
+        "'publish' if out.zero else 'hold'",
+        "not out.zero | default(0)",
+        "out.none and 1",
+        "out.zero or out.word",
+        "out.none | length",
+        "out.list[0]",
+        "out.sizes | join('-')",
+        "'eu' in out.list",
+        "5 in out.sizes",
+        "${% for it in out.list %}${{ it }}${% endfor %}",
+    ] {
+        let error = render(&template(expression), &context()).expect_err(expression);
+        assert!(error.to_string().contains("has two readings"), "{expression}: {error}");
     }
 }
 

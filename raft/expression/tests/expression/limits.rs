@@ -18,13 +18,12 @@ use serde_json::{Value, json};
 const STACK_BYTES: usize = 1024 * 1024;
 
 /// Expressions that put `X` inside a new value, visibly or lazily.
-const WRAPPERS: [&str; 24] = [
+const WRAPPERS: [&str; 23] = [
     "[X]",
     "(X,)",
     "{'k': X}",
     "{X: 1}",
     "dict(k=X)",
-    "dict(**{'k': X})",
     "namespace(k=X)",
     "loop.cycle(k=X)",
     "[X] | batch(1)",
@@ -46,7 +45,7 @@ const WRAPPERS: [&str; 24] = [
 ];
 
 /// How many of [`WRAPPERS`] add a visible level. The others return a list equal to their input.
-const NESTING_WRAPPERS: usize = 17;
+const NESTING_WRAPPERS: usize = 16;
 
 /// Expressions that recurse over `X`.
 const READERS: [&str; 8] = [

@@ -19,7 +19,7 @@ fn times_are_ordered_as_python_orders_them() {
         for (expression, expected) in [
             ("[a < b, a == b, a >= b]".to_owned(), json!([order < 0, order == 0, order >= 0])),
             (
-                format!("['{a}' > '{b}', a in [b], a is lt(b)]"),
+                format!("[a > '{b}', a in [b], a is lt(b)]"),
                 json!([order > 0, order == 0, order < 0]),
             ),
             ("[a, b] | sort".to_owned(), json!([first, last])),
@@ -34,7 +34,7 @@ fn times_are_ordered_as_python_orders_them() {
 
 #[test]
 fn outside_a_run_a_date_has_the_offset_of_the_other_time() {
-    let text = "${{ ['2026-03-01T02:00+08:00' >= '2026-03-01', '2026-03-01' == '20260301'] }}";
+    let text = "${{ ['2026-03-01T02:00+08:00' >= '2026-03-01', '2026-03-01' == '2026-03-01T00:00+08:00'] }}";
     assert_eq!(evaluate(text, &Context::default()), Ok(json!([true, true])));
 }
 
@@ -44,6 +44,6 @@ fn invalid_time_cannot_be_ordered() {
     context.set("outputs", &serde_json::json!(["2026-03-01 10:00 CET", "2026-02-30T10:00"]));
     for text in ["${{ outputs[0] < '2026-03-02' }}", "${{ [outputs[1]] | max }}"] {
         let error = evaluate(text, &context).unwrap_err().to_string();
-        assert!(error.contains("not a valid time"), "{text}: {error}");
+        assert!(error.contains("is not a date or a time"), "{text}: {error}");
     }
 }

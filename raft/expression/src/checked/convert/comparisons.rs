@@ -164,9 +164,11 @@ fn membership(wanted: &mut Operand<'_, '_>, container: &mut Operand<'_, '_>) {
     } else if container.of == Type::Json && wanted.of == Type::State {
         wanted.add_filter("string", Type::Text);
     } else if container.of == Type::Outside && container.is_variable {
+        container.guard(&format!("'in', {}", wanted.term()));
         container.make_result();
     } else if container.is_text() {
         if container.of == Type::Outside {
+            container.guard(&format!("'in', {}", wanted.term()));
             container.add_filter("string", Type::Text);
         }
         if wanted.of == Type::Number {

@@ -4,8 +4,8 @@
 //! conversion walks the syntax tree from its leaves. An operation on which both rules agree stays as
 //! it is written. Another gets a form in which today's rules give the old value, or is refused.
 //!
-//! The old rules also failed on text with two readings, such as `"1.1" == "1.10"`. A converted
-//! expression need not fail there.
+//! The old rules failed on text with two readings. A rewrite keeps that failure with a guard, and an
+//! operation that stays takes today's reading, as in `"1.1" == "1.10"`.
 
 mod comparisons;
 mod filters;
@@ -61,6 +61,7 @@ impl<'s> Checker<'s, '_> {
             Role::Test | Role::Condition => self.old_test(node, role == Role::Condition)?,
         };
         if role == Role::Items && new.of == Type::Outside {
+            new.guard("'parts'");
             new.make_result();
         }
         if new.text != self.source[new.at.clone()] {
@@ -71,6 +72,7 @@ impl<'s> Checker<'s, '_> {
     }
 
     /// Converts an expression for its value.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others take no text apart")]
     fn operand<'n>(&mut self, node: &'n Expr<'s>) -> Checking<Operand<'n, 's>> {
         let mut all = self.nested(|this| {
             let each = operands(node).into_iter().enumerate();
@@ -88,8 +90,15 @@ impl<'s> Checker<'s, '_> {
         let mut text = whole.clone().unwrap_or_else(|| self.around(node, &at, &all));
         let mut of = self.type_of(&text, &at);
         if of.is_err() && whole.is_none() && takes_any_value(node, &all) {
-            let is_text = |it: &&mut Operand<'n, 's>| it.is_text() && !it.is_word();
-            all.iter_mut().filter(is_text).for_each(Operand::make_result);
+            let is_text = |it: &Operand<'n, 's>| it.is_text() && !it.is_word();
+            for (at, operand) in all.iter_mut().enumerate().filter(|(_, it)| is_text(it)) {
+                match node {
+                    Expr::Filter(it) if at == 0 && it.name == "join" => operand.guard("'join'"),
+                    Expr::Filter(_) | Expr::GetItem(_) => operand.guard("'parts'"),
+                    _ => {}
+                }
+                operand.make_result();
+            }
             text = self.around(node, &at, &all);
             of = self.type_of(&text, &at).or(of);
         }
@@ -157,11 +166,18 @@ impl<'s> Checker<'s, '_> {
         if !is_open(left, right) && !is_open(right, left) {
             return Ok(None);
         }
+        let (one, other) = (left.term(), right.term());
+        if [left, right].iter().all(|it| it.of == Type::Json && it.is_outside && !it.is_variable) {
+            let is_word = |it| format!("{it} is string and {it} | trim is not number");
+            let (first, second) = (is_word(&one), is_word(&other));
+            let are_joined =
+                format!("{first} and {other} is string or {second} and {one} is string");
+            return Ok(Some(format!("({one} ~ {other} if {are_joined} else {one} + {other})")));
+        }
         if left.of != Type::Text && right.of != Type::Text {
             let help = "add `| int`, `| float` or `| list` to one side, or join text with `~`";
             return Err(self.changed(at, help));
         }
-        let (one, other) = (left.term(), right.term());
         let sum = format!("{one} | json | from_json + {other} | json | from_json");
         Ok(Some(format!("({one} ~ {other} if {one} is string and {other} is string else {sum})")))
     }

@@ -7,6 +7,7 @@ use minijinja::machinery::ast::{BinOpKind, CallArg, Expr, UnaryOpKind};
 use minijinja::value::Value as Item;
 
 use super::super::Type;
+use super::super::run::GUARD;
 use crate::reading::{looks_like_time, scalar};
 use crate::sandbox::source::{self, Form};
 
@@ -105,6 +106,17 @@ impl<'n, 's> Operand<'n, 's> {
     pub(super) fn add_filter(&mut self, filter: &str, of: Type) {
         self.replace(format!("{} | {filter}", self.term()), of);
         self.is_enclosed = false;
+    }
+
+    /// The [term](Self::term), which fails for outside text that has two readings in this use.
+    pub(super) fn guarded(&self, usage: &str) -> String {
+        let is_loose =
+            self.of == Type::Outside || self.is_outside && (self.of.is_untyped() || self.is_mixed);
+        if is_loose { format!("{} | {GUARD}({usage})", self.term()) } else { self.term() }
+    }
+
+    pub(super) fn guard(&mut self, usage: &str) {
+        (self.text, self.is_enclosed, self.is_term) = (self.guarded(usage), false, true);
     }
 
     /// Keeps the value, but lets it bring its own type, as every value did under the old rules.

@@ -95,7 +95,7 @@ pub(super) fn as_presence(value: &Operand<'_, '_>) -> Option<String> {
 }
 
 fn is_not_false(value: &Operand<'_, '_>) -> String {
-    format!("{} | string | trim | lower != 'false'", value.term())
+    format!("{} | string | trim | lower != 'false'", value.guarded("'test'"))
 }
 
 /// The old test of an operand, unless today's agrees with it.

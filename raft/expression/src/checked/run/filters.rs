@@ -4,7 +4,7 @@ use minijinja::value::Value as Item;
 use minijinja::{Error, ErrorKind, State};
 
 use super::cast::measures;
-use super::{Mode, about, compare, invalid, ordering, word};
+use super::{GUARD, Mode, about, compare, guard, invalid, ordering, word};
 use crate::reading;
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature of a filter")]
@@ -26,6 +26,7 @@ pub(super) fn apply(state: &mut State<'_, '_>, all: Vec<Item>) -> Result<Item, E
             if converts { mode.cast(state, &found).map_err(named) } else { Ok(found) }
         }
         "sum" if mode == Mode::Number => sum(state, &with(input.clone())).map_err(named),
+        GUARD => guard::as_text(input, rest).map_err(named),
         "attr" => compare::entry(state, input, &rest[0]),
         // The conversion only decides whether the value counts as missing.
         "default" | "d" if rest.get(1).is_some_and(Item::is_true) => {

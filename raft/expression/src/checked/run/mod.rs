@@ -4,6 +4,7 @@
 mod cast;
 mod compare;
 mod filters;
+mod guard;
 mod ordering;
 
 use minijinja::value::{Rest, Value as Item, ValueOrKwargs};
@@ -11,6 +12,7 @@ use minijinja::{Environment, Error, ErrorKind, State};
 
 pub(super) use self::cast::Mode;
 pub(super) use self::compare::Operator;
+pub(super) use self::guard::GUARD;
 
 /// `@cast(value, mode, source)`
 pub(super) const CAST: &str = "@cast";
