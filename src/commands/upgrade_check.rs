@@ -11,7 +11,7 @@ use quorate_cli::session::exit::Exit;
 use quorate_cli::session::options::Global;
 use quorate_model::{SettingKind, State};
 use quorate_runtime::escape;
-use quorate_spec::migrate::{self, Obstacle};
+use quorate_spec::migrate::{self, Obstacle, Pinned};
 use serde::Serialize;
 use serde_json::json;
 
@@ -60,16 +60,15 @@ fn findings(state: &State) -> Vec<Finding> {
             fix,
         }));
     };
+    let obstacles = |id| {
+        let definition = state.definition(id);
+        migrate::obstacles(definition, &Pinned::of(state, definition), &environments)
+    };
     for (name, workflow) in state.workflows() {
-        let latest = state.definition(workflow.latest().1.definition);
-        add("workflow", name.to_string(), migrate::obstacles(latest, &environments));
+        add("workflow", name.to_string(), obstacles(workflow.latest().1.definition));
     }
     for (id, run) in state.runs().iter().filter(|(_, run)| run.end().is_none()) {
-        add(
-            "run",
-            id.to_string(),
-            migrate::obstacles(state.definition(run.definition), &environments),
-        );
+        add("run", id.to_string(), obstacles(run.definition));
     }
     for kind in [SettingKind::Environment, SettingKind::Channel] {
         for (name, setting) in state.settings(kind).iter() {

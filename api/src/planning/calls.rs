@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate_model::plan::{self, Dates, RerunScope};
-use quorate_model::workflow::Action;
+use quorate_model::workflow::{Action, Definition};
 use quorate_model::{ArchivedRun, RunId, Task, TaskEnd};
 use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
@@ -64,7 +64,10 @@ fn repeated_in_call(
     let spec = &caller.definition.tasks[parent.task.position()];
     let follows_latest = matches!(&spec.action, Action::Workflow(call) if call.version.is_none());
     let latest = app.with_state(|state| latest::find(state, name));
-    let newer = latest.filter(|(version, _)| follows_latest && *version != child.run.version);
+    let is_newer = |(version, it): &(u32, Arc<Definition>)| {
+        *version != child.run.version && !it.restates(&child.definition)
+    };
+    let newer = latest.filter(|it| follows_latest && is_newer(it));
     let callee = Arc::clone(newer.as_ref().map_or(&child.definition, |it| &it.1));
     let resumes = keeps || !(newer.is_some() || plan::passes_run_id(spec, &callee));
     let kept =

@@ -3,7 +3,7 @@
 use quorate_model::command::WorkflowSource;
 use quorate_model::workflow::{Action, Definition};
 use quorate_model::{Feature, Name, RunId, SettingKind, State};
-use quorate_spec::migrate::{self, Obstacle, Surroundings};
+use quorate_spec::migrate::{self, Obstacle, Pinned, Surroundings};
 use quorate_spec::{Code, Diagnostic};
 use quorate_wire::time::host_zone;
 
@@ -21,8 +21,19 @@ pub(super) fn differences(app: &AppState, name: &Name, new: &Definition) -> Vec<
         has_local_zone: !is_utc(&host_zone()),
         has_starter_with_zone: new.takes_zone()
             && app.with_state(|state| has_starter_with_zone(state, name, new)),
+        connections: app.with_state(|state| state.settings(SettingKind::Connection)),
     };
-    migrate::differences(&stored, new, around)
+    migrate::differences(&stored, new, &around)
+}
+
+/// Gives an unchanged file its stored definition, so that it makes no new version. 0.5.0 set
+/// `keeps_types` only where a value needed it.
+pub(super) fn keep_unchanged(app: &AppState, name: &Name, new: &mut Definition) {
+    let stored = app.with_state(|state| state.latest_definition(name).cloned());
+    if let Some(stored) = stored.filter(|it| it.source == new.source && !it.is_from_older_edition())
+    {
+        new.keeps_types = stored.keeps_types;
+    }
 }
 
 /// Compares a winter and a summer time, because one of them may be at UTC.
@@ -89,7 +100,9 @@ fn check(
     explain: fn(&Obstacle) -> String,
 ) -> Result<(), ApiError> {
     let environments = app.with_state(|state| state.settings(SettingKind::Environment));
-    let found = definition.into_iter().flat_map(|it| migrate::obstacles(it, &environments));
+    let found = definition.into_iter().flat_map(|it| {
+        migrate::obstacles(it, &app.with_state(|state| Pinned::of(state, it)), &environments)
+    });
     let errors: Vec<_> = found.map(|it| Diagnostic::error(Code::Edition, explain(&it))).collect();
     if errors.is_empty() { Ok(()) } else { Err(refused(errors)) }
 }

@@ -104,6 +104,7 @@ impl Document {
         if !differences.is_empty() {
             return Err(differences);
         }
+        super::conversion::keep_unchanged(app, &name, &mut definition);
         if let Some(error) = script_error(app, &definition) {
             warnings.insert(0, error);
             return Err(warnings);

@@ -23,7 +23,13 @@ pub(crate) fn newer_than(app: &AppState, run: &Run) -> Option<u32> {
     app.with_state(|state| {
         let (number, version) = state.workflows().get(&run.workflow)?.latest();
         let is_usable = !run.is_unsaved() && run.parent.is_none();
-        (is_usable && version.definition != run.definition).then_some(number)
+        let is_restated = || {
+            let own = state.version_definition(&run.workflow, run.version);
+            own.is_some_and(|it| {
+                it.is_from_older_edition() && state.definition(version.definition).restates(&it)
+            })
+        };
+        (is_usable && version.definition != run.definition && !is_restated()).then_some(number)
     })
 }
 

@@ -43,8 +43,8 @@ pub(crate) fn checked_rerun(
     }
     let marks = resolve_marks(&body, earlier)?;
     let mut start = plan_rerun(&body, &marks, app, earlier, attribution)?;
-    let (scope, is_other) =
-        (resolve_scope(&body, &earlier.definition)?, earlier.definition != original.definition);
+    let scope = resolve_scope(&body, &earlier.definition)?;
+    let is_other = !earlier.definition.restates(&original.definition);
     let mut overrides = read(&earlier.definition, body.params).map_err(refused)?;
     let mut warnings = follow_trigger(app, original, &earlier.definition, &mut overrides)?;
     if is_other || !overrides.is_empty() {

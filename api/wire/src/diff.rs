@@ -9,7 +9,8 @@ use crate::view::{BundleFileView, WorkflowView};
 
 /// Workflow fields that hold metadata or status. They do not affect behavior, except for `folder`,
 /// which changes only with the bundle.
-const ABOUT: [&str; 7] = ["version", "commit", "folder", "created_at", "index", "source", "pause"];
+const ABOUT: [&str; 8] =
+    ["version", "commit", "folder", "created_at", "index", "source", "pause", "keeps_types"];
 
 /// Trigger fields that hold status.
 const ABOUT_TRIGGER: [&str; 3] = ["since", "refusal", "refused_at"];
@@ -241,7 +242,7 @@ tasks:
             (task, "deadline: 2h\n", "deadline"),
             (task, "workdir: /srv\n", "tasks.main.workspace"),
             (task, "on_failure: stop\n", "on_failure"),
-            (task, "schedule: 0 2 * * *\n", "schedules"),
+            ("timezone: UTC\nrun: echo\n", "timezone: UTC\nschedule: 0 2 * * *\n", "schedules"),
             (task, "triggers: [{webhook: HOOK}]\n", "triggers"),
             (&old, "schedule: 0 3 * * *\ncatchup: last\n", "schedules.main.cron"),
             (&old, "schedule: 0 2 * * *\ncatchup: all\n", "schedules.main.catchup"),

@@ -71,8 +71,11 @@ pub(crate) fn inherited(dir: &Path) -> Result<Inherited, Box<Diagnostic>> {
     }
     let read = |file: Document| {
         Inherited::of(&file.source).map_err(|found| {
+            let help = found.iter().find_map(|it| it.help.clone());
             let message = format!("{}: {}", file.file, quorate_spec::one_line(found));
-            Box::new(Diagnostic::error(Code::BadValue, message))
+            let mut error = Diagnostic::error(Code::BadValue, message);
+            error.help = help;
+            Box::new(error)
         })
     };
     let found = project_file(dir).map(read).transpose()?.unwrap_or_default();

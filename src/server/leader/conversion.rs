@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::spec::migrate::{self, Obstacle};
+use quorate_api::spec::migrate::{self, Obstacle, PAUSED_BY as BY, Pinned};
 use quorate_model::command::{
     PauseRun, PauseWorkflow, PutWorkflow, RaiseAlert, ResumeRun, ResumeWorkflow,
 };
@@ -22,9 +22,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::DEADLINE;
-
-/// The author of the pauses. It tells them from those of a user.
-const BY: &str = "quorate upgrade";
 
 /// The time between two passes.
 const REST: Duration = Duration::from_secs(1);
@@ -110,6 +107,8 @@ struct Inventory {
     workflows: Vec<(Name, Workflow, Arc<Definition>)>,
     /// Each with whether it has a pause of its own, and whether that pause is ours.
     runs: Vec<(RunId, DefinitionId, Arc<Definition>, Option<bool>)>,
+    /// For the definitions that call an older version by number.
+    pinned: BTreeMap<DefinitionId, Pinned>,
     environments: Settings,
     may_store: bool,
 }
@@ -118,23 +117,32 @@ impl Inventory {
     fn of(state: &State) -> Self {
         let environments = state.settings(SettingKind::Environment);
         let has_older_setting = environments.values().any(Setting::is_older);
-        let is_open = |definition: &Definition, pause: Option<&Pause>| {
-            definition.is_older() || has_older_setting || pause.is_some_and(|it| it.by == BY)
+        let latest = state.workflows().values().map(|it| it.latest().1.definition);
+        let ids: BTreeSet<_> =
+            latest.chain(state.runs().values().map(|it| it.definition)).collect();
+        let pinned = ids.into_iter().map(|id| (id, Pinned::of(state, state.definition(id))));
+        let pinned: BTreeMap<_, _> = pinned.filter(|(_, it)| !it.is_empty()).collect();
+        let is_open = |id: DefinitionId, pause: Option<&Pause>| {
+            state.definition(id).is_older()
+                || has_older_setting
+                || pinned.contains_key(&id)
+                || pause.is_some_and(|it| it.by == BY)
         };
         let workflows = state.workflows().iter().filter_map(|(name, workflow)| {
-            let definition = state.definition(workflow.latest().1.definition);
-            is_open(definition, workflow.pause.as_ref())
-                .then(|| (name.clone(), workflow.clone(), Arc::clone(definition)))
+            let id = workflow.latest().1.definition;
+            is_open(id, workflow.pause.as_ref())
+                .then(|| (name.clone(), workflow.clone(), Arc::clone(state.definition(id))))
         });
         let runs = state.runs().iter().filter_map(|(&id, run)| {
             let definition = state.definition(run.definition);
             let own = run.pause.as_ref().filter(|pause| pause.scope == PauseScope::Run);
             let is_live = matches!(run.status, RunStatus::Queued | RunStatus::Running);
-            (is_live && is_open(definition, own))
+            (is_live && is_open(run.definition, own))
                 .then(|| (id, run.definition, Arc::clone(definition), own.map(|it| it.by == BY)))
         });
         let may_store = state.cluster_version().has(Feature::OneLanguage);
-        Self { workflows: workflows.collect(), runs: runs.collect(), environments, may_store }
+        let (workflows, runs) = (workflows.collect(), runs.collect());
+        Self { workflows, runs, pinned, environments, may_store }
     }
 
     fn obstacle(
@@ -146,7 +154,9 @@ impl Inventory {
         if known.environments != self.environments {
             (known.environments, known.obstacles) = (self.environments.clone(), BTreeMap::new());
         }
-        let first = || migrate::obstacles(definition, &self.environments).into_iter().next();
+        let pinned = self.pinned.get(&id).cloned().unwrap_or_default();
+        let first =
+            || migrate::obstacles(definition, &pinned, &self.environments).into_iter().next();
         let found = known.obstacles.entry(id).or_insert_with(first).clone();
         known.has_obstacle |= found.is_some();
         found

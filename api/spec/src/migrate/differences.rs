@@ -9,27 +9,36 @@ use quorate_model::plan::{RESPONSE, interval_reader, mentions_interval};
 use quorate_model::workflow::{
     Action, AfterStop, Bystands, DecidedBy, Definition, TaskDefinition, Term, WorkKind,
 };
-use quorate_model::{Name, ReusedTasks};
+use quorate_model::{Name, ReusedTasks, SettingValue, Settings};
 use serde_json::Value;
 
 use super::source::Source;
 use super::{older_edition, texts};
 use crate::diagnostic::{Code, Diagnostic};
-use crate::kind::statement::HAS_ROWS;
+use crate::kind::statement::{Dialect, HAS_ROWS, Scanner, source, with_strict_names};
 
-/// The facts outside the two definitions that decide whether a time zone changes.
-#[derive(Clone, Copy, Debug, Default)]
+/// The most bytes that a suggested rewrite may add. A longer one is of no use in a file.
+const ADDED_BYTES_MAX: usize = 24;
+
+/// The facts outside the two definitions that decide whether a meaning changes.
+#[derive(Clone, Debug, Default)]
 pub struct Surroundings {
     /// Whether scripts get another zone than UTC from their machine.
     pub has_local_zone: bool,
     /// Whether a workflow with a time zone calls or triggers this one.
     pub has_starter_with_zone: bool,
+    /// The stored connections, whose URLs name their databases.
+    pub connections: Settings,
 }
 
 /// Returns an error for each rule by which `new` would change the meaning of `stored`. There is none
 /// if `stored` has today's rules, or if the file of `new` says `edition: 3`.
 #[must_use]
-pub fn differences(stored: &Definition, new: &Definition, around: Surroundings) -> Vec<Diagnostic> {
+pub fn differences(
+    stored: &Definition,
+    new: &Definition,
+    around: &Surroundings,
+) -> Vec<Diagnostic> {
     // Nobody can add a key to the translation of an Airflow DAG, which states Airflow's rules.
     let is_airflow = new.source.starts_with("# Generated from the Airflow DAG ");
     let Some(edition) = older_edition(stored).filter(|_| !is_airflow) else { return Vec::new() };
@@ -45,6 +54,7 @@ pub fn differences(stored: &Definition, new: &Definition, around: Surroundings) 
     search.expressions();
     for (at, old, task) in search.pairs() {
         search.task(at, old, task);
+        search.sql_names(task, around);
         if edition == 1 {
             search.task_of_edition_1(at, old, task);
         }
@@ -99,7 +109,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn workflow(&mut self, around: Surroundings) {
+    fn workflow(&mut self, around: &Surroundings) {
         let (stored, new) = (self.stored, self.new);
         let (then, now) = (*stored.conventions, *new.conventions);
         let reads_interval = interval_reader(new, &ReusedTasks::default(), false).is_some()
@@ -154,7 +164,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn changes_zone(&self, around: Surroundings) -> bool {
+    fn changes_zone(&self, around: &Surroundings) -> bool {
         let zone = self.new.timezone.as_deref().filter(|zone| *zone != "UTC");
         let is_of_schedule = zone.is_some() && self.file.key("timezone").is_none();
         let lacks_zone = |task: &TaskDefinition| {
@@ -228,15 +238,16 @@ impl<'a> Search<'a> {
                 {
                     return;
                 }
-                Ok(kept) => format!("write `{}`", first_change(text, &kept)),
-                Err(error) if !is_converted && is_stored(text) => error.help,
+                Ok(kept) => (kept.len() <= text.len() + ADDED_BYTES_MAX && !kept.contains("| _"))
+                    .then(|| format!("write `{}`", first_change(text, &kept))),
+                Err(error) if !is_converted && is_stored(text) => Some(error.help),
                 Err(_) => return,
             };
             changed
                 .push((format!("{}: the expression could have another value", site.place), keep));
         });
         for (change, keep) in changed {
-            self.report(None, &change, Some(&keep));
+            self.report(None, &change, keep.as_deref());
         }
     }
 
@@ -259,6 +270,43 @@ impl<'a> Search<'a> {
             let keep = format!("add {} under `http`", self.written("redirect_to_get", "true"));
             let change = "a redirect that turns the request into a GET would fail the task";
             self.report(id, change, Some(&keep));
+        }
+        if self.is_python && may_return_path(task) {
+            let change = "the receiver of a returned `Path` would get no copy of a file outside the \
+                          task's folder, and a copy under its own name otherwise";
+            self.report(id, change, Some("if it returns no path, annotate its result"));
+        }
+    }
+
+    /// Only the database knows whether a word in double quotes is a name, or `identifier` a function.
+    fn sql_names(&mut self, task: &TaskDefinition, around: &Surroundings) {
+        for (_, params) in works(task) {
+            let connection = params["connection"].as_str().unwrap_or_default();
+            let named = self.new.namespace.setting(&around.connections, connection);
+            let url = match named.map(|(_, it)| &it.value) {
+                Some(SettingValue::Connection(it)) => &it.endpoint.url,
+                Some(_) | None => connection,
+            };
+            let dialect = Dialect::of_url(url).unwrap_or(Dialect::Postgres);
+            let stored: Vec<Vec<String>> =
+                serde_json::from_value(params["statements"].clone()).unwrap_or_default();
+            let has_quotes = |pieces: &Vec<String>| {
+                with_strict_names(&source(pieces), true)
+                    != with_strict_names(&source(pieces), false)
+            };
+            if dialect == Dialect::Sqlite && stored.iter().any(has_quotes) {
+                let keep = "put strings in single quotes and names in backticks";
+                let change = "a string in double quotes would fail as an unknown name";
+                self.report(Some(&task.id), change, Some(keep));
+            }
+            let mut all = Scanner { dialect, bound: &[] }.stored(&stored).unwrap_or_default();
+            if all
+                .iter_mut()
+                .any(|it| it.insert_identifiers(dialect, |_| Err(String::new())).is_err())
+            {
+                let change = "`identifier(:name)` would become a quoted name";
+                self.report(Some(&task.id), change, Some("write `identifier((:name))`"));
+            }
         }
     }
 
@@ -317,10 +365,36 @@ impl<'a> Search<'a> {
             self.report(id, change, None);
         }
         if !*self.stored.keeps_types && texts::binds_types(self.new, at) {
-            let change = "a number, a boolean or null in `params` or `with` would keep its type";
-            self.report(id, change, Some("quote it, or add `| string` to its expression,"));
+            let change =
+                "an expression in `params` or `with` would give a number, a boolean or null";
+            self.report(id, change, Some("append `${{ '' }}` to each that is no list"));
+        }
+        if !*self.stored.keeps_types && works(task).iter().any(binds_literal) {
+            self.report(
+                id,
+                "PostgreSQL would no longer read a bound number or boolean as text",
+                None,
+            );
         }
     }
+}
+
+fn binds_literal((kind, params): &(&str, Value)) -> bool {
+    let url = params["connection"].as_str().unwrap_or_default();
+    let mut bound = params["params"].as_object().into_iter().flat_map(|it| it.values());
+    !WorkKind::Http.is(kind)
+        && Dialect::of_url(url).is_none_or(|it| it == Dialect::Postgres)
+        && bound.any(|it| it.is_number() || it.is_boolean())
+}
+
+/// Whether another task takes a Python task's result, whose declared type allows a path. The last line
+/// of the generated script has that type.
+fn may_return_path(task: &TaskDefinition) -> bool {
+    works(task).iter().any(|(_, params)| {
+        let call = params["run"].as_str().and_then(|script| script.lines().last());
+        let options = call.and_then(|it| it.split_once(", returns=")).map_or("", |it| it.1);
+        options.contains("file=True") && ["'Path'", "'any'"].iter().any(|it| options.contains(it))
+    })
 }
 
 /// Returns the kind and the parameters of a task's work, or of each of its sensors.

@@ -14,14 +14,18 @@ mod texts;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use quorate_expression::{TypeError, Types};
 use quorate_model::plan::DeclaredTypes;
-use quorate_model::workflow::Definition;
-use quorate_model::{Setting, SettingKind, Settings};
+use quorate_model::workflow::{Action, Definition};
+use quorate_model::{Setting, SettingKind, Settings, State};
 
 pub use self::differences::{Surroundings, differences};
 use self::source::Source;
+
+/// The author of the pauses of work that cannot be converted. It tells them from those of a user.
+pub const PAUSED_BY: &str = "quorate upgrade";
 
 /// An expression whose meaning today's rules cannot keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,12 +105,47 @@ pub fn has_edition(definition: &Definition) -> bool {
     Source::of(&definition.source).key("edition").is_some()
 }
 
-/// Lists what keeps a definition from running: its own expressions, and those of the stored
-/// `environments` that it names.
+/// The versions of sub-workflows that a definition calls by number, and that are older.
+#[derive(Clone, Debug, Default)]
+pub struct Pinned(Vec<(String, Arc<Definition>)>);
+
+impl Pinned {
+    /// Looks the versions up.
+    #[must_use]
+    pub fn of(state: &State, definition: &Definition) -> Self {
+        let older = definition.tasks.iter().filter_map(|task| {
+            let Action::Workflow(call) = &task.action else { return None };
+            let called = state.version_definition(&call.workflow, call.version?)?;
+            let place = format!("task {}, version {} of {}", task.id, call.version?, call.workflow);
+            called.is_older().then_some((place, called))
+        });
+        Self(older.collect())
+    }
+
+    /// Whether there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Lists what keeps a definition from running: its own expressions, those of the versions that it has
+/// `pinned`, and those of the stored `environments` that it names.
 #[must_use]
-pub fn obstacles(definition: &Definition, environments: &Settings) -> Vec<Obstacle> {
+pub fn obstacles(
+    definition: &Definition,
+    pinned: &Pinned,
+    environments: &Settings,
+) -> Vec<Obstacle> {
     let own = definition.is_older().then(|| convert(definition).err()).flatten();
     let mut all = own.unwrap_or_default();
+    for (place, called) in &pinned.0 {
+        all.extend(convert(called).err().into_iter().flatten().map(|it| Obstacle {
+            place: format!("{place}, {}", it.place),
+            fix: "call a corrected version".to_owned(),
+            ..it
+        }));
+    }
     let of_tasks = definition.tasks.iter().filter_map(|task| task.environment.as_ref());
     let named: BTreeSet<_> = of_tasks.chain(&definition.environment).collect();
     for name in named {

@@ -19,7 +19,7 @@ fn compile(source: &str) -> Definition {
 }
 
 fn messages(stored: &Definition, source: &str) -> Vec<String> {
-    let found = differences(stored, &compile(source), Surroundings::default());
+    let found = differences(stored, &compile(source), &Surroundings::default());
     found.into_iter().map(|it| it.message).collect()
 }
 
@@ -63,7 +63,7 @@ outputs: {o: "${{ 'MARK' }}"}
 triggers: [{name: t, workflow: up, when: "'MARK' == ''", params: {p: "${{ 'MARK' }}"}}]
 tasks:
   - {id: a, run: "echo ${{ 'MARK' }}", when: "'MARK' == ''", for_each: ["${{ 'MARK' }}"]}
-  - {id: b, http: {url: "http://h/${{ 'MARK' }}", expect: "response.text == 'MARK'"}, outputs: {o: "${{ 'MARK' }}"}}
+  - {id: b, http: {url: "http://h/${{ 'MARK' }}", expect: {condition: "response.text == 'MARK'"}}, outputs: {o: "${{ 'MARK' }}"}}
   - {id: c, switch: [{when: "'MARK' == ''", then: d}]}
   - {id: d, approval: {message: "${{ 'MARK' }}"}}
   - {id: e, workflow: {name: sub, params: {p: "${{ 'MARK' }}"}}, env: {F: "${{ 'MARK' }}"}}
@@ -87,9 +87,9 @@ fn older_environment_is_an_obstacle_for_its_users_only() {
     stored.checks_types = Since(false);
     let all = |it: &Setting| Settings::new([("e".parse::<Name>().unwrap(), it.clone())].into());
     let user = compile("environment: e\nrun: x");
-    assert_eq!(obstacles(&user, &all(&stored))[0].place, "environment e, N");
-    assert_eq!(obstacles(&user, &all(&current)), []);
-    assert_eq!(obstacles(&compile("run: x"), &all(&stored)), []);
+    assert_eq!(obstacles(&user, &Pinned::default(), &all(&stored))[0].place, "environment e, N");
+    assert_eq!(obstacles(&user, &Pinned::default(), &all(&current)), []);
+    assert_eq!(obstacles(&compile("run: x"), &Pinned::default(), &all(&stored)), []);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn zone_of_the_machine_or_of_a_starter_is_a_difference() {
         Surroundings { has_local_zone: true, ..Surroundings::default() },
         Surroundings { has_starter_with_zone: true, ..Surroundings::default() },
     ] {
-        assert_eq!(differences(&stored, &compile("run: date"), around).len(), 1, "{around:?}");
+        assert_eq!(differences(&stored, &compile("run: date"), &around).len(), 1, "{around:?}");
     }
 }
 
@@ -180,6 +180,24 @@ fn bound_number_of_edition_1_is_a_difference() {
     let source = file("${{ params.n }}");
     let stored = Definition { keeps_types: Since(false), ..older(&source, &source) };
     assert_eq!(messages(&stored, &source).len(), 1);
-    assert_eq!(messages(&stored, &file("${{ params.n | string }}")), [""; 0]);
+    assert_eq!(messages(&stored, &file("${{ params.n }}${{ '' }}")), [""; 0]);
     assert_eq!(messages(&stored, &file("${{ params.s }}")), [""; 0]);
+}
+
+#[test]
+fn sql_that_only_the_database_can_judge_is_a_difference() {
+    for (connection, query, expected) in [
+        ("sqlite:/a", r#"select 1 from t where s = "ok""#, 1),
+        ("sqlite:/a", "select `order` from t where s = 'ok'", 0),
+        ("postgres://h/a", r#"select "order" from t"#, 0),
+        ("postgres://h/a", "select 1 from identifier(:t)", 1),
+        ("postgres://h/a", "select 1 from identifier((:t))", 0),
+    ] {
+        let mut sql = serde_json::json!({"connection": connection, "query": query});
+        if query.contains(":t") {
+            sql["params"] = serde_json::json!({"t": "a"});
+        }
+        let source = format!("tasks: [{{id: a, sql: {sql}}}]");
+        assert_eq!(messages(&older(&source, &source), &source).len(), expected, "{query}");
+    }
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_expression::{Type, TypeError, Types, check_types, is_one_expression, is_template};
 use quorate_model::plan::{DeclaredTypes, RESPONSE, Reads, TextParams};
-use quorate_model::workflow::{Action, Definition, Node, Param, TaskDefinition, Term, WorkKind};
+use quorate_model::workflow::{Action, Definition, Node, Param, TaskDefinition, Term};
 use quorate_model::{Json, Name};
 use serde_json::{Map, Value};
 
 use super::differences::works;
-use crate::kind::statement::Dialect;
 
 /// The conditions that a worker evaluates on a response.
 const RESPONSE_CONDITIONS: [&str; 3] = ["condition", "done", "failed"];
@@ -192,15 +191,10 @@ pub(super) fn binds_types(definition: &Definition, at: usize) -> bool {
                 || of == Type::Outside && is_variable
         })
     };
-    works(&definition.tasks[at]).iter().any(|(kind, params)| {
+    works(&definition.tasks[at]).iter().any(|(_, params)| {
         let bound = params["params"].as_object().into_iter().flat_map(Map::values);
-        let url = params["connection"].as_str().unwrap_or_default();
-        let may_be_postgres = Dialect::of_url(url).is_none_or(|it| it == Dialect::Postgres);
-        let is_literal =
-            |value: &Value| may_be_postgres && (value.is_number() || value.is_boolean());
         let inputs = params["with"].as_object().into_iter().flat_map(Map::values);
-        !WorkKind::Http.is(kind) && bound.clone().any(is_literal)
-            || bound.chain(inputs.filter(|it| !it.is_string())).any(|it| has_leaf(it, &is_typed))
+        bound.chain(inputs.filter(|it| !it.is_string())).any(|it| has_leaf(it, &is_typed))
     })
 }
 

@@ -338,7 +338,7 @@ impl<'a> Planner<'a> {
             if is_admin { Vec::new() } else { Analysis::new(&guard.guard()).gates(definition) };
         let gates: Vec<usize> = gates.into_iter().map(|gate| gate as usize).collect();
         // Overrides that were accepted for another version may have another effect in this one.
-        let earlier = earlier.filter(|earlier| earlier.definition == *definition);
+        let earlier = earlier.filter(|earlier| definition.restates(&earlier.definition));
         let find = |run| guard.app.run(run).map_err(|error| error.detail);
         let mut fallbacks = [gates.clone(), (0..definition.tasks.len()).collect()].into_iter();
         loop {

@@ -16,8 +16,8 @@ use crate::types::workflow::{Action, Definition, TaskDefinition};
 #[must_use]
 pub fn carry_over(earlier: &ArchivedRun, definition: &Arc<Definition>) -> ArchivedRun {
     let old = &earlier.definition;
-    if old == definition {
-        return earlier.clone();
+    if definition.restates(old) {
+        return ArchivedRun { definition: Arc::clone(definition), ..earlier.clone() };
     }
     let results = old.tasks.iter().zip(&earlier.run.tasks);
     let results: BTreeMap<_, _> = results.map(|found| (&found.0.id, found)).collect();

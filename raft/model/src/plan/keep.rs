@@ -142,7 +142,7 @@ impl Resumption {
     /// Marks the work that the new run takes from `earlier` as reused.
     #[must_use]
     pub fn apply(&self, work: ChildWork, earlier: &ArchivedRun) -> ChildWork {
-        let mut work = reuse_results(work, self.begun, earlier);
+        let mut work = reuse_results(work, &self.begun, earlier);
         if let (ChildWork::Workflow { head_start, .. }, Some(callee)) = (&mut work, &self.callee) {
             *head_start = resumed_results(earlier, callee, true);
         } else if let (ChildWork::Rest { ended, .. }, true) = (&mut work, self.keeps_results) {

@@ -255,7 +255,7 @@ impl NextDate<'_> {
                 matches!(end, Some(TaskEnd::Failed | TaskEnd::TimedOut))
             });
         let newest = date.runs.last().map(|record| (self.find)(record.run)).transpose()?.flatten();
-        let newest = newest.filter(|found| was_early && *found.definition == *definition);
+        let newest = newest.filter(|found| was_early && definition.restates(&found.definition));
         let Some(ArchivedRun { run, .. }) = newest else {
             let state = if date.is_stale() { "stale".to_owned() } else { date.state.to_string() };
             return Err(format!("the date is {state} after its own run; repair it again"));

@@ -170,12 +170,13 @@ fn reused_tasks(earlier: &ArchivedRun, scope: RerunScope, changed: &[u32]) -> Op
 }
 
 /// An earlier child run whose results a task may reuse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartialRun {
     /// Its id.
     pub run: RunId,
-    /// The definition that the sub-workflow would execute now. `None` for a `for_each` run.
-    executes: Option<DefinitionId>,
+    /// The definition that the sub-workflow would execute now, in the called version and in each that
+    /// it [restates](Definition::restates). Empty for a `for_each` run.
+    executes: Vec<(u32, DefinitionId)>,
     /// Whether it is an earlier attempt of the same task, with work that must not repeat.
     is_once_only: bool,
 }
@@ -189,16 +190,19 @@ pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
     let attempt = attempt.or_else(|| retried_child(state, start.task));
     let run = attempt.map(|child| child.run).or_else(|| found.origin.map(|origin| origin.run))?;
     let ChildWork::Workflow { version, env, .. } = &start.work else {
-        return Some(PartialRun { run, executes: None, is_once_only });
+        return Some(PartialRun { run, executes: Vec::new(), is_once_only });
     };
     let task = state.task_definition(start.task).ok()?;
     let Action::Workflow(call) = &task.action else { return None };
-    let pinned = state.workflows().get(&call.workflow)?.versions.get(version)?.definition;
+    let versions = state.workflows().get(&call.workflow)?.versions.range(..=version).rev();
     let caller = state.definition(state.runs().get(&start.task.run)?.definition);
     let called = state.version_definition(&call.workflow, *version)?;
-    let effective = called.called_by((caller, task), env).ok()?;
-    let executes = Some(effective.as_ref().map_or(pinned, Definition::id));
-    Some(PartialRun { run, executes, is_once_only })
+    let executes = versions.map_while(|(&number, stored)| {
+        let same = state.version_definition(&call.workflow, number);
+        let effective = same.filter(|it| called.restates(it))?.called_by((caller, task), env);
+        Some((number, effective.ok()?.as_ref().map_or(stored.definition, Definition::id)))
+    });
+    Some(PartialRun { run, executes: executes.collect(), is_once_only })
 }
 
 /// Returns the child run after which a user has retried a task, if its values are still the same.
@@ -234,11 +238,12 @@ fn retried_child(state: &State, id: TaskId) -> Option<&Child> {
 /// Marks the successful work of an earlier child run as reused, provided that its inputs are
 /// unchanged. Work that must not repeat is reused in any case, and keeps its parameters.
 #[must_use]
-pub fn reuse_results(mut work: ChildWork, begun: PartialRun, earlier: &ArchivedRun) -> ChildWork {
+pub fn reuse_results(mut work: ChildWork, begun: &PartialRun, earlier: &ArchivedRun) -> ChildWork {
     if let ChildWork::Workflow { version, params, head_start: reused, .. } = &mut work {
-        let is_same =
-            begun.executes == Some(earlier.definition.id()) && *params == earlier.run.params;
-        if is_same || (begun.is_once_only && *version == earlier.run.version) {
+        let id = earlier.definition.id();
+        let same = begun.executes.iter().find(|it| it.1 == id && *params == earlier.run.params);
+        if same.is_some() || (begun.is_once_only && *version == earlier.run.version) {
+            *version = same.map_or(*version, |it| it.0);
             params.clone_from(&earlier.run.params);
             *reused = reusable_in_child(earlier);
         }

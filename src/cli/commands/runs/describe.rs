@@ -158,6 +158,10 @@ fn print_workflow(out: &mut dyn Write, view: &WorkflowView) -> io::Result<()> {
     if let Some(commit) = &view.commit {
         field("Commit", commit.clone())?;
     }
+    if let Some(pause) = &view.pause {
+        let reason = if pause.reason.is_empty() { "" } else { ": " };
+        field("Paused", format!("by {}{reason}{}", pause.by, pause.reason))?;
+    }
     if !view.description.is_empty() {
         field("Description", view.description.split_whitespace().collect::<Vec<_>>().join(" "))?;
     }

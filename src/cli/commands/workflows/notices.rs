@@ -94,7 +94,10 @@ pub(crate) async fn report(
                 continue;
             };
             let view = client.schedule(&id).await?;
-            if view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
+            // The corrected file ends that pause.
+            let ends =
+                view.pause.as_ref().is_some_and(|it| it.by == quorate_spec::migrate::PAUSED_BY);
+            if !ends && view.backlog.is_some_and(|left| left.starts + left.leaves_out > 0) {
                 print_backlog(&view, Some(&recovery_hint(&id, scope)));
             }
         }

@@ -60,8 +60,14 @@ impl PutSetting {
         let is_limitable = matches!(kind, SettingKind::Secret | SettingKind::Connection);
         let workflows = workflows.0.filter(|_| is_limitable).map(Since);
         let workflows = workflows.or_else(|| Some(found?.workflows.clone())).unwrap_or_default();
-        let checks_types =
-            Since(state.has(Feature::OneLanguage) && value.templates().next().is_some());
+        // An edit must not change the meaning of an expression that it leaves as it is.
+        let older = found.filter(|it| it.is_older()).into_iter();
+        let kept: Vec<_> = older.flat_map(|it| it.value.templates()).map(|it| it.1).collect();
+        let checks_types = Since(
+            state.has(Feature::OneLanguage)
+                && value.templates().next().is_some()
+                && !value.templates().any(|(_, text)| kept.contains(&text)),
+        );
         if let Some(found) = found.filter(|found| {
             found.value == value
                 && found.workflows == workflows

@@ -40,6 +40,16 @@ impl Definition {
         self.is_older() || self.converted_from.is_some()
     }
 
+    /// Whether it is the same workflow as `earlier`: equal, or made from the same older file by the
+    /// upgrade or by a later `apply`. The results of `earlier` are then its own.
+    #[must_use]
+    pub fn restates(&self, earlier: &Self) -> bool {
+        self == earlier
+            || earlier.is_from_older_edition()
+                && (&self.source, self.bundle) == (&earlier.source, earlier.bundle)
+                && self.tasks.iter().map(|it| &it.id).eq(earlier.tasks.iter().map(|it| &it.id))
+    }
+
     /// Returns the window that the date of an `all` trigger reads besides the one that fires it.
     #[must_use]
     pub fn interval_window(&self, trigger: &TriggerDefinition) -> Option<&'static str> {
