@@ -10,7 +10,7 @@ const NOTICE: &str = "tasks:
 ";
 
 #[test]
-fn a_notice_keeps_the_failure_without_the_key_and_with_edition_3() {
+fn a_notice_keeps_the_failure_with_and_without_the_key() {
     let user = User::new();
     for head in ["", "edition: 3\n", "accept_warnings: [missing-edition, older-edition]\n"] {
         let file = user.file("notice.yaml", &format!("{head}{NOTICE}"));
@@ -41,6 +41,6 @@ fn edition_3_of_a_project_is_stored_with_its_workflows() {
     user.file("quorate.project.yaml", "edition: 3\n");
     let file = user.file("notice.yaml", NOTICE);
     user.run(&format!("quorate apply {file}")).exits(0);
-    user.run("quorate get workflow/notice -o yaml").exits(0).prints("\nedition: 3");
+    user.run("quorate get workflow/notice -o json").exits(0).prints("\\nedition: 3");
     assert_eq!(fs::read_to_string(file).unwrap(), NOTICE);
 }

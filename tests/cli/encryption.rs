@@ -35,16 +35,17 @@ impl Capture {
         thread::spawn(move || {
             for near in listener.incoming().flatten() {
                 let Ok(far) = TcpStream::connect(target.wait()) else { continue };
-                capture.record(near.try_clone().unwrap(), far.try_clone().unwrap());
-                capture.record(far, near);
+                let there = Self::record(near.try_clone().unwrap(), far.try_clone().unwrap());
+                // One lock keeps the two directions together.
+                capture.0.lock().unwrap().extend([there, Self::record(far, near)]);
             }
         });
         address
     }
 
-    fn record(&self, mut from: TcpStream, mut to: TcpStream) {
+    fn record(mut from: TcpStream, mut to: TcpStream) -> Recording {
         let recording = Recording::default();
-        self.0.lock().unwrap().push(Arc::clone(&recording));
+        let shared = Arc::clone(&recording);
         drop(to.set_nodelay(true));
         thread::spawn(move || {
             let mut buffer = [0; 8192];
@@ -56,6 +57,7 @@ impl Capture {
             }
             drop(to.shutdown(Shutdown::Write));
         });
+        shared
     }
 
     /// Whether `text` is readable in connections of nodes and workers, and in all others.

@@ -12,8 +12,8 @@ fn outputs_are_read_as_booleans_numbers_and_instants() {
         'changed=false\\ncode=2\\nat=2026-02-28T20:00:00Z\\n' >> \"$QUORATE_OUTPUT\"\n"
         .to_owned();
     for (id, when) in [
-        ("unchanged", "not X.changed"),
-        ("publish", "X.changed and true"),
+        ("unchanged", "not X.changed | bool"),
+        ("publish", "X.changed | bool and true"),
         ("listed", "X.code in [1, 2]"),
         ("unlisted", "X.code not in [1, 2]"),
         ("fresh", "X.at >= run.logical_time"),

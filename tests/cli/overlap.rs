@@ -273,7 +273,7 @@ fn skipped_date_and_new_schedule_do_not_hide_a_failed_date() {
     team.run("backfill sum --from 2024-01-01 --to 2024-01-02 --wait").exits(3);
     team.user.file("fixed", "");
     team.apply("sum", &format!("{}\n{tasks}", DAILY.replace("0 2", "0 3")));
-    let third = team.run("submit sum --logical-time 2024-01-03T03:00").exits(0).word();
+    let third = team.run("submit sum --logical-time 2024-01-03T02:00").exits(0).word();
     team.explains(&third, "add in sum to succeed");
     assert_eq!(team.read("log"), "");
     team.run(&format!("repair sum {DAY} --yes --wait")).exits(0);

@@ -233,8 +233,6 @@ fn run_with_overridden_variables_neither_completes_nor_spoils_its_date() {
         submit(&format!("{name} --var stage=dev --wait")).exits(0);
     }
     assert_eq!(team.ledger(), ["3 dev", "3 dev", "3 report"]);
-    let old = team.user.file("old.yaml", "tasks: [{id: w, wait: {workflow: sales}}]");
-    submit(&format!("{old} --wait")).exits(0);
     team.run("dates sales").exits(0).prints("missing").prints("--var");
 
     let repair = "repair sales --from 2024-01-03 --to 2024-01-03 --wait --yes";

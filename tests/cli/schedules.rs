@@ -166,7 +166,8 @@ fn a_schedule_starts_runs_and_explains_them() {
     applied
         .prints_stderr("task b of beat, which does not exist")
         .prints_stderr("quorate secret set NOBODY");
-    user.run("quorate schedule trigger beat").exits(0);
+    user.run("quorate schedule trigger beat").exits(1).prints_stderr("--logical-time last");
+    user.run("quorate submit beat --logical-time last").exits(0);
     user.run("quorate wait @last").exits(0);
     user.run("quorate schedule next beat --count 2").exits(0).prints("Z");
     user.run("quorate schedule pause none").exits(6);
@@ -238,7 +239,7 @@ fn a_current_run_preempts_a_running_backfill() {
     {
         let text = format!(
             "name: {name}\nschedule: '0 3 * * *'\nparams: {{day: past}}\n{of_workflow}tasks:\n  \
-             - id: work\n{of_task}    env: {{DAY: '${{{{ params.day }}}}'}}\n    run: |\n      \
+             - id: work\n{of_task}    preemptible: true\n    env: {{DAY: '${{{{ params.day }}}}'}}\n    run: |\n      \
              [ $DAY = today ] && exit\n      until [ -e {} ]; do sleep 0.05; done\n",
             go.display()
         );
@@ -272,7 +273,7 @@ fn apply_notes_a_date_that_tasks_get_in_another_zone() {
     let apply = |name: &str, text: &str| {
         user.run(&format!("quorate apply {}", user.file(&format!("{name}.yaml"), text))).exits(0)
     };
-    let child = "run: 'true'\nschedule: {cron: 30 0 * * *, timezone: Asia/Shanghai}\n";
+    let child = "run: 'true'\nshare_timezone: false\nschedule: {cron: 30 0 * * *, timezone: Asia/Shanghai}\n";
     let parent = "timezone: Asia/Shanghai\ntasks: [{id: call, workflow: child}]\n";
     apply("child", child).prints_stderr("child is scheduled in Asia/Shanghai, but `ds`");
     apply("parent", parent).prints_stderr("its sub-workflow child gets `ds` in UTC");

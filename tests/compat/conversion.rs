@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread;
 
-use quorate_model::FormatVersion;
+use quorate_model::{FormatVersion, SettingKind};
 use quorate_pinned::releases;
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::{lacks, skipped};
@@ -18,7 +18,7 @@ use crate::harness::{Sandbox, stdout_of, until};
 fn held_cluster() -> Sandbox {
     let release = releases().find(|it| it.format == FormatVersion::V5).expect("release 0.5.0");
     let mut sandbox = Sandbox::with(release, &["data"]);
-    sandbox.start_server();
+    sandbox.start_server_with("--http-allow 127.0.0.1");
     sandbox.run("cluster upgrade hold");
     sandbox.start_worker("");
     sandbox
@@ -124,6 +124,27 @@ fn live_runs_reruns_and_restored_versions_keep_the_meaning_of_their_edition() {
 }
 
 #[test]
+fn retry_keeps_the_results_of_a_sub_workflow_that_was_converted_since() {
+    let sandbox = held_cluster();
+    fs::write(sandbox.path("caller.yaml"), "tasks: [{id: call, workflow: counts-2}]").unwrap();
+    let child_of = |run: &str| {
+        let child = until("the call", || {
+            sandbox.task(run, "call")["runs"][0]["run"].as_str().map(str::to_owned)
+        });
+        until("the approval", || (sandbox.task(&child, "ask")["state"] == "asking").then_some(()));
+        child
+    };
+    let failed = sandbox.run("submit caller.yaml -q").trim().to_owned();
+    let first = child_of(&failed);
+    sandbox.run(&format!("reject {first} ask"));
+    until("the failure", || sandbox.get(&format!("/v1/runs/{failed}")).get("ended_at").cloned());
+    sandbox.finalize();
+    let second = child_of(sandbox.run(&format!("retry {failed} -q")).trim());
+    assert_eq!(sandbox.task(&second, "count")["done_by"], first);
+    finish_counts(&sandbox, &second, 2);
+}
+
+#[test]
 fn python_workflows_keep_the_order_of_their_edition() {
     if lacks(Need::Program("python3")) {
         return skipped();
@@ -144,6 +165,9 @@ fn stored_environment_keeps_the_meaning_of_its_expression() {
         for (limit, size) in [(10, "large\n"), (9, "small\n")] {
             sandbox.run(&format!("variable set limit {limit}"));
             assert_eq!(log_of(sandbox, "configured", "show"), size);
+            sandbox.run(&format!("environment set sized EDIT={limit}"));
+            let environments = sandbox.state().settings(SettingKind::Environment);
+            assert!(environments["sized"].is_older(), "the edit has changed the rules");
         }
     });
 }
@@ -198,6 +222,28 @@ fn check_names_only_the_workflow_that_cannot_be_converted() {
         assert!(finding["reason"].as_str().unwrap().contains("task sum"), "{finding}");
         assert_ne!(finding["fix"].as_str().unwrap(), "");
     });
+}
+
+#[test]
+fn caller_of_a_version_that_cannot_be_converted_is_listed_and_paused() {
+    let sandbox = held_cluster();
+    let source = "tasks: [{id: call, workflow: {name: ambiguous, version: 1}}]";
+    fs::write(sandbox.path("caller.yaml"), source).unwrap();
+    sandbox.run("apply caller.yaml");
+    assert!(refusal(&sandbox, "cluster upgrade check").contains("workflow caller: task call"));
+    let pause = until("the pause", || workflow(&sandbox, "caller").get("pause").cloned());
+    assert!(pause["reason"].as_str().unwrap().contains("version 1 of ambiguous"), "{pause}");
+}
+
+#[test]
+fn unchanged_file_of_edition_3_makes_no_new_version() {
+    let sandbox = held_cluster();
+    sandbox.finalize();
+    let source = workflow(&sandbox, "counts-3")["source"].take();
+    fs::write(sandbox.path("counts-3.yaml"), source.as_str().unwrap()).unwrap();
+    sandbox.run("diff counts-3.yaml");
+    sandbox.run("apply counts-3.yaml");
+    assert_eq!(workflow(&sandbox, "counts-3")["version"], 1);
 }
 
 #[test]

@@ -222,7 +222,8 @@ fn confined_namespace_waits_for_its_own_worker() {
         // `cluster gc` has deleted the first version, and kept the files of the second.
         assert_eq!(sandbox.run(&format!("logs {run} main")), "seal 2\n");
         let versions = sandbox.get("/v1/workflows/vault::sealed/versions");
-        assert_eq!(versions["items"].as_array().unwrap().len(), 1);
+        let numbers = versions["items"].as_array().unwrap().iter().map(|it| it["version"].as_u64());
+        assert_eq!(Vec::from_iter(numbers.flatten()), [3, 2], "the conversion has added the third");
     });
 }
 

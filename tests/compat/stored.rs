@@ -24,6 +24,7 @@ fn recorded_answers(release: Release) -> Value {
     // These fields come from a worker's connection. They are not stored.
     let worker = answers["/v1/workers"]["items"][0].as_object_mut().expect("a worker");
     worker.retain(|key, _| !["address", "isolation", "version"].contains(&key.as_str()));
+    expect_pause(release, &mut answers);
     answers
 }
 
@@ -31,7 +32,7 @@ fn answers_of_backup(release: Release) -> Value {
     let mut answers = recorded_answers(release);
     // An event's `leader` comes from the log, which a backup does not contain.
     for (path, answer) in answers.as_object_mut().expect("responses by path") {
-        if path.ends_with("/events") {
+        if path.split('?').next().is_some_and(|it| it.ends_with("/events")) {
             for event in answer["items"].as_array_mut().expect("a list") {
                 event.as_object_mut().expect("an event").remove("leader");
             }
@@ -40,19 +41,48 @@ fn answers_of_backup(release: Release) -> Value {
     answers
 }
 
-/// Moves the recorded audit log behind the records that were added since, and returns those.
-fn skip_new_audit_records(sandbox: &Sandbox, answers: &mut Value) -> Vec<Value> {
-    let audit = answers.as_object_mut().and_then(|it| it.remove("/v1/audit")).expect("a log");
-    let last = audit["items"][0]["number"].as_u64();
-    let mut new = sandbox.get("/v1/audit")["items"].as_array().expect("a list").clone();
-    new.retain(|record| record["number"].as_u64() > last);
-    let mut path = "/v1/audit".to_owned();
-    if !new.is_empty() {
-        let page = sandbox.get(&format!("{path}?limit={}", new.len()));
-        path += &format!("?page_token={}", page["next_page_token"].as_str().expect("a token"));
+/// Expects the pause of the run that cannot be converted, which the fixtures have from format 5.
+fn expect_pause(release: Release, answers: &mut Value) {
+    let Some(id) = release.json("cluster.json")["runs"]["ambiguous"].as_str().map(str::to_owned)
+    else {
+        return;
+    };
+    let pause = |run: &mut Value| {
+        run["state"] = "paused".into();
+        run.as_object_mut().expect("a run").remove("index");
+    };
+    let listed = answers["/v1/runs"]["items"].as_array_mut().expect("a list");
+    listed.iter_mut().filter(|run| run["id"] == id).for_each(pause);
+    pause(&mut answers[format!("/v1/runs/{id}")]);
+    // The event of the pause follows the recorded ones.
+    let path = format!("/v1/runs/{id}/events");
+    let events = answers.as_object_mut().and_then(|it| it.remove(&path)).expect("events");
+    let count = events["items"].as_array().expect("a list").len();
+    answers[format!("{path}?limit={count}")] = json!({"items": events["items"]});
+}
+
+/// Takes the facts that a converted version changes from the server that has stored it.
+fn expect_conversion(upgraded: &Sandbox, answers: &mut Value) {
+    let update = |recorded: &mut Value, now: &Value| {
+        for key in ["version", "index", "created_at", "updated_at", "decided_to"] {
+            recorded.get_mut(key).into_iter().for_each(|it| it.clone_from(&now[key]));
+        }
+    };
+    for (path, answer) in answers.as_object_mut().expect("responses by path") {
+        if !path.starts_with("/v1/workflows") && !path.starts_with("/v1/schedules") {
+            continue;
+        }
+        let now = upgraded.get(path);
+        match (answer.get_mut("items").and_then(Value::as_array_mut), now["items"].as_array()) {
+            (Some(versions), Some(now)) if path.ends_with("/versions") => {
+                if now.len() == versions.len() + 1 {
+                    versions.insert(0, now[0].clone());
+                }
+            }
+            (Some(items), Some(now)) => items.iter_mut().zip(now).for_each(|(a, b)| update(a, b)),
+            _ => update(answer, &now),
+        }
     }
-    answers[path] = audit;
-    new
 }
 
 /// Lists the recorded facts that `served` lacks. Additional fields are allowed.
@@ -99,11 +129,16 @@ pub(crate) fn keep_registration(sandbox: &Sandbox) {
     let path = sandbox.path("worker/registration");
     let inode = fs::metadata(&path).expect("a registration").ino().to_string();
     let text = fs::read_to_string(&path).expect("a registration");
-    let mut words: Vec<&str> = text.split(' ').collect();
+    let mut words: Vec<&str> = text.split_whitespace().collect();
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("a boot id");
+    let boot = boot.trim();
     let key = format!("{}{boot}", &words[3][..words[3].len() - boot.len()]);
     (words[2], words[3]) = (&inode, &key);
-    fs::write(&path, words.join(" ")).expect("the copy is writable");
+    // From format 5, the folder is recorded too.
+    let folder = fs::metadata(sandbox.path("worker")).expect("a folder");
+    let place = format!("{boot}/{}/{}", folder.dev(), folder.ino());
+    words.iter_mut().skip(4).for_each(|word| *word = &place);
+    fs::write(&path, words.join(" ") + "\n").expect("the copy is writable");
 }
 
 /// Does what each waiting run needs, and checks that it succeeds. Needs a worker of group `gpu`.
@@ -189,6 +224,7 @@ fn backup_in_the_latest_format_keeps_the_recorded_facts() {
         let mut answers = answers_of_backup(release);
         // The upgrade has added records.
         answers.as_object_mut().expect("responses by path").remove("/v1/audit");
+        expect_conversion(&upgraded, &mut answers);
         assert_serves(&restored, &answers);
     });
 }

@@ -152,7 +152,7 @@ fn reads_a_workflow_from_standard_input() {
 }
 
 #[test]
-fn env_and_loop_items_are_text_only_if_the_file_determines_them() {
+fn env_is_untyped_text_and_loop_items_keep_the_type_of_their_source() {
     let user = User::new();
     let text = r#"
 params: {ten: {type: string, default: "10"}}
@@ -161,13 +161,12 @@ env: {TEN: "${{ SOURCE.ten }}"}
 tasks:
   - {id: a, for_each: ["${{ SOURCE.ten }}"], env: {V: "${{ NAME < '9' }}"}, run: echo "is $V"}
 "#;
-    for name in ["env['TEN']", "item"] {
-        let run = |source| {
-            let file =
-                user.file("text.yaml", &text.replace("SOURCE", source).replace("NAME", name));
-            user.run(&format!("quorate run {file}"))
-        };
-        run("params").exits(0).prints("is true");
-        run("vars").exits(3).prints_stderr("a.0 failed");
+    let run = |source, name| {
+        let file = user.file("text.yaml", &text.replace("SOURCE", source).replace("NAME", name));
+        user.run(&format!("quorate run {file}"))
+    };
+    run("params", "item").exits(0).prints("is true");
+    for (source, name) in [("vars", "item"), ("vars", "env['TEN']"), ("params", "env['TEN']")] {
+        run(source, name).exits(1).prints_stderr("ordered as numbers or as text");
     }
 }

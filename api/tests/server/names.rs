@@ -71,6 +71,7 @@ async fn workflow_name_selects_its_only_schedule() {
     site.get("/v1/schedules/sales:daily").await.refused(404, "no-such-schedule");
 
     let two = one.replace("}]", "}, {name: noon, cron: '0 12 * * *'}]");
+    let two = format!("share_intervals: false\n{two}");
     site.put_yaml("/v1/workflows/sales", &[], &two).await.is(200);
     for answer in [
         site.get("/v1/schedules/sales").await,

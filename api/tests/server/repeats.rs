@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use quorate_model::command::UpgradeCluster;
-use quorate_model::{Command, FormatVersion};
+use quorate_model::{Command, Feature, FormatVersion};
 use serde_json::{Value, json};
 
 use crate::retry_page::{confirmation, record_settings, work};
@@ -29,7 +29,9 @@ async fn failed(format: FormatVersion, file: &str) -> (Site, String) {
     site.put_yaml("/v1/workflows/child", &[], &format!("params: {{id: a}}\n{MAIL}")).await.is(201);
     site.put_yaml("/v1/workflows/w", &[], file).await.is(201);
     let started = site.post("/v1/workflows/w/runs", &json!({})).await.is(201);
-    record_settings(&site);
+    if format.has(Feature::ReceivedSettings) {
+        record_settings(&site);
+    }
     work(&site, "archive");
     (site, started["id"].as_str().unwrap().to_owned())
 }

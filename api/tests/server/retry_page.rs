@@ -215,7 +215,8 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
         assert!(page.contains("each that has moved runs again"), "{page}");
     }
 
-    site.put_yaml("/v1/workflows/w", &[], &format!("timezone: America/Lima\n{file}")).await;
+    let moved = format!("timezone: America/Lima\nshare_timezone: false\n{file}");
+    site.put_yaml("/v1/workflows/w", &[], &moved).await;
     let repair = site.page("/workflows/w/repair?cell=2024-01-05T00:00:00Z").await;
     let plan = site.page(&retry).await;
     for page in [&repair, &plan] {

@@ -192,7 +192,7 @@ async fn success_hook_cannot_be_started_before_an_approval() {
 async fn override_cannot_turn_off_the_condition_of_an_approval() {
     let source = format!(
         "params: {{amount: 500}}\nvars: {{strict: true}}\ntasks:\n- {{id: build, run: x}}\n\
-         - {OK}, needs: build, when: 'vars.strict and params.amount > 100'}}\n\
+         - {OK}, needs: build, when: 'vars.strict | bool and params.amount > 100'}}\n\
          - {{id: pay, needs: ok, trigger_rule: none_failed, run: x}}"
     );
     let office = Office::with(&source).await;
@@ -232,7 +232,7 @@ async fn other_branch_cannot_be_forced() {
 async fn approval_in_a_sub_workflow_guards_its_caller() {
     let office =
         Office::with("tasks: [{id: ask, workflow: inner}, {id: pay, needs: ask, run: x}]").await;
-    let inner = format!("vars: {{strict: true}}\ntasks: [{OK}, when: vars.strict}}]");
+    let inner = format!("vars: {{strict: true}}\ntasks: [{OK}, when: vars.strict | bool}}]");
     office.store("inner", &inner).await.is(201);
     bypasses(&office.submit(json!({"from": "pay"})).await);
     bypasses(&office.submit(json!({"vars": {"strict": false}})).await);

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::http::Method;
-use quorate_model::{DurationMs, FormatVersion};
+use quorate_model::DurationMs;
 use serde_json::{Value, json};
 
 use crate::site::{Answer, Site};
@@ -277,19 +277,4 @@ async fn body_may_be_as_large_as_the_stated_limit() {
     assert_eq!(seen(&site, &headers, &body(limit)).await, "abc");
     let answer = send(&site, &headers, &body(limit + 1)).await.is(413);
     assert_eq!(answer["detail"], "the request body exceeds the limit of 4 MiB");
-}
-
-/// Nodes of format 1 would ignore the condition, and have no headers to offer.
-#[test]
-fn condition_and_headers_need_the_new_cluster_version() {
-    for (keys, format) in [
-        ("params: {a: \"${{ event.body.headers }}\"}", FormatVersion::V1),
-        ("params: {a: \"${{ event.headers.host | default('') }}\"}", FormatVersion::V2),
-        ("params: {a: \"${{ event['headers']['host'] }}\"}", FormatVersion::V2),
-        ("when: event.body.ok", FormatVersion::V2),
-    ] {
-        let text = format!("params: {{a: x}}\ntriggers: {{webhook: HOOK, {keys}}}\nrun: echo");
-        let parsed = quorate_spec::parse(&text, Some("w")).unwrap();
-        assert_eq!(FormatVersion::required_by(&parsed.definition), format, "{keys}");
-    }
 }

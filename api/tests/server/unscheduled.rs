@@ -60,7 +60,8 @@ async fn unclear_selections_are_refused() {
     ] {
         plan(&site, body).await.refused(422, "validation");
     }
-    site.put_yaml("/v1/workflows/plain", &[], "schedule: 0 3 * * *\nrun: 'true'").await.is(200);
+    let scheduled = "schedule: 0 3 * * *\nshare_intervals: false\nrun: 'true'";
+    site.put_yaml("/v1/workflows/plain", &[], scheduled).await.is(200);
     plan(&site, json!({"from": "2024-01-01", "every": "1d"})).await.refused(422, "validation");
 }
 

@@ -99,6 +99,10 @@ fn apply_sends_only_the_changed_files_in_a_few_requests() {
     repo.write("w007.yaml", "files: [lib]\nrun: echo own $(cat lib/a.txt)\n");
     let (ran, requests) = repo.apply_through(Route::Open);
     let bytes: usize = requests.iter().map(|(_, body)| body.len()).sum();
+    // One more asks for the server's release.
+    let (asks, requests): (Requests, Requests) =
+        requests.into_iter().partition(|it| it.0.starts_with("GET /v1/version "));
+    assert_eq!(asks.len(), 1);
     assert!(requests.len() <= 10 && bytes < 30_000, "{} requests, {bytes} bytes", requests.len());
     assert_eq!((sources_in(&requests), ran.out.matches("v2       yes").count()), (1, WORKFLOWS));
     ran.prints_stderr("uploaded 2 changed files").prints_stderr("applied 100 of 105 workflows");

@@ -170,6 +170,7 @@ tasks:
   - id: b
     needs: a
     trigger_rule: one_failed
+    handles_failure: true
     env: {CODE: '${{ tasks.a.exit_code }}'}
     run: false $CODE >> LEDGER
 ";

@@ -93,7 +93,7 @@ fn correct_workflows_draw_no_remark() {
         "params: {n: 3, on: true}\nrun: seq ${{ params.n }} ${{ params['on'] }}",
         "params: {r: {type: string, enum: [eu, us]}}\nrun: echo ${{ params.r }}",
         "params: {n: {type: integer}}\nrun: ls",
-        "shell: python3\nrun: print(${{ vars.n | int }}, ${{ vars['m'] | length }})",
+        "shell: python3\nrun: print(${{ vars.n | int }}, ${{ vars['m'] | string | length }})",
         "run: dbt show --inline \"select {{ var('day') }}\"",
         "env: {VIEW: V$SESSION}\nrun: ls",
         "run: echo ${{ ds | date('%G') }}/${{ ds | date('%V') }}",

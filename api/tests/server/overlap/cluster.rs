@@ -119,7 +119,7 @@ impl Cluster {
                 && let Some(begun) = leader.read(|state| plan::partial_run(state, start))
             {
                 let work = std::mem::replace(&mut start.work, ChildWork::Items(Vec::new()));
-                start.work = plan::reuse_results(work, begun, &leader.run(begun.run).unwrap());
+                start.work = plan::reuse_results(work, &begun, &leader.run(begun.run).unwrap());
             }
         }
         commands.extend(dates.refresh_waits().unwrap());

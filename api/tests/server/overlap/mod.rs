@@ -51,7 +51,7 @@ fn file(name: &str, hour: u64, end: u64) -> String {
         format!("{{cron: 0 {hour} * * *, start: '{}', end: '{}'{more}}}", time(0, 0), time(end, 0))
     };
     let each = "for_each: [eu, us], run: x, env: {REGION: '${{ item }}'";
-    match name {
+    let body = match name {
         "rates" => format!(
             "params: {{region: eu}}\nschedule: [{}, {}]\n\
              tasks: [{{id: get, run: x, env: {{REGION: '${{{{ params.region }}}}'}}}}]",
@@ -93,7 +93,8 @@ fn file(name: &str, hour: u64, end: u64) -> String {
         _ => "tasks:\n- {id: a, workflow: {name: 'default::sales', params: {factor: 1, to: sandbox}}}\n\
               - {id: b, workflow: {name: 'default::orders', params: {factor: 1, to: sandbox}}}"
             .to_owned(),
-    }
+    };
+    format!("defaults: {{preemptible: true}}\n{body}")
 }
 
 struct World {

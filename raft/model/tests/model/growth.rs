@@ -144,6 +144,7 @@ fn item_does_not_parse_the_parameters_and_outputs_again() {
     };
     let prepare = |count: u32| {
         let (mut bench, mut definition) = (cluster(), workflow("a b<-a:each=3/1"));
+        definition.tasks[0].conduct.0.has_typed_outputs = true;
         definition.tasks[1].action =
             notation::script("${{ params.list[index] }} ${{ tasks.a.outputs.list[index] }}");
         let list =

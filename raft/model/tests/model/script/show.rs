@@ -212,7 +212,7 @@ impl Script {
             if let Command::StartChild(start) = command {
                 if let Some(begun) = plan::partial_run(self.state(), start) {
                     let earlier = self.ended(begun.run).expect("the earlier run exists");
-                    start.work = plan::reuse_results(start.work.clone(), begun, &earlier);
+                    start.work = plan::reuse_results(start.work.clone(), &begun, &earlier);
                 }
                 start.run = names::child(start.task, start.attempt.0);
             }
@@ -224,7 +224,9 @@ impl Script {
     }
 
     pub(super) fn show_plan(&self, connected: &BTreeSet<WorkerId>) -> String {
-        let lines: String = self.planned(connected).iter().map(plan_line).collect();
+        let mut planned = self.planned(connected);
+        planned.retain(|command| !matches!(command, Command::RecordSettings(_)));
+        let lines: String = planned.iter().map(plan_line).collect();
         if lines.is_empty() { "nothing\n".to_owned() } else { lines }
     }
 
