@@ -69,7 +69,10 @@ fn expect_conversion(upgraded: &Sandbox, answers: &mut Value) {
         }
     };
     for (path, answer) in answers.as_object_mut().expect("responses by path") {
-        if !path.starts_with("/v1/workflows") && !path.starts_with("/v1/schedules") {
+        let is_about_versions = path.starts_with("/v1/workflows")
+            || path.starts_with("/v1/schedules")
+            || answer.get("newer_version").is_some();
+        if !is_about_versions {
             continue;
         }
         let now = upgraded.get(path);
@@ -80,6 +83,9 @@ fn expect_conversion(upgraded: &Sandbox, answers: &mut Value) {
                 }
             }
             (Some(items), Some(now)) => items.iter_mut().zip(now).for_each(|(a, b)| update(a, b)),
+            _ if path.starts_with("/v1/runs") => {
+                answer["newer_version"] = now["newer_version"].clone();
+            }
             _ => update(answer, &now),
         }
     }

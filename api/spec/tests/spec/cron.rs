@@ -61,7 +61,7 @@ fn day_and_weekday_combine_as_the_dialect_says() {
         ("", "0 16 * * 7", "01-03 01-10 01-17"),
         ("", "0 16 ? jan-feb sat-sun", "01-02 01-03 01-09"),
         ("", "0 16 * * 1/2", "01-01 01-04 01-06"),
-        ("", "0 0 12 ? * 2-6 *", "01-01 01-02 01-05"),
+        ("posix", "0 0 12 ? * 2-6 *", "01-01 01-02 01-05"),
     ] {
         let times = times(&in_dialect(dialect, pattern), 3);
         let days: Vec<&str> = times.iter().map(|time| &time[5..10]).collect();

@@ -202,7 +202,7 @@ fn deep_values_are_rejected() {
             &format!("${{% set a = 1 %}}{}", "${% set a = [a] %}".repeat(9_000)),
             &limit,
         );
-        assert_exceeds("${{ 'a' | map(*(['map'] * 5000)) }}", &limit);
+        assert_exceeds("${{ 'a' | map(*(['map'] * 5000)) }}", "write each argument out");
         for reader in READERS {
             let read = rendered(&looped("[X]", VALUE_DEPTH_MAX - 5, reader));
             assert!(read.is_ok(), "{reader}: {read:?}");

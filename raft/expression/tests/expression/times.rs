@@ -24,7 +24,7 @@ fn times_are_ordered_as_python_orders_them() {
             ),
             ("[a, b] | sort".to_owned(), json!([first, last])),
             ("[{'t': a}, {'t': b}] | min(attribute='t')".to_owned(), json!({"t": first})),
-            ("[a, b] | unique | length".to_owned(), json!(if order == 0 { 1 } else { 2 })),
+            ("[a, b] | unique(type='time') | length".to_owned(), json!(1 + order.abs())),
         ] {
             let found = evaluate(&format!("${{{{ {expression} }}}}"), &context);
             assert_eq!(found, Ok(expected), "{expression} for {line}");
@@ -34,15 +34,17 @@ fn times_are_ordered_as_python_orders_them() {
 
 #[test]
 fn outside_a_run_a_date_has_the_offset_of_the_other_time() {
-    let text = "${{ ['2026-03-01T02:00+08:00' >= '2026-03-01', '2026-03-01' == '2026-03-01T00:00+08:00'] }}";
-    assert_eq!(evaluate(text, &Context::default()), Ok(json!([true, true])));
+    let mut context = Context::default();
+    context.set("at", &json!("2026-03-01T02:00+08:00"));
+    let text = "${{ [at >= '2026-03-01', at < '2026-03-02'] }}";
+    assert_eq!(evaluate(text, &context), Ok(json!([true, true])));
 }
 
 #[test]
 fn invalid_time_cannot_be_ordered() {
     let mut context = Context::default();
     context.set("outputs", &serde_json::json!(["2026-03-01 10:00 CET", "2026-02-30T10:00"]));
-    for text in ["${{ outputs[0] < '2026-03-02' }}", "${{ [outputs[1]] | max }}"] {
+    for text in ["${{ outputs[0] < '2026-03-02' }}", "${{ [outputs[1]] | max(type='time') }}"] {
         let error = evaluate(text, &context).unwrap_err().to_string();
         assert!(error.contains("is not a date or a time"), "{text}: {error}");
     }
