@@ -17,9 +17,10 @@ use crate::harness::DEADLINE;
 
 /// Stores the only workflow of a stopped server again, as if converted from edition 1. The compiler
 /// no longer accepts such a file.
-async fn mark_as_converted(data: PathBuf) {
+async fn mark_as_converted(folder: PathBuf) {
     // The only node of a cluster connects to no other, and nothing listens on port 1.
-    let node = Node::open(Options::new(data, "127.0.0.1:1", Start::Resume)).await.expect("a node");
+    let node =
+        Node::open(Options::new(folder, "127.0.0.1:1", Start::Resume)).await.expect("a node");
     node.catch_up(DEADLINE).await.expect("the node elects itself");
     let put = node.with_state(|state| {
         let (name, workflow) = state.workflows().first_key_value().expect("a workflow");

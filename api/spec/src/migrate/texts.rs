@@ -117,13 +117,16 @@ impl Walk<'_, '_> {
             }
             let mut worker = Walk { task: self.task, types: of_expect, visit: self.visit };
             for (key, value) in value.as_object_mut().into_iter().flatten() {
-                match value {
-                    Value::String(text) if RESPONSE_CONDITIONS.contains(&key.as_str()) => {
-                        worker.text(if key == "condition" { "expect" } else { key }, text, true);
-                    }
-                    other => worker.value(key, other),
-                }
+                worker.response_key(key, value);
             }
+        }
+    }
+
+    fn response_key(&mut self, key: &str, value: &mut Value) {
+        if let (Value::String(text), true) = (&mut *value, RESPONSE_CONDITIONS.contains(&key)) {
+            self.text(if key == "condition" { "expect" } else { key }, text, true);
+        } else {
+            self.value(key, value);
         }
     }
 

@@ -163,7 +163,6 @@ impl<'t> Builder<'_, 't> {
         self.tree.parts.push(Part::Statement(Node { kind, operands }));
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others set no variable")]
     fn assign(&mut self, target: &Expr<'t>) {
         match (target, self.locals.last_mut()) {
             (Expr::Var(it), Some(scope)) => drop(scope.insert(it.id)),

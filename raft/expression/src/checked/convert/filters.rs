@@ -80,6 +80,7 @@ impl<'s> Checker<'s, '_> {
     }
 
     /// `of` is the type of what is tested in each item.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others follow the rule of a test")]
     fn old_selection<'n>(
         &self,
         filter: &Filter<'s>,

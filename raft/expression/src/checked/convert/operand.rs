@@ -48,8 +48,8 @@ impl<'n, 's> Operand<'n, 's> {
         let passed: Vec<&Self> = match node {
             Expr::Filter(it) => match it.name {
                 "default" | "d" | "chain" | "zip" => operands.iter().collect(),
-                "string" | "format" | "join" | "json" => Vec::new(),
-                "int" | "float" | "bool" | "length" | "count" | "sum" => Vec::new(),
+                "string" | "format" | "join" | "json" | "int" | "float" | "bool" | "length"
+                | "count" | "sum" => Vec::new(),
                 _ => operands.iter().take(1).collect(),
             },
             Expr::GetAttr(_) | Expr::GetItem(_) => operands.iter().take(1).collect(),

@@ -138,6 +138,7 @@ pub(super) fn or(left: &Operand<'_, '_>, right: &Operand<'_, '_>) -> Option<Stri
 }
 
 /// `default(FALLBACK, true)`, which read text only before a number or a boolean.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others have a known type")]
 pub(super) fn default(value: &Operand<'_, '_>, fallback: &Operand<'_, '_>) -> Option<String> {
     let test = match value.of.join(&fallback.of) {
         _ if matches!(fallback.of, Type::Number | Type::Bool) => None,

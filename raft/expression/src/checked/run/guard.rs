@@ -49,9 +49,9 @@ fn looks_like_tree(text: &str) -> bool {
 /// search in the text.
 fn finds_otherwise(text: &str, wanted: &Item) -> bool {
     let (part, is_digit) = (wanted.to_string(), |it: char| it.is_ascii_digit());
-    let is_wanted = |item: &Value| match item {
-        Value::String(item) => *item == part,
-        other => serde_json::to_string(other).is_ok_and(|item| item == part),
+    let is_wanted = |item: &Value| match item.as_str() {
+        Some(item) => item == part,
+        None => serde_json::to_string(item).is_ok_and(|item| item == part),
     };
     let is_whole = |(at, _): (usize, &str)| {
         !text[..at].ends_with(is_digit) && !text[at + part.len()..].starts_with(is_digit)
