@@ -1,7 +1,8 @@
 //! Finds where a file without `edition` would change the meaning of its older workflow.
 //!
 //! The file may have been edited too. A difference therefore counts only if the stored workflow has
-//! an older rule, and the file leaves that rule to today's default.
+//! an older rule, and the file leaves that rule to today's default. A task with a new id may be any
+//! stored task that the file lacks, so it is compared with each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,9 @@ use crate::kind::statement::{Dialect, HAS_ROWS, Scanner, source, with_strict_nam
 
 /// The most bytes that a suggested rewrite may add. A longer one is of no use in a file.
 const ADDED_BYTES_MAX: usize = 24;
+
+/// The most comparisons of tasks with a new id and stored tasks that the file lacks.
+const RENAMES_MAX: usize = 10_000;
 
 /// The facts outside the two definitions that decide whether a meaning changes.
 #[derive(Clone, Debug, Default)]
@@ -46,9 +50,18 @@ pub fn differences(
     if file.key("edition").is_some() {
         return Vec::new();
     }
-    let positions = stored.tasks.iter().map(|task| &task.id).zip(0..).collect();
+    let positions: BTreeMap<_, _> = stored.tasks.iter().map(|task| &task.id).zip(0..).collect();
+    let ids: BTreeSet<_> = new.tasks.iter().map(|task| &task.id).collect();
+    let added = ids.iter().filter(|id| !positions.contains_key(**id)).count();
+    let lacked = positions.iter().filter(|(id, _)| added > 0 && !ids.contains(**id));
+    let renamed: Vec<usize> = lacked.map(|(_, at)| *at).collect();
     let is_python = new.source.starts_with("# Generated from ");
-    let mut search = Search { stored, new, file, positions, is_python, found: Vec::new() };
+    let mut search = Search { stored, new, file, positions, renamed, is_python, found: Vec::new() };
+    if added * search.renamed.len() > RENAMES_MAX {
+        let change = "too many tasks have a new id to compare them";
+        search.report(None, change, Some("apply the file with the stored ids first"));
+        return search.found;
+    }
     search.workflow(around);
     search.order();
     search.expressions();
@@ -59,6 +72,8 @@ pub fn differences(
             search.task_of_edition_1(at, old, task);
         }
     }
+    let mut seen = BTreeSet::new();
+    search.found.retain(|it| seen.insert(it.message.clone()));
     search.found
 }
 
@@ -68,17 +83,25 @@ struct Search<'a> {
     file: Source<'a>,
     /// Of the stored tasks.
     positions: BTreeMap<&'a Name, usize>,
+    /// The positions of the stored tasks that may have a new id.
+    renamed: Vec<usize>,
     is_python: bool,
     found: Vec<Diagnostic>,
 }
 
 impl<'a> Search<'a> {
-    /// Lists the tasks that both definitions have, each with its new position.
+    /// Returns the positions of the stored tasks that a task of the file may be.
+    fn origins(&self, id: &Name) -> &[usize] {
+        self.positions.get(id).map_or(&self.renamed, std::slice::from_ref)
+    }
+
+    /// Lists each task of the file, after its position and a stored task that it may be.
     fn pairs(&self) -> Vec<(usize, &'a TaskDefinition, &'a TaskDefinition)> {
-        let pair = |(at, task): (usize, &'a TaskDefinition)| {
-            Some((at, &self.stored.tasks[*self.positions.get(&task.id)?], task))
+        let stored = self.stored;
+        let pairs = |(at, task): (usize, &'a TaskDefinition)| {
+            self.origins(&task.id).iter().map(move |old| (at, &stored.tasks[*old], task))
         };
-        self.new.tasks.iter().enumerate().filter_map(pair).collect()
+        self.new.tasks.iter().enumerate().flat_map(pairs).collect()
     }
 
     /// `keep` says how to keep the stored meaning, if the file can.
@@ -194,7 +217,7 @@ impl<'a> Search<'a> {
         if !Source::of(&stored.source).is_sequential() {
             let waits_longer = |&(_, old, task): &(usize, &TaskDefinition, &TaskDefinition)| {
                 let ids = task.needs.iter().map(|at| &new.tasks[*at as usize].id);
-                ids.filter_map(|id| self.positions.get(id)).any(|at| !follows(stored, old, *at))
+                ids.flat_map(|id| self.origins(id)).any(|at| !follows(stored, old, *at))
             };
             // A skip or a rule also reaches other tasks in a sequence.
             let differs = |pair: &(usize, &TaskDefinition, &TaskDefinition)| {
@@ -206,16 +229,27 @@ impl<'a> Search<'a> {
             }
             return;
         }
-        for (at, old, task) in self.pairs() {
-            let (then, now) = (need_ids(stored, old), need_ids(new, task));
-            let has_gates = task.rules().requires.len() > old.rules().requires.len();
-            let is_link = now.len() <= 1 && old.trigger_rule == task.trigger_rule && !has_gates;
-            let is_same = then == now && old.trigger_rule == task.trigger_rule && !has_gates;
-            if !is_link && !is_same && !self.file.states(at, task, &["needs"]) {
+        for (at, task) in new.tasks.iter().enumerate() {
+            // A task that is added or renamed decides whether a skip reaches the stored ones below.
+            let old = self.positions.get(&task.id).map(|at| &stored.tasks[*at]);
+            if old.is_none() && task.hook.is_some() {
+                continue;
+            }
+            let above = || new.tasks[..at].last().map(|it| it.id.as_str()).into_iter().collect();
+            let kept = old
+                .filter(|old| old.direct_needs().all(|at| !self.renamed.contains(&(*at as usize))));
+            let (then, now) =
+                (kept.map_or_else(above, |it| need_ids(stored, it)), need_ids(new, task));
+            let stated = self.file.states(at, task, &["trigger_rule"]).then_some(task);
+            let old_rule = old.or(stated).map(|it| it.trigger_rule).unwrap_or_default();
+            let gates = |it: &TaskDefinition| it.rules().requires.len();
+            let has_rules = old_rule == task.trigger_rule && gates(task) <= old.map_or(0, gates);
+            let is_same = has_rules && (now.len() <= 1 || then == now);
+            if !is_same && !self.file.states(at, task, &["needs"]) {
                 let needs = serde_json::json!(then).to_string();
-                let rule = serde_json::json!(old.trigger_rule);
+                let rule = serde_json::json!(old_rule);
                 let mut keys = vec![("needs", needs.as_str())];
-                let is_default = old.trigger_rule == Default::default();
+                let is_default = old_rule == Default::default();
                 keys.extend(rule.as_str().filter(|_| !is_default).map(|it| ("trigger_rule", it)));
                 let change = "it would follow all tasks above it, and pass over skipped ones";
                 self.report_keys(Some(&task.id), change, &keys);
@@ -226,12 +260,14 @@ impl<'a> Search<'a> {
     /// Finds the stored expressions that today's rules accept, but with another result.
     fn expressions(&mut self) {
         let (mut stored, mut changed) = (BTreeSet::new(), Vec::new());
-        texts::each(self.stored, &mut self.stored.clone(), &mut |site, text| {
-            stored.insert((site.task.cloned(), text.clone()));
+        texts::each(self.stored, &mut self.stored.clone(), &mut |_, text| {
+            stored.insert(text.clone());
         });
         let is_converted = !self.stored.is_older();
         texts::each(self.new, &mut self.new.clone(), &mut |site, text| {
-            let is_stored = |text: &str| stored.contains(&(site.task.cloned(), text.to_owned()));
+            // A text that names a renamed task has changed with it.
+            let is_renamed = !self.renamed.is_empty() && !stored.contains(text.as_str());
+            let is_stored = |text: &str| is_renamed || stored.contains(text);
             let keep = match site.convert(text) {
                 Ok(kept)
                     if kept == *text || !is_stored(if is_converted { &kept } else { text }) =>
@@ -283,9 +319,10 @@ impl<'a> Search<'a> {
         for (_, params) in works(task) {
             let connection = params["connection"].as_str().unwrap_or_default();
             let named = self.new.namespace.setting(&around.connections, connection);
+            let variable = task.env.get(connection).or_else(|| self.new.env.get(connection));
             let url = match named.map(|(_, it)| &it.value) {
                 Some(SettingValue::Connection(it)) => &it.endpoint.url,
-                Some(_) | None => connection,
+                Some(_) | None => variable.map_or(connection, String::as_str),
             };
             let dialect = Dialect::of_url(url).unwrap_or(Dialect::Postgres);
             let stored: Vec<Vec<String>> =

@@ -144,9 +144,47 @@ fn file_that_keeps_its_meaning_has_no_difference() {
     let stored = convert(&older(TWO_TASKS, TWO_TASKS)).unwrap();
     assert_eq!(messages(&stored, TWO_TASKS), [""; 0]);
     // A new task has no stored meaning.
-    let edited = "tasks: [{id: a, run: y}, {id: c, needs: a, trigger_rule: one_failed, run: x}]";
+    let edited = "tasks: [{id: a, run: y}, {id: b, needs: a, run: x}, \
+                  {id: c, needs: a, trigger_rule: one_failed, run: x}]";
+    let edited = &format!("teardown_timeout: 0s\n{edited}");
+    assert_eq!(messages(&stored, &TWO_TASKS.replace("id: b", "id: c")), [""; 0]);
     assert_eq!(messages(&stored, edited), [""; 0]);
     assert_eq!(messages(&compile(TWO_TASKS), "timezone: Asia/Tokyo\nrun: date"), [""; 0]);
+}
+
+#[test]
+fn renamed_or_inserted_task_hides_no_difference() {
+    let sequence =
+        "order: sequential\ntasks: [{id: a, run: x, when: 'false'}, {id: b, run: xKEYS}]";
+    let notice = "teardown_timeout: 0s\ntasks: [{id: a, run: x, timeout: 1s}, \
+                  {id: b, needs: a, run: x, trigger_rule: one_failedKEYS}]";
+    let state = "teardown_timeout: 0s\ntasks: [{id: a, run: x, timeout: 1s}, \
+                 {id: b, needs: a, run: x, when: \"tasks.a.state == 'failed'\"}]";
+    for (file, keys, (from, to), expected) in [
+        (sequence, ", needs: a", ("id: b", "id: c"), "task c: it would follow"),
+        (sequence, ", needs: a", ("id: a", "id: z"), r#"`needs: ["z"]`"#),
+        (sequence, ", needs: a", ("{id: b", "{id: n, run: x}, {id: b"), r#"`needs: ["a"]`"#),
+        (notice, ", handles_failure: true", ("id: b", "id: c"), "`handles_failure: true`"),
+        (
+            state,
+            "",
+            (
+                "id: a, run: x, timeout: 1s}, {id: b, needs: a, run: x, when: \"tasks.a",
+                "id: z, run: x, timeout: 1s}, {id: b, needs: z, run: x, when: \"tasks.z",
+            ),
+            "| string",
+        ),
+    ] {
+        let source = file.replace("KEYS", "");
+        let stored = convert(&older(&source, &file.replace("KEYS", keys))).unwrap();
+        let found = messages(&stored, &source.replace(from, to));
+        assert!(found.iter().any(|it| it.contains(expected)), "{to}: {found:?}");
+    }
+    let many = |prefix: &str| {
+        let tasks: Vec<_> = (0..101).map(|at| format!("{{id: {prefix}{at}, run: x}}")).collect();
+        format!("tasks: [{}]", tasks.join(", "))
+    };
+    assert!(messages(&older(&many("a"), &many("a")), &many("b"))[0].contains("too many"));
 }
 
 #[test]
@@ -188,6 +226,7 @@ fn bound_number_of_edition_1_is_a_difference() {
 fn sql_that_only_the_database_can_judge_is_a_difference() {
     for (connection, query, expected) in [
         ("sqlite:/a", r#"select 1 from t where s = "ok""#, 1),
+        ("DB", r#"select 1 from t where s = "ok""#, 1),
         ("sqlite:/a", "select `order` from t where s = 'ok'", 0),
         ("postgres://h/a", r#"select "order" from t"#, 0),
         ("postgres://h/a", "select 1 from identifier(:t)", 1),
@@ -197,7 +236,7 @@ fn sql_that_only_the_database_can_judge_is_a_difference() {
         if query.contains(":t") {
             sql["params"] = serde_json::json!({"t": "a"});
         }
-        let source = format!("tasks: [{{id: a, sql: {sql}}}]");
+        let source = format!("env: {{DB: 'sqlite:/a'}}\ntasks: [{{id: a, sql: {sql}}}]");
         assert_eq!(messages(&older(&source, &source), &source).len(), expected, "{query}");
     }
 }
