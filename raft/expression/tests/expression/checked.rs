@@ -109,6 +109,14 @@ fn accepted_expressions_give_the_result_of_their_types() {
 }
 
 #[test]
+fn text_that_is_no_number_takes_a_default_of_none() {
+    for (name, expected) in [("word", "none"), ("rows", "number")] {
+        let text = template(&format!("'none' if vars.{name} | float(none) is none else 'number'"));
+        assert_eq!(render(&text, &sample()).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
 fn other_uses_of_text_are_refused_with_the_filter() {
     for (expression, operand, fix) in [
         ("vars.rows > vars.limit", "vars.rows", "| int"),

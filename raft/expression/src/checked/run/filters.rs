@@ -56,6 +56,8 @@ fn to_number(state: &mut State<'_, '_>, name: &str, mut all: Vec<Item>) -> Resul
     match (state.apply_filter(name, &all), word) {
         // The engine would make `nan` the integer 0.
         (result, Some(word)) if result.is_err() || name == "int" => Err(refusal(word)),
+        // The engine takes a default of `none` for no default.
+        (Err(_), None) if all.len() == 2 && all[1].is_none() => Ok(all[1].clone()),
         (result, _) => result,
     }
 }
