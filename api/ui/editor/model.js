@@ -87,14 +87,24 @@ export function graphOf(data) {
 }
 
 function addSequence(data, tasks) {
-  for (const task of tasks.slice(1)) {
-    if (field(task.fields, 'needs') !== null || task.chooser) continue
+  // The tasks that a task with `needs` has bypassed, and those that wait for a task further down.
+  const [bypassed, deferred] = [new Set(), new Set()]
+  const places = new Map(tasks.map(({ id, at }) => [id, at]))
+  for (const task of tasks) {
+    const [named, last] = [[...task.upstream.keys()], tasks[task.at - 1]]
+    const hasNeeds = field(task.fields, 'needs') !== null
+    if (named.some(id => places.get(id) > task.at || deferred.has(id))) deferred.add(task.id)
+    if (last && hasNeeds && !task.chooser && !deferred.has(last.id)) bypassed.add(last.id)
+    named.forEach(id => bypassed.delete(id))
+    if (!last || hasNeeds || task.chooser) continue
     // Find the outermost switch whose branches all end just before this task.
     const isFinished = ({ at, targets }) => targets.every(target => at < target.at && target.at < task.at)
     let finished = null
-    for (let next = tasks[task.at - 1].chooser; next && isFinished(next); next = next.chooser) finished = next
+    for (let next = last.chooser; next && isFinished(next); next = next.chooser) finished = next
     task.isJoin = !!finished
-    for (const { id } of finished ? branchEnds(data, tasks.slice(finished.at, task.at)) : [tasks[task.at - 1]]) task.upstream.set(id, 'order')
+    for (const { id } of finished ? branchEnds(data, tasks.slice(finished.at, task.at)) : [last]) task.upstream.set(id, 'order')
+    bypassed.forEach(id => task.upstream.set(id, 'order'))
+    bypassed.clear()
   }
 }
 

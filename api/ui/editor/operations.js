@@ -98,9 +98,15 @@ function changeDependency(data, from, to, change) {
   change(before.find(task => task.id === to), before)
   if (!isSequential(data)) return
   const upstream = task => [...task.upstream.keys()].filter(id => task.id !== to || id !== from).sort().join()
-  const moved = graphOf(data).filter((task, at) => upstream(task) !== upstream(before[at]))
-  if (moved.length) {
-    throw new EditError(t('With "order: sequential", this would also change the dependencies of "{id}". Give that task its own "needs" first.', moved[0].id))
+  const firstMoved = () => graphOf(data).find((task, at) => upstream(task) !== upstream(before[at]))
+  for (let moved = firstMoved(); moved; moved = firstMoved()) {
+    const { id, at, fields, upstream: now } = moved
+    // A task would also wait for one that the change has bypassed.
+    const onlyGains = [...before[at].upstream.keys()].every(need => now.has(need))
+    if (!onlyGains || !before[at].upstream.size || field(fields, 'needs') !== null || before[at].chooser) {
+      throw new EditError(t('With "order: sequential", this would also change the dependencies of "{id}". Give that task its own "needs" first.', id))
+    }
+    makeExplicit(data, before[at])
   }
 }
 
