@@ -49,7 +49,7 @@ pub(crate) const PAGES: &[&str] = &[
     "/connections",
     "/connections/scratch",
     "/workers",
-    "/workers/2",
+    "/workers/3",
     "/settings",
     "/tokens",
     "/audit",

@@ -100,7 +100,7 @@ const PAGES: [&str; 25] = [
     "/channels",
     "/connections",
     "/workers",
-    "/workers/2",
+    "/workers/3",
     "/settings",
     "/tokens",
     "/audit",
@@ -122,7 +122,7 @@ fn setup() -> Option<(Browser, User, Server)> {
     let browser = Browser::start()?;
     let mut user = User::new();
     let server = Server::start(&mut user);
-    // A worker's id is the log index of its registration, and the tests open `/workers/2`.
+    // A worker's id is the log index of its registration, and the tests open `/workers/3`.
     user::until("the worker registers", || {
         user.run("quorate ls workers").out.contains("live").then_some(())
     });

@@ -197,7 +197,10 @@ fn redirects_are_limited_and_leak_nothing_to_other_origins() {
         _ => ok("end"),
     });
     let headers = json!({"x-key": "k", "authorization": "Bearer b", "accept": "text/plain"});
-    let post = |path: &str| json!({"method": "POST", "url": site.url(path), "headers": headers, "body": "b"});
+    let post = |path: &str| {
+        let url = site.url(path);
+        json!({"method": "POST", "url": url, "headers": headers, "body": "b", "redirect_to_get": true})
+    };
     run_http(&user, &post("/near")).exits(0);
     let near = site.requests().into_iter().find(|request| request.path == "/end?x=1").unwrap();
     assert_eq!((near.method.as_str(), near.body.as_str()), ("GET", ""));
