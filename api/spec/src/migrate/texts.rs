@@ -17,8 +17,6 @@ const RESPONSE_CONDITIONS: [&str; 3] = ["condition", "done", "failed"];
 #[derive(Clone, Copy)]
 pub(super) struct Site<'a> {
     pub(super) place: &'a str,
-    /// The task that has it.
-    pub(super) task: Option<&'a Name>,
     is_condition: bool,
     types: &'a dyn Types,
 }
@@ -173,7 +171,7 @@ impl Walk<'_, '_> {
     fn text(&mut self, key: &str, text: &mut String, is_condition: bool) {
         if is_condition || is_template(text) {
             let place = &self.task.map_or_else(|| key.to_owned(), |id| format!("task {id}, {key}"));
-            (self.visit)(Site { place, task: self.task, is_condition, types: self.types }, text);
+            (self.visit)(Site { place, is_condition, types: self.types }, text);
         }
     }
 }
