@@ -164,7 +164,7 @@ fn node_with_keys(home: &TempDir) -> Cluster {
     let allowed = ("QUORATE_HTTP_ALLOW".to_owned(), "127.0.0.1/32".to_owned());
     let env = vec![("QUORATE_SECRET_KEYS".to_owned(), keys), allowed];
     let cluster = Cluster::start(1, &Options { env, ..Options::with_short_lease() });
-    // The golden file shows the first entry of the log, which must be this registration.
+    // The golden file shows the worker.
     let has_worker = || cluster.view(0).filter(|view| view["workers_live"] == 1);
     crate::harness::until(crate::harness::SOON, "the worker registers", has_worker);
     cluster
