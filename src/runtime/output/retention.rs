@@ -226,7 +226,9 @@ async fn sweep(store: Arc<impl RunDirectories>, advisor: &dyn Advisor) -> Result
     let (runs, disk) = listed.await.map_err(|error| error.to_string())?;
     let runs = runs.map_err(|error| format!("{}: {error}", store.folder().display()))?;
     let answer = ask(advisor, runs.iter().map(|run| run.id).collect()).await?;
-    let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+    // With no run to ask about, a new worker has only waited for its session.
+    let work = if runs.is_empty() { Duration::ZERO } else { began.elapsed() };
+    let pause = (work * PAUSE_FACTOR).min(PAUSE_MAX);
     let bytes_max = disk.map_or(answer.bytes_max, |disk| selection::fit(answer.bytes_max, disk));
     let judged: Vec<_> = runs.into_iter().zip(answer.runs).collect();
     let sizes = owned_sizes(&*store, &judged);
