@@ -18,7 +18,7 @@ export QUORATE_TEST_QEMU=${QUORATE_TEST_QEMU-$QUORATE_CI_TOOLS/qemu/bin/qemu-exe
 export QUORATE_TEST_SPARK_HOME=${QUORATE_TEST_SPARK_HOME-$QUORATE_CI_TOOLS/spark/pyspark}
 export QUORATE_TEST_UV=${QUORATE_TEST_UV-$QUORATE_CI_TOOLS/uv/bin/uv}
 # For the programs that the machine lacks.
-PATH=$PATH:$QUORATE_CI_TOOLS/bin
+PATH=$PATH:$QUORATE_CI_TOOLS/bin:$QUORATE_CI_TOOLS/nodejs/bin
 
 # A version manager's `python3` is a script that takes ten times as long to start as Python itself.
 if [ "$(head -c 2 "$(command -v python3)" 2>/dev/null)" = '#!' ]; then
