@@ -7,7 +7,7 @@
 # From a binary named `quorate` in DIR, built for a glibc no newer than the base image's:
 #   docker build -f deploy/Dockerfile -t quorate --target prebuilt DIR
 
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 # Needs glibc, libgcc and bash. Tasks run in this image, so it should hold their tools.
 ARG BASE_IMAGE=debian:bookworm-slim
 

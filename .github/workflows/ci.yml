@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 90
     # The tests use Debian's packages, and create namespaces, cgroups and loop devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --cgroupns host --shm-size 2g --volume /tmp
     steps:
       - uses: actions/checkout@v5

@@ -13,7 +13,7 @@ pub(super) const VARIABLE: &str = "RUN_TERMINAL";
 
 /// Serves one debugger at a time on a socket in `folder`. Returns its path, if there is a terminal.
 pub(super) fn listen(folder: &Path) -> Option<String> {
-    let path = Some(folder.join("terminal")).filter(|_| io::stdin().is_terminal())?;
+    let path = io::stdin().is_terminal().then(|| folder.join("terminal"))?;
     let listener = UnixListener::bind(&path).ok()?;
     thread::spawn(move || {
         let current = Arc::new(Mutex::new(None));

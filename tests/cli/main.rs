@@ -1,7 +1,5 @@
 //! End-to-end tests of the CLI: the built binary, its stdout, its stderr and its exit code.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 mod access;
 mod alert_language;
 mod alerts;

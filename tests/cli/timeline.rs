@@ -113,9 +113,10 @@ fn run_without_an_interval_cannot_read_one() {
 
 /// Returns a zone in which it is about noon, and the day there.
 fn noon() -> (String, String) {
-    let hour = i32::from(Timestamp::now().to_zoned(TimeZone::UTC).hour());
+    let hour = i32::from(Timestamp::now().to_zoned_datetime(TimeZone::UTC).hour());
     let zone = format!("Etc/GMT{:+}", hour - 12);
-    let local = Timestamp::now().checked_add((12 - hour).hours()).unwrap().to_zoned(TimeZone::UTC);
+    let local =
+        Timestamp::now().checked_add((12 - hour).hours()).unwrap().to_zoned_datetime(TimeZone::UTC);
     (zone, local.date().to_string())
 }
 
@@ -349,7 +350,7 @@ fn trigger_follows_a_task_that_is_marked_in_a_retry_and_then_renamed() {
 fn edit_of_a_calendar_adds_no_past_date() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    let today = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date();
     user.run(&format!("quorate calendar set days --exclude {today},{}", today + 1.day())).exits(0);
     apply(&user, "load", "schedule: {cron: '* * * * * *', calendar: days}\nrun: 'true'");
     std::thread::sleep(std::time::Duration::from_millis(2_100));

@@ -1,7 +1,5 @@
 //! Nodes that start from one configuration file with `bootstrap_expect` form exactly one cluster.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};

@@ -1,7 +1,5 @@
 //! Damage to the history, the snapshots and the bundles of running servers.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;

@@ -170,9 +170,9 @@ fn health_reports_a_stale_voter_until_its_disk_returns() {
     });
     assert_eq!((&row["healthy"], &row["trouble"]), (&json!(false), &json!(stale)));
     assert_eq!(row["failure_tolerance"], 0);
-    for node in 0..2 {
+    for node in &cluster.nodes[..2] {
         until(SOON, "the API and the console show the stale member", || {
-            let get = |path: &str| cluster.nodes[node].send(&Request::get(path)).ok();
+            let get = |path: &str| node.send(&Request::get(path)).ok();
             let members = get("/v1/cluster/members")?.json();
             let is_stale = |member: &Value| member["id"] == old && member["answered_by"] == new;
             let is_shown = get("/cluster")?.text().contains(&format!("node {new} answers at"));
@@ -222,8 +222,8 @@ fn four_voters_on_three_processes_are_repaired() {
     cluster.nodes[2].restart();
     assert_run_succeeds(&cluster);
     // A rolling upgrade restarts every node.
-    for node in 0..3 {
-        cluster.nodes[node].restart();
+    for node in &mut cluster.nodes[..3] {
+        node.restart();
     }
     await_repair(&cluster);
     await_health(&cluster, 0, 0, &["3 of 3 voters", "tolerates 1 more failure"]);

@@ -3,8 +3,6 @@
 //! The rules run without their `for`, with seconds in place of the minutes in [`WAITS`], and with a
 //! tenth of the lag in entries.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,5 @@
 //! One namespace exhausts each kind of stored file in turn, on small disks.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;

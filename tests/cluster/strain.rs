@@ -1,7 +1,5 @@
 //! Faults of memory and of load, for the alerting rules that watch them.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::fs::{self, OpenOptions};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;

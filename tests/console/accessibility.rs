@@ -110,7 +110,7 @@ impl<'a> Auditor<'a> {
     fn new(browser: &'a Browser) -> Option<Self> {
         let modules = tools().join("node/node_modules");
         let Ok(source) = fs::read_to_string(modules.join("axe-core/axe.min.js")) else {
-            return missing("axe-core (npm install --prefix target/tools/node axe-core@4.14.1)");
+            return missing("axe-core (npm install --prefix target/tools/node axe-core@4.14.2)");
         };
         // The content security policy would refuse a script element.
         browser.command("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": source }));

@@ -1,7 +1,6 @@
 //! End-to-end tests of the web console, with a real browser and real tasks. Skipped if no browser
 //! is installed, unless `QUORATE_TESTS_COMPULSORY` is set.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stderr, reason = "a test says why it is skipped")]
 
 mod accessibility;

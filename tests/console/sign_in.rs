@@ -28,7 +28,7 @@ pub(crate) fn start_provider(user: &User, console: &str) -> Option<(Running, Str
     let prefix = tools().join("node");
     if !prefix.join("node_modules/oidc-provider").exists() {
         return missing(
-            "oidc-provider (npm install --prefix target/tools/node oidc-provider@8.8.1)",
+            "oidc-provider (npm install --prefix target/tools/node oidc-provider@9.17.0)",
         );
     }
     let printed = user.home.path().join("provider.out");

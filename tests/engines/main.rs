@@ -1,7 +1,5 @@
 //! End-to-end tests of remote jobs against real engines.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod conformance;
 mod docker;
 mod docker_engine;

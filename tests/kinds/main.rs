@@ -1,8 +1,6 @@
 //! End-to-end tests of the built-in task kinds. Each runs the built binary on a workflow file,
 //! against a local server that records its requests.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod connections;
 #[cfg(feature = "sql")]
 mod copy;

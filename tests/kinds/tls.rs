@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 
+use quorate_raft::codec::tls_provider;
 use quorate_test_support::skip::missing;
 use serde_json::{Value, json};
 use tokio::io::{
@@ -14,7 +15,6 @@ use tokio::io::{
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -43,7 +43,7 @@ fn serve(
 ) -> SocketAddr {
     let certificate = CertificateDer::from_pem_file(certificate).unwrap();
     let key = PrivateKeyDer::from_pem_file(key).unwrap();
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(tls_provider());
     let client = CertificateDer::from_pem_file(file("client.pem")).unwrap();
     let mut known = RootCertStore::empty();
     known.add(client).unwrap();

@@ -11,8 +11,6 @@
 //!
 //! Each seed runs in its own process, because some counters are process-wide.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 mod accidents;
 mod active_fault;
 mod availability;

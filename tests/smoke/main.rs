@@ -1,8 +1,6 @@
 //! A few tests of the real binary, for `cargo test`. They need no root and no outside program, and
 //! must pass on a busy machine. `scripts/test` runs the system suites, which go further.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod backup;
 mod cluster;
 mod faults;

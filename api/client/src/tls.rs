@@ -71,6 +71,7 @@ impl Trust {
     /// If rustls is built without any protocol version, which its features do not allow.
     #[must_use]
     pub fn client_config(&self) -> ClientConfig {
+        #[expect(deprecated, reason = "the other provider adds a second cryptography library")]
         let provider = crypto::ring::default_provider();
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier { anchors: self.0.clone(), algorithms };

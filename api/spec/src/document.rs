@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
 use serde_saphyr::granit_parser::{
-    self as yaml, ErrorKind, Event, Parser, ScalarStyle, ScanError, Tag,
+    self as yaml, ErrorKind, Event, Parser, ScalarKind, ScanError, Tag,
 };
 
 use crate::diagnostic::{Code, Diagnostic, Span};
@@ -162,16 +162,16 @@ pub(crate) fn marks(text: &str) -> Marks {
     let mut marks = Marks::default();
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         match event {
-            Event::Comment(declared, _) => {
+            Event::Comment { value: declared, .. } => {
                 let line = span.start.line().saturating_sub(1);
                 if lines.get(line).is_some_and(|line| line.trim_start().starts_with('#')) {
                     marks.comment_lines.insert(line);
                 }
                 marks.comments.push(declared.trim().to_owned());
             }
-            Event::Scalar(_, _, anchor, _)
-            | Event::SequenceStart(_, anchor, _)
-            | Event::MappingStart(_, anchor, _) => marks.has_anchors |= anchor > 0,
+            Event::Scalar { anchor_id, .. }
+            | Event::SequenceStart { anchor_id, .. }
+            | Event::MappingStart { anchor_id, .. } => marks.has_anchors |= anchor_id > 0,
             _ => {}
         }
     }
@@ -251,11 +251,11 @@ enum Content<'t> {
 impl<'t> Builder<'t> {
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the other events carry no comments or anchors"
+        reason = "the other events add no node, and the other scalars are quoted"
     )]
     fn take(&mut self, event: Event<'t>, place: Place, at_tag: Place) -> Result<(), Diagnostic> {
         match event {
-            Event::DocumentStart(..) => {
+            Event::DocumentStart { .. } => {
                 self.documents += 1;
                 if self.documents > 1 {
                     let message = "the file contains a second YAML document";
@@ -264,28 +264,28 @@ impl<'t> Builder<'t> {
                 }
                 Ok(())
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let is_text = check_tag(tag.as_deref(), at_tag)?;
-                let style = match style {
-                    ScalarStyle::Plain if is_text => Style::Quoted,
-                    ScalarStyle::Plain => Style::Plain,
-                    ScalarStyle::SingleQuoted | ScalarStyle::DoubleQuoted => Style::Quoted,
-                    ScalarStyle::Literal => Style::Literal,
-                    ScalarStyle::Folded => Style::Folded,
+                let style = match style.kind() {
+                    ScalarKind::Plain if is_text => Style::Quoted,
+                    ScalarKind::Plain => Style::Plain,
+                    ScalarKind::Literal => Style::Literal,
+                    ScalarKind::Folded => Style::Folded,
+                    _ => Style::Quoted,
                 };
                 let value = Value::Scalar(Scalar { text, style, has_tag: tag.is_some() });
                 self.add(Node { value, place }, anchor)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 check_tag(tag.as_deref(), at_tag)?;
                 self.open(Open { place, anchor, content: Content::List(Vec::new()) })
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 check_tag(tag.as_deref(), at_tag)?;
                 self.open(Open { place, anchor, content: Content::Map(Vec::new(), None) })
             }
-            Event::SequenceEnd | Event::MappingEnd => self.close(place),
-            Event::Alias(anchor) => self.alias(anchor, place),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(place),
+            Event::Alias { anchor_id, .. } => self.alias(anchor_id, place),
             _ => Ok(()),
         }
     }

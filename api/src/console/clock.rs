@@ -10,7 +10,7 @@ use std::ops::Deref;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use quorate_expression::ZONE_DEFAULT;
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
@@ -130,9 +130,9 @@ impl Clock {
         }
     }
 
-    pub(crate) fn zoned(&self, at: Time) -> Zoned {
+    pub(crate) fn zoned(&self, at: Time) -> ZonedDateTime {
         let ms = i64::try_from(at.0.0).unwrap_or(i64::MAX);
-        Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX).to_zoned(self.zone())
+        Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX).to_zoned_datetime(self.zone())
     }
 
     /// Formats a time as `2026-11-20 10:30:00 CET`.

@@ -142,7 +142,7 @@ fn scheduled_times(context: &RequestContext, start: &StartBackfill) -> Vec<Sched
         let run = Planned { workflow: &id.workflow, executes: &executes, has_overrides };
         let is_saved = portion.runs.variant != Some(Variant::Simulated);
         let triggers = if is_saved { followers::of(context, &run) } else { Vec::new() };
-        let schedule = Some(id).filter(|_| !start.dependents.is_empty());
+        let schedule = (!start.dependents.is_empty()).then_some(id);
         let view = |&BackfillTime { at, since }: &BackfillTime| ScheduledTimeView {
             data_since: (since < at).then_some(Time(since)),
             triggers: triggers.clone(),

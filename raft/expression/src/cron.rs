@@ -5,8 +5,9 @@
 //! local time maps directly to UTC.
 
 use croner::parser::{CronParser, Seconds};
+use croner_jiff::tz::Offset;
 use jiff::Timestamp;
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::TimeZone;
 
 use crate::time::Zone;
 
@@ -179,14 +180,14 @@ impl Cron {
 
     /// The first matching local time at or after `from`, in seconds.
     fn first(&self, from: i64) -> Option<i64> {
-        let from = Offset::UTC.to_datetime(Timestamp::from_second(from).ok()?);
+        let from = Offset::UTC.to_datetime(croner_jiff::Timestamp::from_second(from).ok()?);
         let found = self.0.find_next_occurrence(&from, true).ok()?;
         Some(Offset::UTC.to_timestamp(found).ok()?.as_second())
     }
 
     /// The last matching local time before `before`, in seconds.
     fn last(&self, before: i64) -> Option<i64> {
-        let before = Offset::UTC.to_datetime(Timestamp::from_second(before).ok()?);
+        let before = Offset::UTC.to_datetime(croner_jiff::Timestamp::from_second(before).ok()?);
         let found = self.0.find_previous_occurrence(&before, false).ok()?;
         Some(Offset::UTC.to_timestamp(found).ok()?.as_second())
     }
@@ -310,9 +311,10 @@ mod tests {
             ("0 9 L * *", Posix, "2028-02-01", "2028-02-29T09:00"),
             ("0 9 * * 5#3", Posix, "2026-11-01", "2026-11-20T09:00"),
             ("0 9 * * 5L", Posix, "2026-11-01", "2026-11-27T09:00"),
-            ("0 9 * * 1", Posix, "2026-11-03", "2026-11-09T09:00"), // Monday
-            ("0 0 9 ? * 1", Quartz, "2026-11-03", "2026-11-08T09:00"), // Sunday
-            ("0 0 9 ? * 6#3", Quartz, "2026-11-01", "2026-11-20T09:00"), // Friday
+            ("0 0 9 1 1 * */2", Posix, "2027-06-01", "2029-01-01T09:00"), // odd years
+            ("0 9 * * 1", Posix, "2026-11-03", "2026-11-09T09:00"),       // Monday
+            ("0 0 9 ? * 1", Quartz, "2026-11-03", "2026-11-08T09:00"),    // Sunday
+            ("0 0 9 ? * 6#3", Quartz, "2026-11-01", "2026-11-20T09:00"),  // Friday
         ] {
             let cron = Cron::read(pattern, dialect).unwrap();
             assert_eq!(cron.next(at(after), &utc, CHANGE), Some(at(first)), "{pattern}");

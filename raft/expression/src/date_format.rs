@@ -3,14 +3,14 @@
 //! The style is detected: a format without `%` would be constant in strftime style, so it is Java
 //! style.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::fmt::strtime;
 
 /// The longest format, in bytes.
 const FORMAT_BYTES_MAX: usize = 256;
 
 /// Formats a date-time.
-pub(crate) fn format(instant: &Zoned, format: &str) -> Result<String, String> {
+pub(crate) fn format(instant: &ZonedDateTime, format: &str) -> Result<String, String> {
     if format.len() > FORMAT_BYTES_MAX {
         return Err(format!(
             "the format is too long: {} bytes, limit {FORMAT_BYTES_MAX}",
@@ -72,7 +72,7 @@ fn literal<'f>(rest: &'f str, text: &mut String) -> Result<&'f str, String> {
 
 /// Formats the field for a letter repeated `width` times. Weeks follow ISO 8601, whereas Java's
 /// depend on the locale.
-fn field(instant: &Zoned, letter: char, width: usize) -> Option<String> {
+fn field(instant: &ZonedDateTime, letter: char, width: usize) -> Option<String> {
     let padded = |number: i64| format!("{number:0width$}");
     let strftime = |format: &str| strtime::format(format, instant).ok();
     let week = instant.date().iso_week_date();

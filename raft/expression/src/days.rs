@@ -2,7 +2,7 @@
 //! `2026-12-24..2027-01-02`.
 
 use jiff::civil::{Date, Weekday};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 use crate::time::Zone;
 
@@ -106,7 +106,8 @@ impl WorkingDays {
         let mut day = instant.date();
         for _ in 0..=SHIFT_DAYS_MAX {
             if self.has_day(day) {
-                let moved = day.to_datetime(instant.time()).to_zoned(zone.0.clone()).ok()?;
+                let moved =
+                    day.to_datetime(instant.time()).to_zoned_datetime(zone.0.clone()).ok()?;
                 return u64::try_from(moved.timestamp().as_millisecond()).ok();
             }
             day = day.checked_add(step).ok()?;
@@ -115,9 +116,9 @@ impl WorkingDays {
     }
 }
 
-fn zoned(unix_ms: u64, zone: &Zone) -> Option<Zoned> {
+fn zoned(unix_ms: u64, zone: &Zone) -> Option<ZonedDateTime> {
     let instant = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
-    Some(instant.to_zoned(zone.0.clone()))
+    Some(instant.to_zoned_datetime(zone.0.clone()))
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ fn formatted(moment: &str, format: &str) -> Option<String> {
 fn call(time: &str) -> Option<(&str, &str)> {
     let (name, rest) = time.split_once('(')?;
     let is_name = name.contains('_') || name == "timestamp";
-    Some((name, rest.strip_suffix(')')?)).filter(|_| is_name)
+    is_name.then_some((name, rest.strip_suffix(')')?))
 }
 
 /// Splits `FORMAT` or `FORMAT,NUMBER`.

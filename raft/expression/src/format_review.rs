@@ -1,7 +1,7 @@
 //! Finds mistakes in date formats by their effect: it formats a few known times, and looks at which
 //! of them get the same text.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::{DateTime, datetime};
 use jiff::tz::TimeZone;
 
@@ -63,14 +63,14 @@ pub fn check_format(text: &str) -> Result<Option<String>, String> {
 /// Whether a format ends a time with `Z`, the mark of UTC, whatever the zone of that time.
 #[must_use]
 pub fn claims_utc(text: &str) -> bool {
-    let east = PROBE.to_zoned(TimeZone::fixed(jiff::tz::offset(2))).unwrap_or_default();
+    let east = PROBE.to_zoned_datetime(TimeZone::fixed(jiff::tz::offset(2))).unwrap_or_default();
     let shown = format(&east, text).unwrap_or_default();
     let before_mark = shown.strip_suffix('Z').unwrap_or_default();
     before_mark.contains("17") && before_mark.ends_with(|char: char| char.is_ascii_digit())
 }
 
-fn zoned(time: DateTime) -> Zoned {
-    time.to_zoned(TimeZone::UTC).unwrap_or_default()
+fn zoned(time: DateTime) -> ZonedDateTime {
+    time.to_zoned_datetime(TimeZone::UTC).unwrap_or_default()
 }
 
 fn problem(text: &str) -> Option<(String, bool)> {

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use jiff::civil::{Date, DateTime, Time, Weekday};
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 /// The default time zone.
 pub const ZONE_DEFAULT: &str = "UTC";
@@ -48,7 +48,7 @@ impl Zone {
     pub fn date_time(&self, unix_ms: u64) -> String {
         let ms = i64::try_from(unix_ms).unwrap_or(i64::MAX);
         let instant = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX);
-        Moment::Instant(instant.to_zoned(self.0.clone())).to_string()
+        Moment::Instant(instant.to_zoned_datetime(self.0.clone())).to_string()
     }
 
     /// Parses a date or a date-time into Unix milliseconds. A date means the start of that day, and
@@ -86,8 +86,8 @@ impl Zone {
         let is_time = text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b == b':');
         let time: Time = is_time.then(|| PARSER.parse_time(text).ok())??;
         let instant = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
-        let day = instant.to_zoned(self.0.clone()).date();
-        let found = day.to_datetime(time).to_zoned(self.0.clone()).ok()?;
+        let day = instant.to_zoned_datetime(self.0.clone()).date();
+        let found = day.to_datetime(time).to_zoned_datetime(self.0.clone()).ok()?;
         u64::try_from(found.timestamp().as_millisecond()).ok()
     }
 }
@@ -131,7 +131,7 @@ pub(crate) enum Moment {
     /// A date.
     Day(Date),
     /// A date-time in the run's time zone.
-    Instant(Zoned),
+    Instant(ZonedDateTime),
 }
 
 /// A calendar period.
@@ -151,10 +151,10 @@ impl Moment {
             return PARSER.parse_date(text).ok().map(Self::Day);
         }
         let instant = match PARSER.parse_timestamp(&*with_joined_offset(text)) {
-            Ok(instant) => instant.to_zoned(zone.0.clone()),
+            Ok(instant) => instant.to_zoned_datetime(zone.0.clone()),
             Err(_) => {
                 let civil: DateTime = PARSER.parse_datetime(text).ok()?;
-                civil.to_zoned(zone.0.clone()).ok()?
+                civil.to_zoned_datetime(zone.0.clone()).ok()?
             }
         };
         Some(Self::Instant(instant))
@@ -168,15 +168,15 @@ impl Moment {
     }
 
     /// The date-time itself, or the start of the day, which is not always midnight.
-    pub(crate) fn begin(self, zone: &Zone) -> Option<Zoned> {
+    pub(crate) fn begin(self, zone: &Zone) -> Option<ZonedDateTime> {
         match self {
-            Self::Day(day) => day.to_zoned(zone.0.clone()).ok()?.start_of_day().ok(),
+            Self::Day(day) => day.to_zoned_datetime(zone.0.clone()).ok()?.start_of_day().ok(),
             Self::Instant(instant) => Some(instant),
         }
     }
 
     /// Converts from the zone `from` to `zone`.
-    pub(crate) fn within(self, from: &Zone, zone: &Zone) -> Option<Zoned> {
+    pub(crate) fn within(self, from: &Zone, zone: &Zone) -> Option<ZonedDateTime> {
         Some(self.begin(from)?.with_time_zone(zone.0.clone()))
     }
 

@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 
 use jiff::civil::{Date, Weekday};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 use crate::time::{Period, Zone};
 
@@ -110,7 +110,7 @@ impl Window {
     pub fn stretches(self, unix_ms: u64, zone: &Zone) -> Vec<(u64, u64)> {
         let instant =
             i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        let Some(instant) = instant.map(|instant| instant.to_zoned(zone.0.clone())) else {
+        let Some(instant) = instant.map(|instant| instant.to_zoned_datetime(zone.0.clone())) else {
             return Vec::new();
         };
         let day = instant.date();
@@ -181,7 +181,7 @@ fn days_before(day: Date, days: i32) -> Option<Date> {
 }
 
 /// The local hours that are `ago` hours before the current one, oldest first.
-fn hours(instant: &Zoned, ago: RangeInclusive<i32>) -> Vec<(u64, u64)> {
+fn hours(instant: &ZonedDateTime, ago: RangeInclusive<i32>) -> Vec<(u64, u64)> {
     let into = Span::new().minutes(instant.minute()).seconds(instant.second());
     let into = into.nanoseconds(instant.subsec_nanosecond());
     let Ok(hour) = instant.checked_sub(into) else { return Vec::new() };
@@ -196,12 +196,13 @@ fn hours(instant: &Zoned, ago: RangeInclusive<i32>) -> Vec<(u64, u64)> {
 /// The days from `first` to `last`, inclusive.
 fn days(zone: &Zone, first: Option<Date>, last: Option<Date>) -> Vec<(u64, u64)> {
     let (Some(first), Some(last)) = (first, last) else { return Vec::new() };
-    let begin = |day: Date| unix_ms(&day.to_zoned(zone.0.clone()).ok()?.start_of_day().ok()?);
+    let begin =
+        |day: Date| unix_ms(&day.to_zoned_datetime(zone.0.clone()).ok()?.start_of_day().ok()?);
     let days = first.series(Span::new().days(1)).take_while(|day| *day <= last);
     days.filter_map(|day| Some((begin(day)?, begin(day.tomorrow().ok()?)?))).collect()
 }
 
-fn unix_ms(instant: &Zoned) -> Option<u64> {
+fn unix_ms(instant: &ZonedDateTime) -> Option<u64> {
     u64::try_from(instant.timestamp().as_millisecond()).ok()
 }
 

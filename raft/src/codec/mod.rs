@@ -40,7 +40,7 @@ pub use handshake::{
 pub use proof::{Challenge, ClusterKey, Credentials, Proof};
 use security::HeldKey;
 pub use security::{Endpoint, Security};
-pub use tls::is_internal;
+pub use tls::{is_internal, tls_provider};
 pub use version::{PROTOCOL, PROTOCOL_MIN};
 
 /// The first bytes of every framed connection. With TLS, they follow its handshake.

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::ring::{default_provider, sign};
+use tokio_rustls::rustls::crypto::ring::sign;
 use tokio_rustls::rustls::crypto::{self, CryptoProvider};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::{AlwaysResolvesServerRawPublicKeys, ClientHello};
@@ -41,9 +41,16 @@ const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// A value that only the two ends of one TLS connection share: its `tls-exporter` channel binding.
 pub(super) type Binding = [u8; 32];
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(default_provider()));
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(tls_provider()));
 
 static SERVER: LazyLock<Result<Arc<ServerConfig>, Error>> = LazyLock::new(server_config);
+
+/// The cryptography of every TLS connection of a node or a worker.
+#[must_use]
+#[expect(deprecated, reason = "the other provider adds a second cryptography library")]
+pub fn tls_provider() -> CryptoProvider {
+    crypto::ring::default_provider()
+}
 
 /// Whether a TLS connection is from a node or a worker. Any other is HTTPS.
 #[must_use]

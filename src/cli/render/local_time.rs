@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use quorate_wire::time::{Time, host_zone};
 
 const SECONDS: &str = "%Y-%m-%d %H:%M:%S %Z";
@@ -41,9 +41,9 @@ pub(crate) fn logical(time: Time, zone: Option<&str>) -> String {
     zone.and_then(|zone| in_other_zone(time, zone)).unwrap_or_else(|| show(time))
 }
 
-fn zoned(time: Time, zone: &TimeZone) -> Zoned {
+fn zoned(time: Time, zone: &TimeZone) -> ZonedDateTime {
     let ms = i64::try_from(time.0.0).unwrap_or(i64::MAX);
-    Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX).to_zoned(zone.clone())
+    Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX).to_zoned_datetime(zone.clone())
 }
 
 #[cfg(test)]

@@ -133,7 +133,7 @@ impl<'a> Ledger<'a> {
     fn attempts(&self, task: &str) -> impl Iterator<Item = (&Key, u128, u128)> {
         let of_task = move |(key, (started_at, ended)): (&&'a Key, &(Vec<u128>, Vec<u128>))| {
             let all = || started_at.iter().chain(ended).copied();
-            Some((*key, all().min()?, all().max()?)).filter(|_| key.task == task)
+            (key.task == task).then_some((*key, all().min()?, all().max()?))
         };
         self.marks.iter().filter_map(of_task)
     }

@@ -52,6 +52,10 @@ pub(crate) trait Value: Clone + Send + Sync + 'static {
     }
 }
 
+fn parse<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error: T::Err| error.to_string())
+}
+
 macro_rules! scalars {
     ($($type:ty => $plain:ty $([$field:tt])?, $shape:ident, $name:literal, $toml:literal;)+) => {$(
         impl Value for $type {
@@ -64,7 +68,7 @@ macro_rules! scalars {
             }
 
             fn from_text(text: &str) -> Result<Self, String> {
-                text.parse::<Self>().map_err(|error| error.to_string())
+                parse(text)
             }
 
             fn to_toml(text: &str) -> String {

@@ -120,7 +120,8 @@ fn time(tag: u8, text: &[u8]) -> Option<UnixTime> {
     };
     let time = DateTime::strptime("%Y%m%d%H%M%SZ", format!("{century}{text}")).ok()?;
     // The year 9999, which means "no expiry", ends after the last time that has a time zone.
-    let seconds = time.to_zoned(TimeZone::UTC).map_or(i64::MAX, |at| at.timestamp().as_second());
+    let seconds =
+        time.to_zoned_datetime(TimeZone::UTC).map_or(i64::MAX, |at| at.timestamp().as_second());
     Some(UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().unwrap_or(0))))
 }
 

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+use quorate_raft::codec::tls_provider;
 use serde::Deserialize;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::{
@@ -63,7 +64,7 @@ impl TlsOptions {
     /// Fails if there are no trusted CA certificates, or a certificate or key file is unusable.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         let failed = |error: Error| Failure::permanent(format!("could not set up TLS: {error}"));
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = Arc::new(tls_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
         let verifier = Arc::new(self.verifier(provider)?);
@@ -93,7 +94,7 @@ impl TlsOptions {
         before: UnixTime,
     ) -> Result<Option<UnixTime>, Failure> {
         let Some((own, others)) = chain.split_first() else { return Ok(None) };
-        let verifier = self.verifier(Arc::new(crypto::ring::default_provider()))?;
+        let verifier = self.verifier(Arc::new(tls_provider()))?;
         let verified = verifier.verify_server_cert(own, others, name, &[], before);
         let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
             verified

@@ -5,9 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_raft::codec::tls_provider;
 use quorate_runtime::http::certificate_validity;
 use quorate_runtime::text_file;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::sign::CertifiedKey;
@@ -131,7 +131,7 @@ fn parse(cert: &Path, key: &Path, pems: &[Vec<u8>; 2]) -> Result<Arc<CertifiedKe
     let chain = chain.ok_or_else(|| unusable(cert, &"expected certificates in PEM format"))?;
     let secret = PrivateKeyDer::from_pem_slice(&pems[1])
         .map_err(|_| unusable(key, &"expected a private key in PEM format, without a password"))?;
-    CertifiedKey::from_der(chain, secret, &default_provider()).map(Arc::new).map_err(|error| {
+    CertifiedKey::from_der(chain, secret, &tls_provider()).map(Arc::new).map_err(|error| {
         if error == Error::InconsistentKeys(InconsistentKeys::KeyMismatch) {
             let reason =
                 format!("the key does not match the first certificate in {}", cert.display());

@@ -19,8 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api::client::Fingerprint;
-use quorate_raft::codec::{ClusterKey, Security};
-use tokio_rustls::rustls::crypto::ring::default_provider;
+use quorate_raft::codec::{ClusterKey, Security, tls_provider};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
@@ -133,7 +132,7 @@ impl Https {
         let now = cluster_time();
         let files = files.map(|(cert, key)| CertificateFiles::open(cert, key, now)).transpose()?;
         let served = Arc::new(Served::default());
-        let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_safe_default_protocol_versions()
             .expect("the ring provider supports the default versions")
             .with_no_client_auth()
@@ -213,7 +212,7 @@ impl Https {
         let (own, key) = authorities[0].issue(&self.names, now).map_err(|error| failed(&error))?;
         info!(ca = %authorities[0].fingerprint, "issued this node's HTTPS certificate");
         let chain = std::iter::once(own).chain(authorities.into_iter().map(|ca| ca.certificate));
-        let issued = CertifiedKey::from_der(chain.collect(), key, &default_provider());
+        let issued = CertifiedKey::from_der(chain.collect(), key, &tls_provider());
         self.served.lock().issued = Some(Arc::new(issued.map_err(|error| failed(&error))?));
         sources.issued = Some((keys.to_vec(), now.as_secs()));
         sources.ca_file.iter().for_each(|file| self.write_ca(file));

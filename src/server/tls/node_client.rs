@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_raft::codec::tls_provider;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -18,7 +19,7 @@ use super::{FROM_NODE, HTTP, Served};
 
 /// Returns a configuration that accepts only nodes with one of this node's cluster keys.
 pub(super) fn config(served: Arc<Served>) -> ClientConfig {
-    let provider = crypto::ring::default_provider();
+    let provider = tls_provider();
     let verifier = NodeVerifier { served, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])

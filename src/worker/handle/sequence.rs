@@ -56,7 +56,7 @@ impl WorkerHandle {
         }
         let (is_complete, agent) = (self.has_delivered_all(), self.agent.take());
         // Without its handle, the agent ends its keepers.
-        let _kept = Some(self).filter(|_| matches!(tasks, Tasks::Leave));
+        let _kept = matches!(tasks, Tasks::Leave).then_some(self);
         if let Some(agent) = agent {
             // Resolves when the agent thread exits.
             let _ = agent.await;

@@ -33,7 +33,7 @@ fn keeper_subprocess() {
         // Many tests leave processes behind, and should not wait long for them.
         let grace = fixture::argument_after("--grace").map_or(50, |grace| grace.parse().unwrap());
         let (containment, grace) = (containment.parse().unwrap(), quorate_model::DurationMs(grace));
-        super::keeper::run_with_grace(
+        let _ = super::keeper::run_with_grace(
             dir.as_ref(),
             containment,
             is_lasting,

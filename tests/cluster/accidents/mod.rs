@@ -1,8 +1,6 @@
 //! Accidents after which every process still answers: slow name servers, half-dead machines,
 //! restores and copied disks. Each cluster has TLS, the default lease and standalone workers.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 mod copies;
 mod half_dead;
 mod interrupted;

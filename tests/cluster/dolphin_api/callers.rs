@@ -1,8 +1,6 @@
 //! The main paths of public callers. Each test sends the requests that the caller's source sends,
 //! in the same order and form, and reads the fields that the caller reads.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread::JoinHandle;

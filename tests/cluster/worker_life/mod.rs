@@ -1,7 +1,5 @@
 //! Standalone workers that stop, restart, crash, and come and go.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 mod disks;
 mod elastic;
 mod stops;

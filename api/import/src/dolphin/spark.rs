@@ -55,7 +55,7 @@ impl Job {
         }
         conf.push(("spark.kubernetes.namespace", namespace));
         conf.retain(|(_, value)| !matches!(value.as_str(), "" | "0"));
-        let class = Some(params.word("mainClass")).filter(|_| !matches!(program, "PYTHON" | "SQL"));
+        let class = (!matches!(program, "PYTHON" | "SQL")).then_some(params.word("mainClass"));
         if let Some(number) = params.word("sparkVersion").strip_prefix("SPARK") {
             context.changed(format!(
                 "the task uses the worker's default Spark, not the one in SPARK_HOME{number}"

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use quorate_model::{DateState, Name, RunId};
 use quorate_wire::view::{
     DateTaskView, DateView, RunView, StaleInputView, TaskDefinitionView, WorkflowView, decile,
@@ -159,7 +159,7 @@ impl Grid {
             }
         }
         let zone = self.clock.zone();
-        let label = |date: &Zoned| {
+        let label = |date: &ZonedDateTime| {
             let is_repeated = zone.to_ambiguous_timestamp(date.datetime()).is_ambiguous();
             let offset = if is_repeated && !time.is_empty() { "%:z" } else { "" };
             date.strftime(&format!("{day}{time}{offset}")).to_string()

@@ -100,7 +100,7 @@ impl BackfilledView {
         } else {
             "succeeded"
         };
-        let run = Some(run).filter(|_| position < found.begun);
+        let run = (position < found.begun).then_some(run);
         Self { backfill: id, state: state.to_owned(), run }
     }
 }

@@ -36,24 +36,51 @@ macro_rules! newtype {
     };
 }
 
-newtype!(/// A worker id: the log index at which the worker first registered.
-    WorkerId(u64), "w");
-newtype!(/// A backfill id: the log index at which the backfill was created.
-    BackfillId(u64), "b");
-newtype!(/// The unique id of a message to a notification channel.
-    MessageId(u64), "m");
-newtype!(/// One registration of a worker: its log index. A new epoch invalidates the old one.
-    Epoch(u64), "e");
-newtype!(/// The number of an attempt, starting at 1. Every report must include it.
-    Attempt(u32), "#");
-newtype!(/// The log index of an assignment. The holder of an older token has been superseded.
-    FencingToken(u64), "t");
-newtype!(/// A position in the replicated log.
-    LogIndex(u64), "@");
-newtype!(/// Milliseconds since the Unix epoch, by the clock of the proposing leader.
-    UnixMs(u64), "");
-newtype!(/// A duration in milliseconds.
-    DurationMs(u64), "");
+newtype!(
+    /// A worker id: the log index at which the worker first registered.
+    WorkerId(u64),
+    "w"
+);
+newtype!(
+    /// A backfill id: the log index at which the backfill was created.
+    BackfillId(u64),
+    "b"
+);
+newtype!(
+    /// The unique id of a message to a notification channel.
+    MessageId(u64),
+    "m"
+);
+newtype!(
+    /// One registration of a worker: its log index. A new epoch invalidates the old one.
+    Epoch(u64),
+    "e"
+);
+newtype!(
+    /// The number of an attempt, starting at 1. Every report must include it.
+    Attempt(u32),
+    "#"
+);
+newtype!(
+    /// The log index of an assignment. The holder of an older token has been superseded.
+    FencingToken(u64),
+    "t"
+);
+newtype!(
+    /// A position in the replicated log.
+    LogIndex(u64),
+    "@"
+);
+newtype!(
+    /// Milliseconds since the Unix epoch, by the clock of the proposing leader.
+    UnixMs(u64),
+    ""
+);
+newtype!(
+    /// A duration in milliseconds.
+    DurationMs(u64),
+    ""
+);
 
 impl UnixMs {
     /// Returns the time `span` later, saturating on overflow.

@@ -146,7 +146,7 @@ pub(crate) async fn backfill(global: &Global, args: BackfillArgs) -> anyhow::Res
         Some(BackfillVerb::Get(OneArgs { backfill, output })) => {
             let client = connect::client(global).await?;
             let found = client.get_backfill(backfill).await?;
-            let row = Zoned { view: &found, zone: zone(&client, &found).await };
+            let row = ZonedDateTime { view: &found, zone: zone(&client, &found).await };
             let mut out = stdout();
             print_one(&mut out, &output, &row, connect::now_ms())?;
             out.flush()?;
@@ -175,7 +175,7 @@ async fn list(global: &Global, output: &OutputArgs) -> anyhow::Result<Exit> {
         if output.is_human_readable() && !zones.contains_key(workflow) {
             zones.insert(workflow, zone(&client, view).await);
         }
-        rows.push(Zoned { view, zone: zones.get(workflow).cloned().flatten() });
+        rows.push(ZonedDateTime { view, zone: zones.get(workflow).cloned().flatten() });
     }
     let mut out = stdout();
     print_list(&mut out, output, &rows, &page, connect::now_ms())?;
@@ -286,20 +286,20 @@ impl Item for BackfillView {
     }
 
     fn cells(&self, now_ms: u64) -> Vec<Cell> {
-        Zoned { view: self, zone: None }.cells(now_ms)
+        ZonedDateTime { view: self, zone: None }.cells(now_ms)
     }
 }
 
 /// A backfill, with the time zone of its workflow.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct Zoned<'a> {
+struct ZonedDateTime<'a> {
     view: &'a BackfillView,
     #[serde(skip)]
     zone: Option<String>,
 }
 
-impl Item for Zoned<'_> {
+impl Item for ZonedDateTime<'_> {
     const KIND: &'static str = BackfillView::KIND;
     const HEADINGS: &'static [&'static str] = BackfillView::HEADINGS;
     const WIDE: usize = BackfillView::WIDE;

@@ -96,7 +96,7 @@ impl PartArgs {
             Self { all: true, .. } => Part::All,
             Self { from: Some(task), .. } => Part::From(task),
             Self { only: Some(task), .. } => Part::Only(task),
-            Self { failed: _, .. } => Part::Failed,
+            Self { .. } => Part::Failed,
         }
     }
 }

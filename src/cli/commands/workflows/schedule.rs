@@ -323,7 +323,7 @@ fn upcoming(
         let from = from(args, message.timezone.as_deref())?.unwrap_or_else(|| UnixMs(now_ms()));
         let after = UnixMs(from.0.saturating_sub(1));
         let id = ScheduleId { workflow: parsed.name.clone(), name: message.name.clone() };
-        let schedule = Some(id).filter(|_| schedules.len() > 1);
+        let schedule = (schedules.len() > 1).then_some(id);
         let next = next_instants(message, calendars, after, count).into_iter();
         times.extend(next.map(|next| ScheduledTimeView { schedule: schedule.clone(), ..next }));
     }

@@ -304,8 +304,6 @@ impl Source for Packed<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use quorate_wire::read::ReadFrom;
 
     use super::*;

@@ -74,5 +74,5 @@ fn inherited_offset(zone: &str) -> Option<String> {
     zone.following(now)
         .next()
         .is_none()
-        .then(|| now.to_zoned(zone.clone()).strftime("%:z").to_string())
+        .then(|| now.to_zoned_datetime(zone.clone()).strftime("%:z").to_string())
 }

@@ -232,8 +232,10 @@ impl ControlPlane {
         }
         let mut roots = RootCertStore::empty();
         roots.add(pair.cert.der().clone()).unwrap();
+        #[expect(deprecated, reason = "the build has only one cryptography provider")]
         let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let key = PrivateKeyDer::Pkcs8(pair.signing_key.serialize_der().into());
+        #[expect(deprecated, reason = "the build has only one cryptography provider")]
         let server = ServerConfig::builder().with_no_client_auth();
         let server_tls = Arc::new(server.with_single_cert(vec![pair.cert.into()], key).unwrap());
         let admin = Admin { address, tls: Arc::new(tls) };

@@ -177,7 +177,7 @@ fn list(of: &WireFormat, mut bytes: &[u8]) -> Option<Value> {
 /// Decodes a `numeric`: the digit count, the weight of the first digit, the sign, the display
 /// scale, and then the base-10,000 digits.
 fn numeric(bytes: &[u8]) -> Option<String> {
-    let mut words = bytes.chunks_exact(2).map(|word| i16::from_be_bytes([word[0], word[1]]));
+    let mut words = bytes.as_chunks().0.iter().copied().map(i16::from_be_bytes);
     let (_, power, sign, decimals) = (words.next()?, words.next()?, words.next()?, words.next()?);
     let sign = match u16::from_be_bytes(sign.to_be_bytes()) {
         0 => "",
