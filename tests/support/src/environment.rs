@@ -32,7 +32,8 @@ pub fn tools() -> PathBuf {
 /// Returns the `quorate` binary. Cargo builds it only for the root package's integration tests.
 pub fn binary() -> PathBuf {
     // Cargo's variable is missing if a test binary is started without cargo.
-    let beside_test = || env::current_exe().unwrap().parent().unwrap().with_file_name("quorate");
+    // The test is then `build/PACKAGE/HASH/out/TEST` below the binary's folder.
+    let beside_test = || env::current_exe().unwrap().ancestors().nth(5).unwrap().join("quorate");
     let named = ["QUORATE_TESTS_BINARY", "CARGO_BIN_EXE_quorate"].into_iter().find_map(env::var_os);
     named.map_or_else(beside_test, PathBuf::from)
 }
