@@ -33,10 +33,10 @@ fn times_are_ordered_as_python_orders_them() {
 }
 
 #[test]
-fn outside_a_run_a_date_has_the_offset_of_the_other_time() {
+fn outside_a_run_a_date_is_in_utc() {
     let mut context = Context::default();
     context.set("at", &json!("2026-03-01T02:00+08:00"));
-    let text = "${{ [at >= '2026-03-01', at < '2026-03-02'] }}";
+    let text = "${{ [at >= '2026-02-28', at < '2026-03-01'] }}";
     assert_eq!(evaluate(text, &context), Ok(json!([true, true])));
 }
 
