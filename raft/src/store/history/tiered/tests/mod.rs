@@ -312,7 +312,8 @@ fn stored_format_is_stable() {
 #[test]
 fn format_of_the_mirror_is_stable() {
     let mirror = filled(10).0.files().mirror.clone();
-    let expected = "02090100000100dc01fb011f\
+    // The segment's `index_at` and `length` depend on how well the library compresses.
+    let expected = "02090100000100dd01fc011f\
                     19000000f00a052400000000097468652076616c7565206f662072756e2039";
     let checksum = crc32c::crc32c(&unhex(expected)).to_le_bytes();
     assert_eq!(hex::encode(mirror), format!("{expected}{}", hex::encode(checksum)));
