@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use quorate_api::spec::{Event, one_line, run_of_event};
+use quorate_api::spec::{Event, one_line, quiet_period, run_of_event};
 use quorate_model::command::RefuseEvent;
 use quorate_model::plan::ResolvedTrigger;
 use quorate_model::workflow::EventSource;
@@ -56,10 +56,6 @@ const AGE_MAX_UNKNOWN: DurationMs = DurationMs(20 * 3_600_000);
 
 /// Timeout of a proposal.
 const DEADLINE: Duration = Duration::from_secs(5);
-
-/// Without `unchanged_for`, a file must be unchanged for one poll interval, within these bounds.
-const QUIET_MIN: DurationMs = DurationMs(5_000);
-const QUIET_MAX: DurationMs = DurationMs(30_000);
 
 /// The most polls of buckets at a time.
 const LISTINGS_MAX: usize = 16;
@@ -273,8 +269,7 @@ async fn settled(
     now: UnixMs,
     last: &mut LastPoll,
 ) -> Vec<Arrival> {
-    let quiet =
-        if unchanged_for.0 == 0 { every.clamp(QUIET_MIN, QUIET_MAX) } else { unchanged_for };
+    let quiet = if unchanged_for.0 == 0 { quiet_period(every) } else { unchanged_for };
     let (handled, waiting) = (std::mem::take(&mut last.handled), std::mem::take(&mut last.waiting));
     let mut ready = Vec::new();
     for arrival in files {

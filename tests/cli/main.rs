@@ -7,6 +7,7 @@ mod artifacts;
 mod boundaries;
 mod bulk;
 mod caps;
+mod completion;
 mod conditions;
 mod control;
 mod date_rules;

@@ -17,7 +17,7 @@ tasks:
       seq 1000 | tee >(after_script; wc -l > count; echo "counted $(cat count)" >&2) > /dev/null
     artifacts: [count]
   - id: daemon
-    run: sleep 86400 &
+    run: setsid sleep 86400 &
 "#;
     let file = user.file("side.yaml", workflow);
     user.run(&format!("quorate submit {file} --wait")).exits(0);

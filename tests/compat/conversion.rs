@@ -236,14 +236,20 @@ fn caller_of_a_version_that_cannot_be_converted_is_listed_and_paused() {
 }
 
 #[test]
-fn unchanged_file_of_edition_3_makes_no_new_version() {
+fn unchanged_file_of_edition_3_gets_the_new_defaults_once_after_the_upgrade() {
     let sandbox = held_cluster();
-    sandbox.finalize();
     let source = workflow(&sandbox, "counts-3")["source"].take();
     fs::write(sandbox.path("counts-3.yaml"), source.as_str().unwrap()).unwrap();
+    let apply = || {
+        sandbox.run("apply counts-3.yaml");
+        let stored = workflow(&sandbox, "counts-3");
+        (stored["version"].as_u64().unwrap(), stored["checks_completion"] == true)
+    };
+    assert_eq!(apply(), (1, false), "the previous release could not read them");
+    sandbox.finalize();
+    assert!(refusal(&sandbox, "diff counts-3.yaml").contains("checks_completion"));
+    assert_eq!([apply(), apply()], [(2, true); 2]);
     sandbox.run("diff counts-3.yaml");
-    sandbox.run("apply counts-3.yaml");
-    assert_eq!(workflow(&sandbox, "counts-3")["version"], 1);
 }
 
 #[test]

@@ -392,7 +392,8 @@ impl Keeper {
                     self.successes.add(held.dispatch());
                 }
                 let (usage, killed_names) = (Usage::default(), Since::default());
-                let exit = Exit { key, status, cause, usage, killed_names };
+                let exit =
+                    Exit { key, status, cause, usage, killed_names, has_killed_job: Since(false) };
                 held.exit = Some(exit.clone());
                 Some(exit)
             })

@@ -146,6 +146,7 @@ impl Oracle {
                 reason: String::new(),
                 by: String::new(),
                 grace: None,
+                is_bulk: Default::default(),
             })
             .into(),
         )

@@ -144,6 +144,7 @@ pub use number::json_text_of;
 pub use render::{render_ansi, render_text};
 pub use retention::parse_retention_age;
 pub use schema::JSON_SCHEMA;
+pub use sensor::quiet_period;
 pub use warning::Warning;
 
 /// A valid workflow file, ready to be stored and run.

@@ -36,9 +36,8 @@ pub(crate) static ARRIVAL: Schema = Schema {
             "type": "string", "pattern": "^(/|s3://|\\$\\{\\{)",
             "examples": ["/data/in/${{ params.day }}.csv"],
         },
-        /// How long the file must be unchanged before it counts. A sensor does not wait by
-        /// default. A trigger defaults to its `poll`, but to at least 5s and at most 30s. It does
-        /// not wait for an object.
+        /// How long the file must be unchanged before it counts. Defaults to `poll`, but to at
+        /// least 5s and at most 30s. An object in a bucket counts at once by default.
         "unchanged_for" | "min_age": {"$ref": "#/$defs/duration"},
         /// Named `s3://` connection, to whose URL `path` is appended. Only for a sensor.
         "connection": {"$ref": "#/$defs/connection"},
@@ -78,10 +77,10 @@ pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     outputs: Option<Item<'n, '_>>,
-    index: usize,
+    (index, every): (usize, DurationMs),
     kind: &str,
 ) -> Action {
-    let params = Json::new(&one(reader, item, outputs, index, kind));
+    let params = Json::new(&one(reader, item, outputs, (index, every), kind));
     Action::Work { kind: kind.parse().expect("the name is valid"), params }
 }
 
@@ -89,15 +88,21 @@ pub(crate) fn read<'n>(
 pub(crate) fn term<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
-    index: usize,
+    (index, every): (usize, DurationMs),
     kind: &str,
 ) -> Term {
-    let mut params = one(reader, item, None, index, kind);
+    let mut params = one(reader, item, None, (index, every), kind);
     if WorkKind::Sql.is(kind) {
         // Otherwise the check would output its rows, and fail if there are many.
         params[RESPONSE]["outputs"] = json!({});
     }
     Term::Look { kind: kind.parse().expect("the name is valid"), params: Json::new(&params) }
+}
+
+/// Returns the default of `unchanged_for` for a file on a disk that is polled at this interval.
+#[must_use]
+pub fn quiet_period(every: DurationMs) -> DurationMs {
+    every.clamp(DurationMs(5_000), DurationMs(30_000))
 }
 
 /// Reads the poll interval.
@@ -116,7 +121,7 @@ fn one<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     outputs: Option<Item<'n, '_>>,
-    index: usize,
+    (index, every): (usize, DurationMs),
     kind: &str,
 ) -> Tree {
     match Kind::find(kind) {
@@ -133,17 +138,20 @@ fn one<'n>(
                     "a file sensor cannot set `outputs`; it outputs `path`, `size` and `count`";
                 reader.bad_value(item, Code::Conflict, message.to_owned());
             }
-            file(reader, item, index)
+            file(reader, item, index, every)
         }
     }
 }
 
-fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Tree {
+fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, every: DurationMs) -> Tree {
     let Some(Arrival { path, unchanged_for, s3, connection }) = arrival(reader, item, Some(index))
     else {
         return Tree::Null;
     };
-    let mut params = json!({"path": path, "unchanged_for_ms": unchanged_for.unwrap_or_default().0});
+    // An object appears whole.
+    let default = (s3.is_none() && connection.is_none()).then(|| quiet_period(every));
+    let unchanged_for = unchanged_for.or(default).unwrap_or_default();
+    let mut params = json!({"path": path, "unchanged_for_ms": unchanged_for.0});
     if let Some(name) = connection {
         params["connection"] = name.into();
     }

@@ -53,6 +53,7 @@ pub(crate) struct Defaults {
     pub(crate) on_lost: OnLost,
     pub(crate) preemptible: bool,
     pub(crate) omits_previews: bool,
+    pub(crate) allows_background: bool,
     pub(crate) on_master_loss: OnMasterLoss,
     pub(crate) disconnect_grace: Option<DurationMs>,
     pub(crate) timeout: Option<DurationMs>,
@@ -283,6 +284,9 @@ fn worker_settings<'n>(
         omits_previews: fields
             .get("previews")
             .map_or(defaults.omits_previews, |it| !reader.flag(it)),
+        allows_background: Since(
+            fields.get("allow_background").map_or(defaults.allows_background, |it| reader.flag(it)),
+        ),
         tracks_yarn: fields.get("yarn").is_some_and(|item| reader.flag(item)),
         has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
         ..Conduct::default()

@@ -238,6 +238,9 @@ pub(crate) static TASK: Schema = Schema {
         /// Whether an attempt of a backfill may be killed, and started again later, when other work
         /// needs its place.
         "preemptible" [Hook, Single, Defaults, Work, NoWait]: {"type": "boolean", "default": false},
+        /// Whether the script succeeds although background jobs, such as a proxy, still run 5
+        /// seconds after its end. They are killed in either case.
+        "allow_background" [Hook, Single, Defaults, Work, NoWait]: {"type": "boolean", "default": false},
         /// What to do when the task's worker cannot reach a leader for longer than its lease.
         /// `stop` kills the task, which may then start elsewhere. `continue` keeps it running, and
         /// it does not start elsewhere until that worker returns without it or is forgotten.

@@ -188,15 +188,15 @@ pub(crate) fn read<'n>(
             [("fail", OnWaitTimeout::Fail), ("skip", OnWaitTimeout::Skip)];
         wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
     }
-    let outputs = task.get("outputs");
+    let (outputs, every) = (task.get("outputs"), sensor::every(reader, fields.get("poll")));
     let sensor_kind = kind.filter(|kind| KindFacts::of(kind).is_check);
     let action = match sensor_kind.and_then(|kind| Some((kind, fields.get(kind)?))) {
         Some((kind, found)) => {
             refuse(reader, &fields, "on_failure", "`workflow`");
-            sensor::read(reader, found, outputs, index, kind)
+            sensor::read(reader, found, outputs, (index, every), kind)
         }
         None => {
-            condition(reader, item, &fields, kind, index, &mut wait.condition);
+            condition(reader, item, &fields, kind, (index, every), &mut wait.condition);
             check(reader, item, &fields, &mut wait);
             if wait.sensor_count() == 0 {
                 return (Action::Wait(wait), None);
@@ -210,7 +210,7 @@ pub(crate) fn read<'n>(
         }
     };
     let poll = Poll {
-        every: sensor::every(reader, fields.get("poll")),
+        every,
         timeout: wait.timeout.unwrap_or(TIMEOUT_DEFAULT),
         on_timeout: wait.on_timeout,
     };
@@ -309,7 +309,7 @@ fn condition<'n>(
     item: Item<'n, '_>,
     fields: &Fields<'n, '_>,
     kind: Option<&str>,
-    index: usize,
+    (index, every): (usize, DurationMs),
     nodes: &mut Vec<Node>,
 ) {
     let Some((kind, found)) = kind.and_then(|kind| Some((kind, fields.get(kind)?))) else { return };
@@ -321,7 +321,7 @@ fn condition<'n>(
         "until" => nodes.extend(until(reader, found, index).map(Node::Term)),
         "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
         _ if KindFacts::of(kind).is_check => {
-            nodes.push(Node::Term(sensor::term(reader, found, index, kind)));
+            nodes.push(Node::Term(sensor::term(reader, found, (index, every), kind)));
         }
         _ => {
             let Some(parts) = reader.list(found, "a list of conditions") else { return };
@@ -329,7 +329,7 @@ fn condition<'n>(
             for (at, node) in parts.iter().enumerate() {
                 let part = Item { node, key: None, path: Path::Index(&found.path, at) };
                 let before = nodes.len();
-                self::part(reader, part, index, nodes);
+                self::part(reader, part, (index, every), nodes);
                 count += u32::from(nodes.len() > before);
             }
             if count == 0 {
@@ -342,14 +342,19 @@ fn condition<'n>(
     }
 }
 
-fn part<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, nodes: &mut Vec<Node>) {
+fn part<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    (index, every): (usize, DurationMs),
+    nodes: &mut Vec<Node>,
+) {
     if let Value::Scalar(_) = item.node.value {
         nodes.extend(time(reader, item, index).map(Node::Term));
         return;
     }
     let Some(fields) = reader.fields(item.node, &item.path, &TERM) else { return };
     let kind = kind_of(reader, item, &fields);
-    condition(reader, item, &fields, kind, index, nodes);
+    condition(reader, item, &fields, kind, (index, every), nodes);
 }
 
 /// Reads a duration such as `10m`, or a point in time.

@@ -98,6 +98,7 @@ pub(crate) fn read<'n>(
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
         conventions: Since(conventions), fresh_within: Since(None), converted_from: Since(None),
+        checks_completion: Since(true),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);
@@ -270,6 +271,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
             .map(|item| worker_loss::on_lost(reader, item))
             .unwrap_or_default(),
         preemptible: fields.get("preemptible").is_some_and(|item| reader.flag(item)),
+        allows_background: fields.get("allow_background").is_some_and(|item| reader.flag(item)),
         omits_previews: fields.get("previews").is_some_and(|item| !reader.flag(item)),
         on_master_loss,
         disconnect_grace,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::workflow::Definition;
-use quorate_model::{BundleId, Name, Namespace, Settings};
+use quorate_model::{BundleId, Feature, Name, Namespace, Settings};
 use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles, layout};
 use quorate_spec::{Diagnostic, Parsed, Severity, Warning};
 use quorate_wire::error::{Code, ValidationIssue};
@@ -103,6 +103,9 @@ impl Document {
         let differences = super::conversion::differences(app, &name, &definition);
         if !differences.is_empty() {
             return Err(differences);
+        }
+        if !app.with_state(|state| state.has(Feature::Completion)) {
+            definition.omit_completion_checks();
         }
         super::conversion::keep_unchanged(app, &name, &mut definition);
         if let Some(error) = script_error(app, &definition) {

@@ -13,7 +13,7 @@ use axum::Json;
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use quorate_model::command::{CancelRun, StartRun};
-use quorate_model::format::Since;
+use quorate_model::format::{Feature, Since};
 use quorate_model::{
     ArchivedRun, Command, DurationMs, IdempotencyKey, Name, Reply, Run, RunId, Trigger, UnixMs,
 };
@@ -394,7 +394,9 @@ impl Batch {
             Action::Retry(options) => self.rerun(found, options, warnings),
             Action::Cancel(attribution, grace) => {
                 let Attribution { by, reason } = attribution.clone();
-                Ok(Command::CancelRun(CancelRun { run, reason, by, grace: *grace }))
+                let app = &self.write.context.app;
+                let is_bulk = Since(app.with_state(|state| state.has(Feature::FirstCancels)));
+                Ok(Command::CancelRun(CancelRun { run, reason, by, grace: *grace, is_bulk }))
             }
             Action::Delete => Ok(plan_delete(&self.write.context.app, found)),
         }

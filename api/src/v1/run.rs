@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::CancelRun;
+use quorate_model::format::Since;
 use quorate_model::{ArchivedRun, Command, LogIndex, RunId};
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, CancelOptions, WAIT_DEFAULT, WAIT_MAX};
@@ -44,7 +45,8 @@ pub(super) async fn wait(Path(id): Path<RunId>, context: RequestContext) -> ApiR
 pub(super) async fn cancel(Path(run): Path<RunId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (Attribution { by, reason }, options): (_, CancelOptions) = write.fields()?;
-    let command = CancelRun { run, reason, by, grace: grace_period(options)? };
+    let command =
+        CancelRun { run, reason, by, grace: grace_period(options)?, is_bulk: Since(false) };
     let committed = write.commit(Ok(Command::CancelRun(command))).await;
     let done = committed.map_err(|failure| explain_not_found(&write.context.app, run, failure))?;
     Ok(done.on((StatusCode::ACCEPTED, Json(Accepted { id: run }))))

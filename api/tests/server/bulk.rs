@@ -384,7 +384,13 @@ async fn console_continues_after_the_limit_of_a_batch() {
         let source = WorkflowSource::Stored { name: "one".parse().unwrap(), version: 1 };
         site.bare.commit(Command::StartRun(Box::new(StartRun::new(run, source))));
         let (reason, by) = Default::default();
-        site.bare.commit(Command::CancelRun(CancelRun { run, reason, by, grace: None }));
+        site.bare.commit(Command::CancelRun(CancelRun {
+            run,
+            reason,
+            by,
+            grace: None,
+            is_bulk: Default::default(),
+        }));
         // Many runs share a creation time, including those on both sides of the limit.
         if number % 20 == 0 {
             site.bare.pass(ARCHIVED);

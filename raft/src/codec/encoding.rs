@@ -163,6 +163,7 @@ mod tests {
             reason: "no".into(),
             by: "ann".into(),
             grace: None,
+            is_bulk: Default::default(),
         });
         let mint = Request::from(Command::MintNodeId(MintNodeId {}));
         let requests = vec![Request { key: Some(key), ..cancel.into() }, mint];

@@ -90,6 +90,7 @@ fn forward_requests() -> Vec<ForwardRequest> {
         reason: "no".to_owned(),
         by: String::new(),
         grace: None,
+        is_bulk: Default::default(),
     });
     let key = Some(IdempotencyKey { key: "k".to_owned(), request_hash: 300 });
     vec![

@@ -3,6 +3,7 @@
 use std::iter;
 use std::net::IpAddr;
 
+use quorate_model::FormatVersion;
 use quorate_raft::codec::Connection;
 use quorate_raft::platform;
 use serde::Serialize;
@@ -24,6 +25,8 @@ pub struct Link<I, O> {
     pub outgoing: mpsc::Sender<O>,
     /// The address of the other end, if it is known.
     pub peer: Option<IpAddr>,
+    /// The newest format that both ends support.
+    pub format: FormatVersion,
 }
 
 impl<I, O> Link<I, O> {
@@ -33,8 +36,13 @@ impl<I, O> Link<I, O> {
         let (outgoing, theirs) = mpsc::channel(LINK_QUEUE_MAX);
         let (their_outgoing, incoming) = mpsc::channel(LINK_QUEUE_MAX);
         (
-            Self { incoming, outgoing, peer: None },
-            Link { incoming: theirs, outgoing: their_outgoing, peer: None },
+            Self { incoming, outgoing, peer: None, format: FormatVersion::LATEST },
+            Link {
+                incoming: theirs,
+                outgoing: their_outgoing,
+                peer: None,
+                format: FormatVersion::LATEST,
+            },
         )
     }
 
@@ -52,7 +60,8 @@ where
     O: Serialize + Send + Sync + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (ours, mut theirs) = Link::<I, O>::pair();
+    let (mut ours, mut theirs) = Link::<I, O>::pair();
+    ours.format = connection.format();
     let (mut reader, mut writer) = connection.split();
     platform::spawn(async move {
         while let Some(first) = theirs.incoming.recv().await {

@@ -30,8 +30,9 @@ pub struct Project {
     pub setup: Option<String>,
     /// Whether the task takes artifacts of other tasks. The file service lists them.
     pub has_inputs: bool,
-    /// Whether a later task takes the artifacts. They must then be fsynced, here and on another
-    /// node if there is one, before the attempt is reported as succeeded.
+    /// Whether a later task takes the artifacts, or the worker is ephemeral. They must then be
+    /// fsynced, here and on another node if there is one, before the attempt is reported as
+    /// succeeded.
     pub replicate_artifacts: bool,
     /// The user that the task runs as.
     pub user: Option<String>,
@@ -64,6 +65,9 @@ pub struct Project {
     /// Whether the worker stores no previews of the results.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub omits_previews: Since<5, bool>,
+    /// Whether the script fails if its background jobs have to be killed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub requires_jobs: Since<6, bool>,
 }
 
 /// The services that a task needs while it runs.

@@ -28,4 +28,7 @@ pub struct Facts {
     /// `IDENTIFIER(:name)` is one everywhere.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_strict_names: bool,
+    /// Whether the task fails if it changes a SQLite file in its workspace.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_scratch: bool,
 }

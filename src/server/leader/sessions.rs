@@ -123,6 +123,8 @@ struct Session {
     /// The release in the worker's latest renewal.
     version: Option<String>,
     address: Option<IpAddr>,
+    /// The format of its messages.
+    format: quorate_model::FormatVersion,
     /// The worker's latest report about its machine.
     machine: Option<Arc<MachineView>>,
     /// Cancelled when a newer session replaces this one.
@@ -318,6 +320,7 @@ impl Sessions {
             isolation: None,
             version: None,
             address: link.peer,
+            format: link.format,
             machine: None,
             end,
         };

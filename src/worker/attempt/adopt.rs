@@ -129,7 +129,8 @@ fn adopt(
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
         protected, limits, built_in, exit_codes, replication: None, saved: None,
         interrupt: CancellationToken::new(), has_journal,
-        omits_previews: extension.omits_previews, rows: None,
+        omits_previews: extension.omits_previews, requires_jobs: extension.requires_jobs,
+        rows: None,
     };
     Ok(attempt)
 }

@@ -69,6 +69,12 @@ impl Attempt {
         }
     }
 
+    /// Saves the artifacts of a script that exited with 0, but whose background jobs were killed.
+    pub(super) async fn leave_unfinished(&mut self) -> Outcome {
+        let _ = self.save_artifacts(artifacts::save_existing).await;
+        Outcome::unfinished()
+    }
+
     /// Stores the previews of the saved artifacts and of the task's tables, and returns the row
     /// count. A problem is only a line in the log, because the task's work is done.
     pub(super) async fn save_previews(&mut self) -> Option<u64> {

@@ -138,6 +138,8 @@ pub(crate) struct Attempt {
     built_in: Option<BuiltIn>,
     has_journal: bool,
     omits_previews: bool,
+    /// Whether the script fails if its background jobs have to be killed.
+    requires_jobs: bool,
     /// The row count of a success.
     rows: Option<u64>,
     exit_codes: ExitCodes,
@@ -176,6 +178,8 @@ struct MemoExtension {
     has_journal: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     omits_previews: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    requires_jobs: bool,
 }
 
 /// The attempt data that the keeper stores so that a later agent can adopt the attempt.
@@ -326,20 +330,20 @@ fn prepare_with(
     let workspace = workspace.keep();
     env.put_output(&workspace.output());
     env.put_inputs(invocation.inputs.unwrap_or_default());
-    let directory = directory.to_string_lossy().into_owned();
+    let (directory, epoch) = (directory.to_string_lossy().into_owned(), dispatch.epoch);
     let program = keeper::Invocation { argv, env: env.into_variables(), directory };
     let replicate_artifacts = project.replicate_artifacts && !artifacts.is_empty();
     let (exit_codes, workdir, limits) = (project.exit_codes(), project.workdir, project.limits);
     let (log_bytes_max, printed) = (Some(host.logs.log_bytes_max), invocation.printed);
+    let (omits_previews, requires_jobs) = (*project.omits_previews, *project.requires_jobs);
     #[rustfmt::skip]
     let extension = MemoExtension {
         workdir, replicate_artifacts, limits, log_bytes_max, hidden, built_in, namespace,
-        exit_codes, has_journal, omits_previews: *project.omits_previews,
+        exit_codes, has_journal, omits_previews, requires_jobs,
     };
     let memo = Memo { dispatch, artifacts, printed, workspace: workspace.number(), secrets };
-    let noted = keeper::Memo(memo.encode(&extension));
-    let (forget, settings) = (Vec::new(), Since(settings.map(Box::new)));
-    let spawn = Spawn { key, epoch: dispatch.epoch, program, memo: noted, forget, settings, grace };
+    let (noted, settings) = (keeper::Memo(memo.encode(&extension)), Since(settings.map(Box::new)));
+    let spawn = Spawn { key, epoch, program, memo: noted, forget: Vec::new(), settings, grace };
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
     let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
         .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
@@ -349,7 +353,7 @@ fn prepare_with(
     let attempt = Attempt {
         dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
         replication, protected, limits, saved: None, built_in, exit_codes, interrupt, has_journal,
-        omits_previews: extension.omits_previews, rows: None,
+        omits_previews, requires_jobs, rows: None,
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }
@@ -466,10 +470,13 @@ impl Attempt {
                 if let Some(reached) = *exit.usage.limit_reached {
                     self.capture.note(&hint::limit_reached(reached, self.limits));
                 }
-                let Exit { status, cause, usage, .. } = exit;
+                let Exit { status, cause, usage, has_killed_job, .. } = exit;
                 let outcome = match (cause, status) {
                     (Cause::Stopped, _) => Outcome::Stopped,
                     (Cause::LeaseOver, _) => Outcome::Lost,
+                    (Cause::Itself, Status::Code(0)) if *has_killed_job && self.requires_jobs => {
+                        self.leave_unfinished().await
+                    }
                     (Cause::Itself, Status::Code(0)) => {
                         let collected = self.collect().await;
                         collected.unwrap_or_else(|reason| broken(self.masks.text(&reason)))

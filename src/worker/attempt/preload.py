@@ -394,6 +394,13 @@ def other_processes() -> dict[str, str]:
     return {pid: name for pid, name in zip(pids, map(name_of, pids)) if name is not None}
 
 
+def is_in_own_session(pid: str) -> bool:
+    try:
+        return os.getsid(int(pid)) == os.getsid(0)
+    except ProcessLookupError:
+        return False
+
+
 def serve(keeper: socket.socket, workspace: str, modules: str, folders: list[str]) -> None:
     """Forks an init for each client. Returns only in the process that runs a script."""
     # Every script has pid 2. Libraries notice a fork, and reseed, only if their pid changes.
@@ -543,8 +550,10 @@ def supervise(client: socket.socket, script: int, grace: float) -> dict:
             os.kill(-1, signal.SIGTERM)
         left = None if kill_at is None else kill_at - time.monotonic()
         if left is not None and left <= 0:
-            names = other_processes().values()
-            return {**result, "killed": max(len(names), 1), "killed_names": sorted(set(names))[:5]}
+            others = other_processes()
+            result["killed"] = max(len(others), 1)
+            result["killed_names"] = sorted(set(others.values()))[:5]
+            return {**result, "has_killed_job": any(map(is_in_own_session, others))}
         ready = select.select([client.fileno(), woken], [], [], left)[0]
         if woken in ready:
             os.read(woken, 4096)

@@ -20,7 +20,7 @@ use crate::disk_fault::{Fault, patiently};
 use crate::error::Refusal;
 use crate::keeper::{self, Abilities, Key, Spawn};
 use crate::project::{Plan, Stager};
-use crate::remote::{CONTAINER_WORK, End, JobContext};
+use crate::remote::{CONTAINER_WORK, End, JobContext, Reports};
 use crate::replicator::DurableCopier;
 use crate::task::find_program;
 use crate::workspace::remove_all;
@@ -88,7 +88,9 @@ impl Files {
         mut usage: Usage,
         interrupt: impl Future<Output = ()>,
     ) -> (Outcome, Usage) {
-        let (project, end) = (context.project(), conclude_script(context, end, &mut usage));
+        let (project, reports) = (context.project(), context.take_reports());
+        let is_unfinished = reports.has_killed_job && *project.requires_jobs;
+        let end = conclude_script(context, &reports, end, &mut usage);
         match &end {
             End::Failed(reason) | End::Lost(reason) => context.note(reason),
             End::OutOfMemory if project.limits.memory_bytes.is_none() => {
@@ -111,6 +113,7 @@ impl Files {
             built_in: None,
             has_journal: false,
             omits_previews: *project.omits_previews,
+            requires_jobs: *project.requires_jobs,
             rows: None,
             protected: context.services.boundaries.closed_to_artifacts(&context.namespace()),
             replication: None,
@@ -119,6 +122,7 @@ impl Files {
         };
         attempt.await_log().await;
         let mut outcome = match end {
+            End::Exited(0) if is_unfinished => attempt.leave_unfinished().await,
             End::Exited(0) => {
                 attempt.collect().await.unwrap_or_else(|reason| broken(context.mask(&reason)))
             }
@@ -156,8 +160,8 @@ impl Files {
 }
 
 /// Applies the reports of a script's wrapper, and adds the notes that a `run` task would get.
-fn conclude_script(context: &JobContext, end: End, usage: &mut Usage) -> End {
-    let (reports, params) = (context.take_reports(), context.params());
+fn conclude_script(context: &JobContext, reports: &Reports, end: End, usage: &mut Usage) -> End {
+    let params = context.params();
     let note = |text: &String| context.note(text.trim_start_matches("quorate: "));
     if let Some(warning) = hint::killed_processes(reports.killed, &reports.killed_names) {
         usage.killed_processes = Since(reports.killed);

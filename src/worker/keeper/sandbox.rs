@@ -75,8 +75,8 @@ pub(super) enum FromSandbox {
         status: Status,
         /// Whether any process of the task was sent SIGTERM.
         was_stopped: bool,
-        /// The names of some of the leftover processes that were killed.
-        killed_names: Vec<String>,
+        /// The leftover processes that were killed.
+        killed: Killed,
         /// The task's resource usage. It comes last, because its encoding varies in length.
         usage: Usage,
     },
@@ -106,7 +106,7 @@ struct Task {
     /// When the remaining processes are killed. Set if the main process exits before a stop
     /// request. After such a request, the keeper enforces the deadline of the request.
     kill_at: Option<BootNs>,
-    killed_names: Vec<String>,
+    killed: Killed,
 }
 
 /// The keeper has died or has closed this sandbox.
@@ -224,8 +224,8 @@ impl Sandbox {
             }
             Err(error) => return Err(error),
         };
-        let (left, kill_at, killed_names) = (None, None, Vec::new());
-        Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed_names })
+        let (left, kill_at, killed) = (None, None, Killed::default());
+        Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed })
     }
 
     /// Reaps all exited children, and kills the others if their grace period is over.
@@ -256,9 +256,9 @@ impl Sandbox {
 
     /// Kills the processes that outlived the grace period, and records them for the report.
     fn kill_leftovers(&mut self) {
-        let mut names = descendant_names();
+        let Killed { mut names, has_job } = descendants();
         self.kill_all();
-        let Some(Task { left: Some((_, usage)), killed_names, .. }) = &mut self.task else {
+        let Some(Task { left: Some((_, usage)), killed, .. }) = &mut self.task else {
             return;
         };
         // At least one process was alive, even if `/proc` did not show it.
@@ -266,7 +266,7 @@ impl Sandbox {
         names.sort();
         names.dedup();
         names.truncate(NAMES_MAX);
-        *killed_names = names;
+        *killed = Killed { names, has_job };
     }
 
     fn note(&mut self, child: Reaped) {
@@ -288,14 +288,14 @@ impl Sandbox {
             left: Some((status, usage)),
             started,
             is_stopping: was_stopped,
-            killed_names,
+            killed,
             ..
         }) = self.task.take()
         else {
             return Ok(());
         };
         let usage = Usage { wall: elapsed(started), ..usage };
-        self.send_or_queue(&FromSandbox::Ended { status, was_stopped, killed_names, usage })
+        self.send_or_queue(&FromSandbox::Ended { status, was_stopped, killed, usage })
     }
 
     /// Kills all processes of the task and waits until they are gone.
@@ -347,23 +347,40 @@ fn elapsed(started: BootNs) -> DurationMs {
     DurationMs(u64::try_from(sys::boottime().since(started).as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Returns the name of each living descendant of this process.
-fn descendant_names() -> Vec<String> {
-    let mut names = Vec::new();
-    // If the sandbox could not mount its own `/proc`, it has another pid there than 1.
-    let own = fs::read_link("/proc/self").ok().and_then(|own| own.to_str()?.parse().ok());
-    if let Some(own) = own {
-        visit_below(own, |pid| names.extend(name_if_alive(pid)));
-    }
-    names
+/// The processes that outlived a task's script.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Killed {
+    /// The names of some of them.
+    pub(super) names: Vec<String>,
+    /// Whether one was in the script's session, and so was no daemon.
+    pub(super) has_job: bool,
 }
 
-fn name_if_alive(pid: u32) -> Option<String> {
+/// Describes the living descendants of this process.
+fn descendants() -> Killed {
+    let mut found = Killed::default();
+    // If the sandbox could not mount its own `/proc`, it has another pid there than 1.
+    let own = fs::read_link("/proc/self").ok().and_then(|own| own.to_str()?.parse().ok());
+    if let Some((own, (_, own_session))) = own.and_then(|own| Some((own, name_and_session(own)?))) {
+        visit_below(own, |pid| {
+            if let Some((name, session)) = name_and_session(pid) {
+                found.names.push(name);
+                found.has_job |= session == own_session;
+            }
+        });
+    }
+    found
+}
+
+/// Returns `None` if the process has exited.
+fn name_and_session(pid: u32) -> Option<(String, u32)> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
-    // The name is in parentheses and may contain any character. The state follows it.
+    // The name is in parentheses and may contain any character. The state, the parent, the group
+    // and the session follow it.
     let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    (!fields.starts_with('Z')).then(|| name.replace(char::is_control, "?"))
+    let session = fields.split(' ').nth(3)?.parse().ok()?;
+    (!fields.starts_with('Z')).then(|| (name.replace(char::is_control, "?"), session))
 }
 
 /// Visits all descendants of a process. A process forked during the scan may be missed, so repeat

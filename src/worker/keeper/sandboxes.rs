@@ -16,7 +16,7 @@ use super::interruption::Interruption;
 use super::isolation::{Abilities, Confinement};
 use super::limits::Limiter;
 use super::peer::is_retryable;
-use super::sandbox::{FromSandbox, ToSandbox, children, usage};
+use super::sandbox::{FromSandbox, Killed, ToSandbox, children, usage};
 use super::survivors::{self, SandboxRegistry, Slot};
 use super::warm::{self, Warm};
 use super::wire::{
@@ -392,14 +392,14 @@ impl Sandboxes {
         if let (Some(task), Some(said)) = (&sandbox.task, &mut said) {
             self.warm.amend(task.key, said, &mut self.buffer);
         }
-        let (status, usage, killed_names) = match said {
+        let (status, usage, killed) = match said {
             Some(FromSandbox::Open { .. }) => return None,
-            Some(FromSandbox::Ended { status, was_stopped, killed_names, usage }) => {
+            Some(FromSandbox::Ended { status, was_stopped, killed, usage }) => {
                 // A task that exited before the stop order reached it has its own result.
                 if let Some(task) = sandbox.task.as_mut().filter(|task| !task.is_killed) {
                     task.stop = task.stop.filter(|_| was_stopped);
                 }
-                (status, usage, killed_names)
+                (status, usage, killed)
             }
             Some(FromSandbox::Failed { reason, is_shortage }) => {
                 let task = sandbox.task.take()?;
@@ -428,7 +428,7 @@ impl Sandboxes {
         if idle >= IDLE_MAX || task.is_killed {
             sandbox.socket = None;
         }
-        let exit = self.ended(&task, status, usage, killed_names);
+        let exit = self.ended(&task, status, usage, killed);
         self.settle(exit).map(SandboxEvent::Exited)
     }
 
@@ -437,14 +437,21 @@ impl Sandboxes {
     }
 
     /// Returns the exit of a task. Nobody may learn of it before it is [settled](Self::settle).
-    fn ended(&mut self, task: &Task, status: Status, usage: Usage, killed: Vec<String>) -> Exit {
+    fn ended(&mut self, task: &Task, status: Status, usage: Usage, killed: Killed) -> Exit {
         let cause = task.stop.map_or(Cause::Itself, |(cause, _)| cause);
         let reached = self.limiter.close(task.key);
         let usage = Usage { limit_reached: Since(reached), ..usage };
         // With cgroup v1, the other processes may have exited before they could be killed.
         let is_out_of_memory = reached == Some(LimitReached::Memory);
         let status = if is_out_of_memory { Status::Signal(libc::SIGKILL) } else { status };
-        let exit = Exit { key: task.key, status, cause, usage, killed_names: Since(killed) };
+        let exit = Exit {
+            key: task.key,
+            status,
+            cause,
+            usage,
+            killed_names: Since(killed.names),
+            has_killed_job: Since(killed.has_job),
+        };
         let is_interrupted = cause == Cause::Itself
             && task.interruption.is_some_and(|it| it.explains(&exit, sys::boottime()));
         if is_interrupted { Exit { cause: Cause::LeaseOver, ..exit } } else { exit }
@@ -480,7 +487,7 @@ impl Sandboxes {
             let mut usage = usage(&child, task.started);
             usage.user_us = usage.user_us.saturating_sub(user_us);
             usage.system_us = usage.system_us.saturating_sub(system_us);
-            let exit = self.ended(&task, Status::Signal(libc::SIGKILL), usage, Vec::new());
+            let exit = self.ended(&task, Status::Signal(libc::SIGKILL), usage, Killed::default());
             if !task.is_killed {
                 tracing::error!(
                     pid = child.pid,

@@ -70,6 +70,8 @@ struct Ended {
     usage: [u64; 3],
     killed: u32,
     killed_names: Vec<String>,
+    #[serde(default)]
+    has_killed_job: bool,
 }
 
 /// The warm processes of a keeper, and the attempts that use them.
@@ -208,7 +210,7 @@ impl Warm {
 
     /// Replaces the result of a client with that of its forked script, if there is one.
     pub(super) fn amend(&mut self, key: Key, message: &mut FromSandbox, buffer: &mut [u8]) {
-        let FromSandbox::Ended { status, was_stopped, killed_names, usage } = message else {
+        let FromSandbox::Ended { status, was_stopped, killed, usage } = message else {
             return;
         };
         let Some(client) = self.clients.get_mut(&key) else { return };
@@ -220,7 +222,8 @@ impl Warm {
         let killed_processes = Since(ended.killed);
         *usage = Usage { user_us, system_us, memory_kib_max, killed_processes, ..*usage };
         (*status, *was_stopped) = (ended.status, ended.was_stopped);
-        *killed_names = ended.killed_names.iter().take(NAMES_MAX).map(|it| cut(it)).collect();
+        killed.has_job = ended.has_killed_job;
+        killed.names = ended.killed_names.iter().take(NAMES_MAX).map(|it| cut(it)).collect();
     }
 
     /// Kills the fork of an attempt whose client has ended. Call it until it returns `true`, which

@@ -213,6 +213,9 @@ pub struct Exit {
     /// The names of some of the processes that [`Usage::killed_processes`] counts.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub killed_names: Since<2, Vec<String>>,
+    /// Whether one of them was a job of the script: a daemon has a session of its own.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_killed_job: Since<6, bool>,
 }
 
 /// The exit status of a process.
@@ -331,7 +334,14 @@ mod tests {
     fn killed_processes_are_sent_in_bytes_that_older_agents_ignore() {
         let (key, status, cause) = (Key(1), Status::Code(0), Cause::Itself);
         let usage = Usage { user_us: 9, ..Usage::default() };
-        let plain = Exit { key, status, cause, usage, killed_names: Since::default() };
+        let plain = Exit {
+            key,
+            status,
+            cause,
+            usage,
+            killed_names: Since::default(),
+            has_killed_job: Since(false),
+        };
         let usage = Usage { killed_processes: Since(1), ..usage };
         let killed = Exit { usage, killed_names: Since(vec!["xz".to_owned()]), ..plain };
         let old = encode(&KeeperEvent::Exited(plain.clone())).unwrap();
@@ -341,11 +351,17 @@ mod tests {
             let held = KeeperEvent::Held { key, memo: Memo(vec![7]), exit: Some(exit.clone()) };
             [held, KeeperEvent::Exited(exit)]
         };
-        for (plain, killed) in events(plain).into_iter().zip(events(killed)) {
+        for (plain, killed) in events(plain).into_iter().zip(events(killed.clone())) {
             let (old, new) = (encode(&plain).unwrap(), encode(&killed).unwrap());
             assert_eq!(new, [old.as_slice(), b"\x01\x00\x01\x02xz"].concat());
             assert_eq!(decode::<KeeperEvent>(&old).unwrap(), plain);
             assert_eq!(decode::<KeeperEvent>(&new).unwrap(), killed);
+        }
+        let of_job = Exit { has_killed_job: Since(true), ..killed.clone() };
+        for (killed, of_job) in events(killed).into_iter().zip(events(of_job)) {
+            let new = encode(&of_job).unwrap();
+            assert_eq!(new, [encode(&killed).unwrap().as_slice(), b"\x01"].concat());
+            assert_eq!(decode::<KeeperEvent>(&new).unwrap(), of_job);
         }
     }
 }

@@ -131,7 +131,14 @@ impl World {
 
     fn announce_exit(&mut self, key: Key) {
         let (status, usage, killed_names) = (Status::Code(0), Usage::default(), Since::default());
-        let exit = Exit { key, status, cause: Cause::Itself, usage, killed_names };
+        let exit = Exit {
+            key,
+            status,
+            cause: Cause::Itself,
+            usage,
+            killed_names,
+            has_killed_job: Since(false),
+        };
         self.apply(Event::Gone { of: OF, key, termination: Termination::Exited(exit) });
     }
 

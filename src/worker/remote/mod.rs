@@ -37,6 +37,7 @@ pub(super) use program::{Launch, ProgramOrder, Started};
 pub(crate) use program::{Program, ProgramExit, Ran, Running};
 pub(super) use registry::{advertised, built_in};
 pub(super) use requests::Requests;
+pub(crate) use script::Reports;
 pub use settings::Settings;
 pub(crate) use settings::Site;
 pub(super) use spark::{spark_driver, starts_spark_driver};

@@ -99,7 +99,7 @@ impl DurableCopier {
             // A task that may outlive the cluster's absence waits for it as long as it takes.
             if is_late && on_master_loss == OnMasterLoss::Stop {
                 return Err(format!(
-                    "a later task needs the artifacts, but no other node took a copy: {reason}; \
+                    "the artifacts need a second copy, but no other node took one: {reason}; \
                      check `quorate cluster health` and the free disk space"
                 ));
             }

@@ -9,6 +9,7 @@
 //! `s3://` pattern.
 
 use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -115,8 +116,10 @@ fn check_disk(path: &str, quiet: Duration) -> Result<Outputs, Failure> {
         .take(WARNINGS_MAX)
         .for_each(|warning| log_line(format_args!("quorate: warning: {warning}")));
     let is_recent = |about: &Metadata| {
-        // A modification time in the future counts as now: the writer's clock is ahead.
-        about.modified().ok().and_then(|at| now.duration_since(at).ok()).unwrap_or_default() < quiet
+        // A writer can set a modification time in the future, but not the time of that change.
+        let changed = SystemTime::UNIX_EPOCH + Duration::from_secs(about.ctime().unsigned_abs());
+        let last = about.modified().ok().filter(|at| *at <= now).unwrap_or(changed);
+        now.duration_since(last).unwrap_or_default() < quiet
     };
     for (file, about) in found.iter().filter(|_| !quiet.is_zero()) {
         if is_recent(about)
@@ -172,6 +175,16 @@ mod tests {
         let yesterday = SystemTime::now() - Duration::from_secs(86_400);
         file.as_file().set_modified(yesterday).unwrap();
         inspect(path, 3_600_000).unwrap();
+    }
+
+    #[test]
+    fn file_with_a_time_in_the_future_becomes_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        file.as_file().set_modified(SystemTime::now() + Duration::from_secs(86_400)).unwrap();
+        assert!(inspect(path, 3_600_000).unwrap_err().ends_with("is still being written"));
+        std::thread::sleep(Duration::from_millis(20));
+        inspect(path, 10).unwrap();
     }
 
     #[test]

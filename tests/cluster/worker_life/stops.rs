@@ -100,3 +100,15 @@ fn restart_keeps_the_tasks_and_applies_every_setting() {
     assert_eq!(cluster.ledger.starts(&long, "long"), 1);
     until(SOON, "a new keeper runs", || (view()["containment"] == "pgroup").then_some(()));
 }
+
+#[test]
+fn artifacts_of_a_success_outlive_an_ephemeral_worker_that_is_killed() {
+    let mut cluster = start(1);
+    cluster.start_worker("pod", &["--ephemeral"]);
+    let run = cluster.client.submit("  - {id: a, artifacts: [rows], run: seq 1000 >rows}\n");
+    cluster.client.get(&format!("/v1/runs/{run}/wait"));
+    cluster.workers[0].power_off();
+    fs::remove_dir_all(&cluster.workers[0].setup.home).unwrap();
+    assert_eq!(cluster.client.await_end(&run), "succeeded");
+    assert_eq!(cluster.file(&run, "artifacts/rows").text().lines().count(), 1_000);
+}

@@ -22,13 +22,18 @@ enum Effect {
 
 use Effect::{Fails, Kills, Logs, Outputs, Writes};
 
-const SCRIPTS: [(&str, &str, &[Effect]); 12] = [
+const SCRIPTS: [(&str, &str, &[Effect]); 13] = [
     (
         "background",
         "(sleep 1; echo late > $SEEN; echo ::output a=1; echo b=2 >> $QUORATE_OUTPUT) &",
         &[Writes("late\n"), Outputs(r#"{"a":"1","b":"2"}"#)],
     ),
-    ("leftover", "/bin/sleep 600 &", &[Logs("killed 1 background process (sleep)"), Kills(1)]),
+    (
+        "leftover",
+        "/bin/sleep 600 &",
+        &[Fails, Logs("killed 1 background process (sleep)"), Kills(1)],
+    ),
+    ("daemon", "setsid /bin/sleep 20 >/dev/null 2>&1 &", &[]),
     (
         "environment",
         "echo $PYTHONUNBUFFERED $code > $SEEN; cat >> $SEEN
@@ -109,6 +114,8 @@ fn check_table(host: &Host) {
         }
         let attempt = &task["attempts"][0];
         findings.compare(&cell, &task["state"], &json!(state));
+        // Only `ssh` cannot reach a daemon.
+        killed += u64::from(id == "daemon" && host.kind != "ssh");
         findings.compare(&cell, &attempt["killed_processes"].as_u64().unwrap_or(0), &killed);
         findings.compare(&cell, &["\x1e", "horse"].map(|it| log.contains(it)), &[false; 2]);
     }

@@ -116,6 +116,9 @@ pub struct WorkflowView {
     /// Whether expressions keep their type in SQL parameters and template inputs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_types: bool,
+    /// Whether a task fails if its background jobs are killed, or its SQLite file is not kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_completion: bool,
     /// Whether a run takes the time zone of the run that starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inherits_timezone: bool,
@@ -207,7 +210,7 @@ impl WorkflowView {
             description, labels, params, vars, environment, env, timezone, timeout, deadline,
             on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
             source, bundle, retention, keeps_types, result_from, decides_early, origin, folder,
-            namespace: _, conventions: _, fresh_within, converted_from: _,
+            namespace: _, conventions: _, fresh_within, converted_from: _, checks_completion,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -243,6 +246,7 @@ impl WorkflowView {
             folder: folder.0.clone(),
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
+            checks_completion: checks_completion.0,
             inherits_timezone: spec.takes_zone(),
             decide_early: decides_early.0,
             result_from: result_from.iter().filter_map(id).collect(),
@@ -400,6 +404,9 @@ pub struct TaskDefinitionView {
     /// Exit codes that skip or reschedule the task.
     #[serde(default, skip_serializing_if = "ExitCodes::is_empty")]
     pub exit_codes: ExitCodes,
+    /// Whether the script succeeds although its background jobs are killed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_background: bool,
     /// Action when the worker is lost: `retry`, `fail` or `hold`.
     #[serde(default)]
     pub on_lost: OnLost,
@@ -453,7 +460,7 @@ impl TaskDefinitionView {
             on_master_loss, timeout, deadline, demand: Requirements { labels, resources, pool,
             job: _ }, priority, dispatch_timeout, artifacts, poll, workspace, wait_deadline,
             exit_codes, disconnect_grace, past, has_strict_script: _, has_new_action: _,
-            api_access: _, connections, links: _, conduct: _, outlets,
+            api_access: _, connections, links: _, conduct, outlets,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
@@ -479,6 +486,7 @@ impl TaskDefinitionView {
             delay_ms: delay.0,
             retry: retry.clone().into(),
             exit_codes: exit_codes.0,
+            allow_background: *conduct.allows_background,
             on_lost: *on_lost,
             on_master_loss: *on_master_loss,
             disconnect_grace: text_and_ms(disconnect_grace.0).0,

@@ -5,10 +5,11 @@
 //! ```
 //!
 //! No teardown starts beside a task that is still being killed. The workflow's `teardown_timeout`
-//! bounds the phase, and so does another cancel.
+//! bounds the phase, and so does a second cancel.
 
 use crate::apply::output::Output;
 use crate::apply::{alert, child, propagate};
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::effect::Event;
 use crate::types::id::{RunId, TaskId};
@@ -74,6 +75,11 @@ pub(crate) fn begin_if_due(state: &mut State, output: &mut Output, id: RunId) {
         state.ready_tasks(id).into_iter().for_each(|task| state.enqueue(task));
     }
     output.events.push(Event::Run(id));
+}
+
+/// Whether a run is in the phase, which a first cancel and a cancel of many runs leave alone.
+pub(crate) fn survives_cancel(state: &State, id: RunId) -> bool {
+    state.has(Feature::FirstCancels) && state.runs.get(&id).is_some_and(|run| *run.is_tearing_down)
 }
 
 /// Ends the phase early. The run's result is settled, so only an alert can report a timeout.

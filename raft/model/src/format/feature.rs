@@ -134,5 +134,7 @@ features! {
     }
     V6 {
         OneLanguage: "Converted workflows are stored, and new settings have today's rules for types",
+        FirstCancels: "The first cancel of a run, and a cancel of many, leave teardowns running",
+        Completion: "A task fails if its background jobs are killed, or its SQLite file is not kept",
     }
 }

@@ -12,7 +12,7 @@ use crate::types::child::Parent;
 use crate::types::concurrency::{ConcurrencyTicket, Preemption};
 use crate::types::gate::Gate;
 use crate::types::id::{BackfillId, DurationMs, Json, Name, RunId, UnixMs};
-use crate::types::intervention::{INTERVENTIONS_KEPT_MAX, Intervention, Pause};
+use crate::types::intervention::{INTERVENTIONS_KEPT_MAX, Intervention, InterventionKind, Pause};
 use crate::types::reason::ReasonCode;
 use crate::types::schedule::ScheduleId;
 use crate::types::serial::Serial;
@@ -469,6 +469,12 @@ impl Run {
         let given = self.parent.as_ref().and_then(|parent| parent.timeout);
         let timeout = timeout.into_iter().chain(given).min();
         timeout.filter(|_| is_timed).map(|timeout| self.timed_from.after(timeout))
+    }
+
+    /// Whether a cancel has stopped the run, or has reached it in its teardowns.
+    pub(crate) fn has_been_cancelled(&self) -> bool {
+        matches!(self.status, RunStatus::Ending { stop: Some(RunStop::Cancelled { .. }), .. })
+            || self.interventions.iter().any(|it| matches!(it.act, InterventionKind::Cancel))
     }
 
     /// Records a manual action.

@@ -548,6 +548,15 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The outcome of a script that exited with 0, but whose background jobs had to be killed.
+    #[must_use]
+    pub fn unfinished() -> Self {
+        // Stored text: part of format 6, do not reword.
+        let reason = "the script's background jobs were killed before they had finished; end it \
+                      with `wait`, or set `allow_background: true` if they are only helpers";
+        Self::Broken { reason: reason.to_owned() }
+    }
+
     /// Returns the exit code, if the process ran to its end.
     #[must_use]
     pub fn exit_code(&self) -> Option<i32> {

@@ -145,7 +145,13 @@ fn dates_finish_in_order_without_a_deadlock_or_exceeding_the_limit() {
                     let runs = cluster.state.runs();
                     let run = *runs.keys().nth(rng.index(runs.len())).unwrap();
                     let (reason, by) = (String::new(), String::new());
-                    cluster.apply(Command::CancelRun(CancelRun { run, reason, by, grace: None }));
+                    cluster.apply(Command::CancelRun(CancelRun {
+                        run,
+                        reason,
+                        by,
+                        grace: None,
+                        is_bulk: Default::default(),
+                    }));
                 }
                 _ => cluster.lead(),
             }

@@ -193,7 +193,13 @@ fn job_commands(rng: &mut Rng, state: &State) -> Vec<Command> {
         let (by, comment) = (String::new(), String::new());
         Some(match rng.below(40) {
             0 => Command::AbandonJob(AbandonJob { task, job: None, by, comment }),
-            1 => Command::CancelRun(CancelRun { run: task.run, reason: comment, by, grace: None }),
+            1 => Command::CancelRun(CancelRun {
+                run: task.run,
+                reason: comment,
+                by,
+                grace: None,
+                is_bulk: Default::default(),
+            }),
             2..=4 if !workers.is_empty() => {
                 let (worker, epoch) = *rng.pick(&workers);
                 Command::TakeOverJob(TakeOverJob { task, worker, epoch })

@@ -95,6 +95,7 @@ fn unknown_ids_are_rejected() {
                 reason: String::new(),
                 by: String::new(),
                 grace: None,
+                is_bulk: Default::default(),
             }),
         ];
         for command in commands {
@@ -310,7 +311,13 @@ fn keys_and_reasons_accept_any_characters() {
     propose(
         &mut replicas,
         0,
-        Command::CancelRun(CancelRun { run: RUN, reason, by: String::new(), grace: None }),
+        Command::CancelRun(CancelRun {
+            run: RUN,
+            reason,
+            by: String::new(),
+            grace: None,
+            is_bulk: Default::default(),
+        }),
     )
     .expect("the reason is truncated");
     replicas.agree();

@@ -379,7 +379,8 @@ impl RandomCommands {
 
     fn cancel(&mut self) -> CancelRun {
         let grace = self.rng.percent(30).then(|| DurationMs(self.rng.below(5_000)));
-        CancelRun { run: self.run(), reason: String::new(), by: String::new(), grace }
+        let (reason, by, is_bulk) = Default::default();
+        CancelRun { run: self.run(), reason, by, grace, is_bulk }
     }
 
     /// Pauses or resumes a run or a workflow, or amends or deletes a run.

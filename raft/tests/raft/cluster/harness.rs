@@ -337,8 +337,14 @@ pub(crate) fn start_run(run: RunId, workflow: &str) -> Request {
 }
 
 pub(crate) fn cancel(run: RunId) -> Request {
-    Command::CancelRun(CancelRun { run, reason: String::new(), by: String::new(), grace: None })
-        .into()
+    Command::CancelRun(CancelRun {
+        run,
+        reason: String::new(),
+        by: String::new(),
+        grace: None,
+        is_bulk: Default::default(),
+    })
+    .into()
 }
 
 pub(crate) fn run_id(number: u128) -> RunId {

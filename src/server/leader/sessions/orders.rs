@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_model::format::Since;
+use quorate_model::Dispatch;
+use quorate_model::format::{Feature, FormatVersion, Since};
 use quorate_model::plan::{self, stored_secret};
 use quorate_model::workflow::{Action, KindFacts, OnMasterLoss, WorkKind};
 use quorate_model::{
@@ -73,7 +74,7 @@ impl Sessions {
             (start_task(state, cluster, effect), stop_order(state, effect))
         });
         let start = start.filter(|start| !(start.may_have_source() && self.park(effect)));
-        let start = start.map(|start| self.unseal(start));
+        let start = start.map(|start| self.unseal(start, session.format));
         let start = start.map(|start| self.withhold_if_foreign(session.principal.as_ref(), start));
         if start.is_some() {
             self.send_position(&session);
@@ -88,11 +89,22 @@ impl Sessions {
     }
 
     /// Completes a start order.
-    fn unseal(&self, start: SealedStart) -> ToWorker {
-        let SealedStart { mut task, connections, slots, sealed, facts, has_api_access, origin } =
-            start;
+    fn unseal(&self, start: SealedStart, format: FormatVersion) -> ToWorker {
+        let SealedStart {
+            mut task,
+            connections,
+            slots,
+            sealed,
+            facts,
+            has_api_access,
+            origin,
+            requires_jobs,
+        } = start;
         if let Some((project, origin)) = task.project.0.as_mut().zip(origin) {
             project.prefers_installed.0 = self.import_orders.prefers_installed(&origin);
+        }
+        if requires_jobs && format.has(Feature::Completion) {
+            task.project.0.get_or_insert_default().requires_jobs = Since(true);
         }
         if may_resume(&task) {
             task.project.0.get_or_insert_default().resumes = Since(true);
@@ -139,6 +151,7 @@ struct SealedStart {
     has_api_access: bool,
     connections: Option<AttemptConnections>,
     origin: Option<ScriptOrigin>,
+    requires_jobs: bool,
 }
 
 impl SealedStart {
@@ -192,13 +205,14 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
     let kind = task.action.work_kind()?;
     add_conventions(workflow, kind.as_str(), &mut env);
-    let project = project(state, dispatch.task, setup, &env);
+    let project = project(state, dispatch, setup, &env);
     let job = job_order(state, cluster, dispatch.task, flight);
     let has_response =
         [WorkKind::Http, WorkKind::Look, WorkKind::Sql].iter().any(|it| it.is(kind.as_str()));
     if let Some(zone) = workflow.timezone.clone().filter(|_| has_response) {
         env.insert(quorate_runtime::protocol::sql::ZONE_VARIABLE.to_owned(), zone);
     }
+    let requires_jobs = workflow.requires_jobs_of(task);
     let task = StartTask {
         dispatch,
         workflow: run.workflow.clone(),
@@ -220,7 +234,16 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     let (facts, has_api_access) =
         (sql::facts(state, dispatch.task)?, state.has_api_access(dispatch.task));
     let origin = ScriptOrigin::of(state, &task);
-    Some(SealedStart { task, connections, slots, sealed, facts, has_api_access, origin })
+    Some(SealedStart {
+        task,
+        connections,
+        slots,
+        sealed,
+        facts,
+        has_api_access,
+        origin,
+        requires_jobs,
+    })
 }
 
 /// Tells a task its time zone and the rule for types. A `TZ` of the task's own wins.
@@ -273,10 +296,12 @@ fn job_order(
 /// Returns what the worker must prepare for a task, or `None` if there is nothing.
 fn project(
     state: &State,
-    task: TaskId,
+    Dispatch { task, worker, .. }: Dispatch,
     setup: Option<String>,
     env: &BTreeMap<String, String>,
 ) -> Option<Project> {
+    let spec = state.task_definition(task).ok()?;
+    let is_ephemeral = state.workers().get(&worker).is_some_and(|it| *it.is_ephemeral);
     let TaskProject { bundle, workspace, owner } = state.task_project(task).ok()?;
     let folder = &state.definition(state.runs().get(&owner.run)?.definition).folder;
     let workflow = Some(&state.runs().get(&task.run)?.workflow).filter(|name| name.is_full());
@@ -295,17 +320,17 @@ fn project(
         setup,
         resumes: Since(false),
         prefers_installed: Since(false),
-        has_journal: Since(state.task_definition(task).is_ok_and(|it| it.conduct.has_journal)),
-        omits_previews: Since(
-            state.task_definition(task).is_ok_and(|it| it.conduct.omits_previews),
-        ),
+        has_journal: Since(spec.conduct.has_journal),
+        omits_previews: Since(spec.conduct.omits_previews),
+        requires_jobs: Since(false),
         escort: Since(quorate_runtime::protocol::project::Escort {
-            tracks_yarn: state.task_definition(task).is_ok_and(|it| it.conduct.tracks_yarn),
+            tracks_yarn: spec.conduct.tracks_yarn,
             kerberos: None,
         }),
         script: Since(script(state, task)),
         has_inputs: workspace.is_some_and(|workspace| !workspace.inputs.is_empty()),
-        replicate_artifacts: state.are_artifacts_taken(task),
+        replicate_artifacts: state.are_artifacts_taken(task)
+            || is_ephemeral && !spec.artifacts.is_empty(),
         user: workspace.and_then(|workspace| workspace.user.clone()),
     };
     (project != Project::default()).then_some(project)

@@ -10,8 +10,11 @@ use serde_json::{Value, json};
 pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
     let owner = state.runs().get(&state.task_project(task).ok()?.owner.run)?;
     let items = state.runs().get(&task.run)?.items();
+    let spec = state.task_definition(task).ok()?;
     Some(Facts {
-        is_poll: state.task_definition(task).ok()?.poll.is_some(),
+        is_poll: spec.poll.is_some(),
+        refuses_scratch: *state.definition(owner.definition).checks_completion
+            && spec.artifacts.is_empty(),
         keeps_types: *state.definition(owner.definition).keeps_types,
         has_strict_names: !state.definition(owner.definition).is_from_older_edition(),
         // The list adds a comma for each item, and its brackets.

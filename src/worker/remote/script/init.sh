@@ -20,9 +20,14 @@ find_program() {
 }
 
 # Lists the script's live processes in `ids`, `names` and `count`. If the container shares its PID
-# namespace, only the script's session and this process group belong to it.
+# namespace, only the script's session and this process group belong to it. Sets `jobs` unless all
+# are daemons.
 scan() {
-    ids='' names='' count=0
+    ids='' names='' count=0 jobs=''
+    read -r line </proc/self/stat
+    # shellcheck disable=SC2086 # the state and a list of numbers
+    set -- ${line##*) }
+    own_session=${4-}
     for file in /proc/[0-9]*/stat; do
         read -r line <"$file" || continue
         # shellcheck disable=SC2086 # the state and a list of numbers
@@ -30,6 +35,8 @@ scan() {
         # A process without a parent has entered from outside, as with `docker exec`.
         if [ "$1" = $$ ] || [ "$2" = Z ] || [ "$3" = 0 ]; then continue; fi
         [ $$ = 1 ] || [ "$4" = $$ ] || [ "$5" = "$_q_script" ] || continue
+        # A daemon has left the script's session, which without `setsid` is that of this shell.
+        if [ "$5" = "$_q_script" ] || [ "$5" = "$own_session" ]; then jobs=yes; fi
         line=${line#*\(}
         ids="$ids $1" count=$((count + 1))
         [ "$count" -gt 100 ] || names="$names/${line%\) *}"
@@ -67,9 +74,10 @@ await_other_processes() {
     while scan || scan; do
         read_clock
         if [ -z "$_q_stop" ] && [ "$tenths" -gt "$deadline" ]; then
-            killed="killed $count$names"
+            killed="killed $count$names" had_jobs=$jobs
             signal_all KILL
             report "$killed"
+            [ -z "$had_jobs" ] || report unfinished
             return
         fi
         sleep 0.1 || sleep 1

@@ -29,6 +29,8 @@ pub(crate) struct Reports {
     pub(crate) killed: u32,
     /// Some of their names.
     pub(crate) killed_names: Vec<String>,
+    /// Whether one of them was a job of the script, and not a daemon.
+    pub(crate) has_killed_job: bool,
     /// Whether the script was sent a stop signal.
     pub(crate) was_stopped: bool,
     file: OutputFile,
@@ -98,6 +100,7 @@ impl Reports {
             let names = BTreeSet::from_iter(parts).into_iter().take(NAMES_MAX);
             self.killed_names = names.map(str::to_owned).collect();
         }
+        self.has_killed_job |= text == b"unfinished";
         self.was_stopped |= text == b"stopped";
         self.file = match (std::mem::take(&mut self.file), text.strip_prefix(b"line ")) {
             _ if text == b"begin" => OutputFile::Partial(Vec::new()),

@@ -108,6 +108,8 @@ await_other_processes() {
         names=$names/${name##*/}
     done
     report "killed $count$names"
+    # A daemon is in another session, and so is not among them.
+    report unfinished
 }
 
 claim() {

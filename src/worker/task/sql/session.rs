@@ -182,6 +182,11 @@ pub(super) trait Session: Sized {
     /// Logs the warnings of the last statement, if the server sends them only on request.
     async fn log_warnings(&mut self) {}
 
+    /// Fails if the committed changes disappear when the task ends.
+    fn check_kept(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Runs one of the worker's own statements, which has no parameters.
     async fn command(&mut self, sql: &str) -> Result<(), Failure>;
 

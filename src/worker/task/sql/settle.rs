@@ -102,6 +102,7 @@ impl Attempt<'_> {
         progress: &Progress,
     ) -> (Result<Outputs, Failure>, bool) {
         let done = work(session, self.params, self.identity, progress).await;
+        let done = done.and_then(|outputs| session.check_kept().map(|()| outputs));
         let is_certain = match (&done, progress.stage()) {
             (Ok(_), _) => true,
             (Err(failure), Stage::Open) if !failure.is_transient() => true,

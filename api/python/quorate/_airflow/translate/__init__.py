@@ -50,6 +50,8 @@ def translate(
     document = _workflow(dag, awaited, bool(on_assets), report)
     document["result_from"] = list(map(contract.stored_id, graph.deciders()))
     document["tasks"] = _tasks(graph, execution.past_rule(dag), pools, report)
+    # In Airflow, the exit code alone decides the result.
+    document.setdefault("defaults", {})["allow_background"] = True
     # At `dagrun_timeout`, Airflow skips every unfinished task.
     if dag.dagrun_timeout and any(map(_outlasts_timeout, document["tasks"])):
         document["teardown_timeout"] = "0s"

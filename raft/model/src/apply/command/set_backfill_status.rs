@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::truncate_reason;
 use crate::apply::output::Output;
-use crate::apply::propagate;
+use crate::apply::{propagate, teardown};
 use crate::state::State;
 use crate::types::backfill::BackfillStatus;
 use crate::types::effect::Event;
@@ -45,7 +45,9 @@ impl SetBackfillStatus {
         state.change_backfill(backfill, |found| (found.status, found.word) = (to, word));
         if to == BackfillStatus::Cancelled {
             for run in live {
-                propagate::cancel_run(state, output, run, &reason);
+                if !teardown::survives_cancel(state, run) {
+                    propagate::cancel_run(state, output, run, &reason);
+                }
             }
         }
         output.events.push(Event::Workflows);

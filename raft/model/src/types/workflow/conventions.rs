@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Definition, EventSource, TaskDefinition, TriggerDefinition};
+use super::{Definition, EventSource, TaskDefinition, TriggerDefinition, WorkKind};
+use crate::format::Since;
 use crate::types::id::DurationMs;
 use crate::types::run::RunEnd;
 
@@ -40,14 +41,30 @@ impl Definition {
         self.is_older() || self.converted_from.is_some()
     }
 
-    /// Whether it is the same workflow as `earlier`: equal, or made from the same older file by the
-    /// upgrade or by a later `apply`. The results of `earlier` are then its own.
+    /// Whether it is the same workflow as `earlier`: equal, or made from the same file with newer
+    /// rules, by the upgrade or by a later `apply`. The results of `earlier` are then its own.
     #[must_use]
     pub fn restates(&self, earlier: &Self) -> bool {
         self == earlier
-            || earlier.is_from_older_edition()
+            || (earlier.is_from_older_edition()
+                || self.checks_completion > earlier.checks_completion)
                 && (&self.source, self.bundle) == (&earlier.source, earlier.bundle)
                 && self.tasks.iter().map(|it| &it.id).eq(earlier.tasks.iter().map(|it| &it.id))
+    }
+
+    /// Whether one of its tasks fails if the background jobs of its script have to be killed.
+    #[must_use]
+    pub fn requires_jobs_of(&self, task: &TaskDefinition) -> bool {
+        let scripts = [WorkKind::Run, WorkKind::Ssh, WorkKind::Docker, WorkKind::Kubernetes];
+        *self.checks_completion
+            && !*task.conduct.allows_background
+            && scripts.iter().any(|it| it.is(task.action.kind()))
+    }
+
+    /// Removes the checks of completion, which a cluster of the previous version cannot store.
+    pub fn omit_completion_checks(&mut self) {
+        self.checks_completion.0 = false;
+        self.tasks.iter_mut().for_each(|task| task.conduct.0.allows_background.0 = false);
     }
 
     /// Returns the window that the date of an `all` trigger reads besides the one that fires it.
@@ -80,6 +97,9 @@ pub struct Conduct {
     pub awaits_last_run: bool,
     /// Whether the worker stores no previews of the task's results.
     pub omits_previews: bool,
+    /// Whether the script succeeds although its background jobs are killed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub allows_background: Since<6, bool>,
 }
 
 /// Edges that neither handle a failure nor keep it from being handled.

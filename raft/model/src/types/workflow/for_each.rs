@@ -49,6 +49,7 @@ impl Definition {
             bundle: self.bundle,
             namespace: self.namespace.clone(),
             conventions: Since(Conventions { teardown_timeout: None, ..*self.conventions }),
+            checks_completion: self.checks_completion,
             ..Self::default()
         }
     }
@@ -85,6 +86,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
             has_new_params: task.conduct.has_new_params,
             tracks_yarn: task.conduct.tracks_yarn,
             omits_previews: task.conduct.omits_previews,
+            allows_background: task.conduct.allows_background,
             ..Conduct::default()
         }),
         ..TaskDefinition::new(task.id.clone(), action)

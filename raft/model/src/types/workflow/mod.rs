@@ -206,6 +206,9 @@ pub struct Definition {
     /// The edition from which the definition was converted. Its `source` still has that edition.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub converted_from: Since<6, Option<u8>>,
+    /// Whether a task fails if its background jobs are killed, or its SQLite file is not kept.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub checks_completion: Since<6, bool>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.

@@ -100,6 +100,10 @@ impl Retry {
         outcome: Option<&Outcome>,
         version: FormatVersion,
     ) -> bool {
+        // A retry would repeat the finished work, and lose the same jobs again.
+        if version.has(Feature::Completion) && outcome == Some(&Outcome::unfinished()) {
+            return false;
+        }
         let is_timeout = end == TaskEnd::TimedOut;
         let has_both_forms = version.has(Feature::SignalExitCodes);
         let applies = |cause: &RetryCause| match (cause, outcome) {

@@ -347,7 +347,7 @@ proptest! {
         let had_ended = driver.has_ended();
         let (ends, started) = (driver.ends(), driver.started.clone());
         let cancel =
-            CancelRun { run: RUN, reason: "no".to_owned(), by: String::new(), grace: None };
+            CancelRun { run: RUN, reason: "no".to_owned(), by: String::new(), grace: None, is_bulk: Default::default() };
         prop_assert_eq!(driver.propose(Command::CancelRun(cancel)).is_some(), !had_ended);
         for dispatch in std::mem::take(&mut driver.running) {
             driver.report(dispatch, Outcome::Stopped);

@@ -101,7 +101,13 @@ impl Script {
                 let run = names::run(required(args, "run")?)?;
                 let reason = args.next_pos().unwrap_or_default().to_owned();
                 let grace = take(args, "grace")?.map(DurationMs);
-                Command::CancelRun(CancelRun { run, reason, by: "ann".to_owned(), grace })
+                Command::CancelRun(CancelRun {
+                    run,
+                    reason,
+                    by: "ann".to_owned(),
+                    grace,
+                    is_bulk: Default::default(),
+                })
             }
             "pause" | "resume" => intervene(verb, args)?,
             "register" => Command::RegisterWorker(self.register(args)?),

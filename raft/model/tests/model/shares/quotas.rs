@@ -55,7 +55,13 @@ fn runs_beyond_the_quota_start_in_order_with_backfills_last() {
     let runs = [("p", 0), ("old", BACKFILL), ("cancelled", 0), ("q", 0), ("r", 0)];
     let run = runs.map(|(of, priority)| cluster.start(of, "x", priority))[2];
     let (reason, by) = Default::default();
-    cluster.accept(Command::CancelRun(CancelRun { run, reason, by, grace: None }));
+    cluster.accept(Command::CancelRun(CancelRun {
+        run,
+        reason,
+        by,
+        grace: None,
+        is_bulk: Default::default(),
+    }));
     assert_eq!(cluster.state.namespace_usage(&Namespace::DEFAULT).queued_runs, 3);
     cluster.pass(1);
     assert_eq!(cluster.starts.len(), 2);

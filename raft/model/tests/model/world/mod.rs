@@ -446,6 +446,7 @@ impl World {
                 reason: String::new(),
                 by: String::new(),
                 grace: None,
+                is_bulk: Default::default(),
             })
             .into(),
             Proposal::Register { node, key_number, register, .. } => {

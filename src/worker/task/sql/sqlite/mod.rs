@@ -1,6 +1,7 @@
 //! SQLite. The database is a file, so no session can outlive the task's process.
 
 mod copy;
+mod scratch;
 
 use std::path::Path;
 use std::str::FromStr as _;
@@ -23,6 +24,7 @@ use super::session::{
     Pending, Reach, Rows, Session, StatementResult, Values, bind, collect_rows, failure, text,
 };
 use super::value::{float, hex};
+use scratch::Scratch;
 
 /// How long to wait for another connection's lock on the file.
 const BUSY_MAX: Duration = Duration::from_secs(30);
@@ -39,7 +41,7 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// How many steps of SQLite's virtual machine pass between two checks for an interruption.
 const STEPS_PER_CHECK: i32 = 10_000;
 
-pub(super) struct Sqlite(pub(super) SqliteConnection, Facts);
+pub(super) struct Sqlite(pub(super) SqliteConnection, Facts, Option<Scratch>);
 
 impl Session for Sqlite {
     /// Takes the write lock up front, so no writer can run between our read and our write.
@@ -54,7 +56,12 @@ impl Session for Sqlite {
         let mut connection = options.connect().await?;
         let may_continue = || !IS_INTERRUPTED.load(Ordering::Relaxed);
         connection.lock_handle().await?.set_progress_handler(STEPS_PER_CHECK, may_continue);
-        Ok(Self(connection, facts))
+        let scratch = facts.refuses_scratch.then(|| Scratch::watch(options.get_filename()));
+        Ok(Self(connection, facts, scratch.flatten()))
+    }
+
+    fn check_kept(&self) -> Result<(), Failure> {
+        self.2.as_ref().map_or(Ok(()), Scratch::check)
     }
 
     async fn claims(&mut self, _key: &str) -> Result<bool, Error> {
@@ -107,6 +114,10 @@ impl Session for Sqlite {
         _in_transaction: bool,
         max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
+        // These can take the work to another file.
+        if ["attach", "vacuum"].contains(&statement.word(0)) {
+            self.2 = None;
+        }
         let (before, sql) = (self.changes().await?, self.checked_text(statement).await?);
         // After DDL, the same text can have other columns, so the statement is not cached.
         let query = sqlx::query::<sqlite::Sqlite>(AssertSqlSafe(sql)).persistent(false);

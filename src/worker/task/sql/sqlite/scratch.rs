@@ -1,0 +1,49 @@
+//! Notices changes to a database file that is deleted with the attempt's workspace.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crate::task::child::Failure;
+use crate::task::sql::progress::workspace;
+
+/// The default size of a page.
+const PAGE_BYTES: u64 = 4_096;
+
+/// A database file in the workspace, and its state before the task's statements.
+pub(super) struct Scratch {
+    path: PathBuf,
+    before: Option<Stamp>,
+}
+
+/// The sizes of a database and of its write-ahead log, and the time of its last change.
+type Stamp = (u64, u64, SystemTime);
+
+impl Scratch {
+    /// Returns `None` unless the open database `file` is in the workspace.
+    pub(super) fn watch(file: &Path) -> Option<Self> {
+        let (path, own) = (file.canonicalize().ok()?, workspace()?.canonicalize().ok()?);
+        path.starts_with(own).then(|| Self { before: stamp(&path), path })
+    }
+
+    /// Fails if the file has changed.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if stamp(&self.path) == self.before {
+            return Ok(());
+        }
+        Err(Failure::permanent(format!(
+            "the changes to the SQLite file {} are lost, because it is deleted with the task's \
+             folder; use an absolute path, list the file under `artifacts`, or use sqlite::memory:",
+            self.path.file_name().unwrap_or_default().display()
+        )))
+    }
+}
+
+/// Returns `None` if the database has no table. A transaction writes its first page in any case.
+fn stamp(path: &Path) -> Option<Stamp> {
+    let (about, mut log) = (fs::metadata(path).ok()?, path.as_os_str().to_owned());
+    log.push("-wal");
+    let logged = fs::metadata(log).map_or(0, |it| it.len());
+    let modified = about.modified().ok()?;
+    (about.len() > PAGE_BYTES || logged > 0).then_some((about.len(), logged, modified))
+}

@@ -1,0 +1,143 @@
+//! A success means that the work was done, judged by the files that tasks leave.
+
+use std::fs;
+use std::io::Write as _;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::user::{Server, User, until};
+
+fn start() -> (User, Server, String) {
+    let mut user = User::new();
+    let (server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
+    (user, server, ledger)
+}
+
+fn lines(ledger: &str) -> Vec<String> {
+    let mut lines: Vec<_> =
+        fs::read_to_string(ledger).unwrap().lines().map(str::to_owned).collect();
+    lines.sort();
+    lines
+}
+
+/// Lists the tasks of the last run as `id=state`.
+fn states(user: &User) -> String {
+    let run = user.run("quorate ls -q").exits(0).word();
+    let page: Value =
+        user.run(&format!("quorate api /v1/runs/{run}/tasks")).exits(0).out.parse().unwrap();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let tasks = page["items"].as_array().unwrap().iter();
+    let all: Vec<_> =
+        tasks.map(|it| format!("{}={}", text(&it["id"]), text(&it["state"]))).collect();
+    all.join(" ")
+}
+
+#[test]
+fn script_whose_jobs_are_killed_fails_without_a_retry() {
+    let (user, _server, ledger) = start();
+    let workflow = r#"
+defaults: {retry: {limit: 2, delay: 0s}}
+tasks:
+  - {id: job, run: "echo job >> LEDGER; nohup sleep 600 &"}
+  - {id: item, for_each: [1], run: "echo item >> LEDGER; sleep 600 &"}
+  - {id: helper, allow_background: true, run: "sleep 600 &"}
+  - {id: helpers, allow_background: true, for_each: [1], run: "sleep 600 &"}
+  - {id: daemon, run: "setsid sh -c 'sleep 600; true' &"}
+  - {id: warm, shell: python, preload: [json], run: "import subprocess; subprocess.Popen(['sleep', '600'])"}
+  - id: warm_daemon
+    shell: python
+    preload: [json]
+    run: import subprocess; subprocess.Popen(['sleep', '600'], start_new_session=True)
+"#;
+    let file = user.file("w.yaml", &workflow.replace("LEDGER", &ledger));
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
+    assert_eq!(
+        states(&user),
+        "job=failed item=failed helper=succeeded helpers=succeeded daemon=succeeded warm=failed \
+         warm_daemon=succeeded"
+    );
+    assert_eq!(lines(&ledger), ["item", "job"]);
+    user.run("quorate describe run/@last").exits(0).prints("allow_background");
+}
+
+#[test]
+fn changes_to_a_sqlite_file_must_be_kept() {
+    let (user, _server, ledger) = start();
+    let workflow = r#"
+tasks:
+  - {id: lost, sql: {connection: "sqlite:a.db", query: WRITE}}
+  - {id: single, sql: {connection: "sqlite:a.db", query: create table t (n)}}
+  - {id: kept, sql: {connection: "sqlite:a.db", query: WRITE}, artifacts: [a.db]}
+  - {id: absolute, sql: {connection: "sqlite:LEDGER.db", query: WRITE}}
+  - {id: memory, sql: {connection: "sqlite::memory:", query: WRITE}}
+  - {id: read, sql: {connection: "sqlite:a.db", query: create temp table t (n); select * from t}}
+  - {id: export, sql: {connection: "sqlite:a.db", transaction: false, query: "WRITE; vacuum into 'LEDGER.copy'"}}
+"#;
+    let workflow = workflow.replace("WRITE", "create table t (n); insert into t values (1)");
+    let file = user.file("w.yaml", &workflow.replace("LEDGER", &ledger));
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
+    assert_eq!(
+        states(&user),
+        "lost=failed single=failed kept=succeeded absolute=succeeded memory=succeeded \
+         read=succeeded export=succeeded"
+    );
+    user.run("quorate logs @last lost").exits(0).prints("the changes to the SQLite file a.db are");
+}
+
+#[test]
+fn file_sensor_waits_for_the_writer() {
+    let (user, _server, ledger) = start();
+    let arrival = user.file("rows.csv", "");
+    let workflow = format!(
+        "tasks:\n- {{id: arrived, wait: {{file: {arrival}, poll: 1s}}}}\n\
+         - {{id: count, needs: arrived, run: 'wc -l < {arrival} > {ledger}'}}"
+    );
+    user.run(&format!("quorate submit {}", user.file("w.yaml", &workflow))).exits(0);
+    let mut writer = fs::File::options().append(true).open(&arrival).unwrap();
+    for row in 0..20 {
+        writeln!(writer, "{row}").unwrap();
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    user.run("quorate wait @last").exits(0);
+    assert_eq!(lines(&ledger), ["20"]);
+}
+
+#[test]
+fn only_a_second_cancel_of_the_run_stops_its_teardowns() {
+    let workflow = r#"
+schedule: "0 2 * * *"
+on_failure: stop
+tasks:
+  - {id: create, run: "true"}
+  - {id: work, needs: create, run: exit 1}
+  - id: drop
+    needs: work
+    teardown_of: create
+    run: echo began >> LEDGER; until [ -e LEDGER.go ]; do sleep 0.1; done; echo ended >> LEDGER
+"#;
+    let bulk = "bulk cancel --workflow w --yes";
+    let cases: [(&[&str], &[&str]); 4] = [
+        (&["cancel @last"], &["began", "ended"]),
+        (&["cancel @last", bulk, bulk], &["began", "ended"]),
+        (&["backfill cancel ID"], &["began", "ended"]),
+        (&["cancel @last", "cancel @last"], &["began"]),
+    ];
+    for (commands, expected) in cases {
+        let (user, _server, ledger) = start();
+        let file = user.file("w.yaml", &workflow.replace("LEDGER", &ledger));
+        user.run(&format!("quorate apply {file}")).exits(0);
+        let id = user.run("quorate backfill w --at 2026-03-01T02:00").exits(0).word();
+        until("the teardown runs", || lines(&ledger).pop());
+        let run = user.run("quorate ls -q").exits(0).word();
+        for command in commands {
+            let command = command.replace("ID", &id).replace("@last", &run);
+            user.run(&format!("quorate {command}")).exits(0);
+        }
+        // A stop needs a moment to arrive.
+        std::thread::sleep(Duration::from_secs(1));
+        user.file("ledger.go", "");
+        user.run(&format!("quorate wait {run}")).exits(3);
+        assert_eq!(lines(&ledger), expected, "{commands:?}");
+    }
+}
