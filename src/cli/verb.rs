@@ -63,6 +63,8 @@ pub enum ClientVerb {
     #[command(subcommand)]
     Artifacts(artifacts::ArtifactsVerb),
     /// Cancel runs
+    ///
+    /// Teardowns still run. Cancel a run again while they do, to stop them too.
     #[command(visible_alias = "stop")]
     Cancel(control::CancelArgs),
     /// Pause a run or a workflow; running tasks finish

@@ -39,23 +39,25 @@ fn script_whose_jobs_are_killed_fails_without_a_retry() {
     let workflow = r#"
 defaults: {retry: {limit: 2, delay: 0s}}
 tasks:
-  - {id: job, run: "echo job >> LEDGER; nohup sleep 600 &"}
-  - {id: item, for_each: [1], run: "echo item >> LEDGER; sleep 600 &"}
-  - {id: helper, allow_background: true, run: "sleep 600 &"}
-  - {id: helpers, allow_background: true, for_each: [1], run: "sleep 600 &"}
+  - {id: job, run: "echo job >> LEDGER; nohup tail -f /dev/null &"}
+  - {id: item, for_each: [1], run: "echo item >> LEDGER; (sleep 600; true) &"}
+  - {id: helper, allow_background: true, run: "tail -f /dev/null &"}
+  - {id: helpers, allow_background: true, for_each: [1], run: "tail -f /dev/null &"}
+  - {id: skips, exit_codes: {skip: 9}, run: "tail -f /dev/null & exit 9"}
+  - {id: beat, run: "(while true; do sleep 600; done) & sleep 0.5; kill $!"}
   - {id: daemon, run: "setsid sh -c 'sleep 600; true' &"}
-  - {id: warm, shell: python, preload: [json], run: "import subprocess; subprocess.Popen(['sleep', '600'])"}
+  - {id: warm, shell: python, preload: [json], run: "import subprocess; subprocess.Popen(['tail', '-f', '/dev/null'])"}
   - id: warm_daemon
     shell: python
     preload: [json]
-    run: import subprocess; subprocess.Popen(['sleep', '600'], start_new_session=True)
+    run: import subprocess; subprocess.Popen(['tail', '-f', '/dev/null'], start_new_session=True)
 "#;
     let file = user.file("w.yaml", &workflow.replace("LEDGER", &ledger));
     user.run(&format!("quorate submit {file} --wait")).exits(3);
     assert_eq!(
         states(&user),
-        "job=failed item=failed helper=succeeded helpers=succeeded daemon=succeeded warm=failed \
-         warm_daemon=succeeded"
+        "job=failed item=failed helper=succeeded helpers=succeeded skips=failed beat=succeeded \
+         daemon=succeeded warm=failed warm_daemon=succeeded"
     );
     assert_eq!(lines(&ledger), ["item", "job"]);
     user.run("quorate describe run/@last").exits(0).prints("allow_background");
@@ -73,6 +75,11 @@ tasks:
   - {id: memory, sql: {connection: "sqlite::memory:", query: WRITE}}
   - {id: read, sql: {connection: "sqlite:a.db", query: create temp table t (n); select * from t}}
   - {id: export, sql: {connection: "sqlite:a.db", transaction: false, query: "WRITE; vacuum into 'LEDGER.copy'"}}
+  - {id: backup, sql: {connection: "sqlite:LEDGER.copy", query: "vacuum into 'b.db'"}, needs: export}
+  - id: archive
+    needs: absolute
+    sql: {connection: "sqlite:LEDGER.db", query: "attach 'a.db' as a; create table a.t as select * from t; delete from main.t"}
+  - {id: intact, needs: archive, trigger_rule: all_done, sql: {connection: "sqlite:LEDGER.db", query: select n from t, expect: response.count == 1}}
 "#;
     let workflow = workflow.replace("WRITE", "create table t (n); insert into t values (1)");
     let file = user.file("w.yaml", &workflow.replace("LEDGER", &ledger));
@@ -80,7 +87,7 @@ tasks:
     assert_eq!(
         states(&user),
         "lost=failed single=failed kept=succeeded absolute=succeeded memory=succeeded \
-         read=succeeded export=succeeded"
+         read=succeeded export=succeeded backup=failed archive=failed intact=succeeded"
     );
     user.run("quorate logs @last lost").exits(0).prints("the changes to the SQLite file a.db are");
 }
@@ -118,7 +125,7 @@ tasks:
 "#;
     let bulk = "bulk cancel --workflow w --yes";
     let cases: [(&[&str], &[&str]); 4] = [
-        (&["cancel @last"], &["began", "ended"]),
+        (&["cancel @last @last"], &["began", "ended"]),
         (&["cancel @last", bulk, bulk], &["began", "ended"]),
         (&["backfill cancel ID"], &["began", "ended"]),
         (&["cancel @last", "cancel @last"], &["began"]),

@@ -41,7 +41,10 @@ impl Scene {
         let mounts = [format!("{}:/shared", self.rig.shared().display())];
         let image = task["docker"]["image"].as_str().unwrap_or(IMAGE).to_owned();
         task["id"] = json!("job");
-        task["docker"] = json!({"image": image, "pull": "never", "mounts": mounts, "run": run});
+        let is_command = task["docker"]["command"] == true;
+        let (key, work) =
+            if is_command { ("command", json!(["sh", "-c", run])) } else { ("run", json!(run)) };
+        task["docker"] = json!({"image": image, "pull": "never", "mounts": mounts, key: work});
         (self.rig.submit(&json!({"tasks": [task]}).to_string()), ledger)
     }
 
@@ -114,14 +117,18 @@ fn restart_that_no_worker_sees_repeats_only_unfinished_work() {
 }
 
 #[test]
-fn cancel_sends_the_stop_signal_of_the_image() {
+fn cancel_sends_a_command_the_stop_signal_of_the_image() {
     let Some(scene) = Scene::start() else { return skipped() };
     let _worker = scene.worker("w", "4", &scene.engine.host());
     let container = scene.engine.docker(&format!("create --stop-signal=SIGUSR1 {IMAGE} true"));
     scene.engine.docker(&format!("commit {container} localhost/usr1"));
     let traps = format!("{GRACEFUL}; trap 'echo got USR1; exit 0' USR1");
-    for (image, signal) in [(IMAGE, "TERM"), ("localhost/usr1", "USR1")] {
-        let job = scene.running(signal, &traps, json!({"docker": {"image": image}}));
+    let own = "localhost/usr1";
+    for (image, is_command, signal) in
+        [(IMAGE, true, "TERM"), (own, true, "USR1"), (own, false, "TERM")]
+    {
+        let task = json!({"docker": {"image": image, "command": is_command}});
+        let job = scene.running(&format!("{signal}-{is_command}"), &traps, task);
         scene.rig.quorate(&format!("cancel {}", job.0)).exits(0);
         scene.rig.finished(&job.0);
         scene.ends(&job, "cancelled", (1, 0));

@@ -189,8 +189,8 @@ fn script_gets_env_and_secrets_and_leaves_no_process() {
          echo b=2 >> $QUORATE_OUTPUT; sh -c '{}' & until [ -s ledger ]; do sleep 0.1; done",
         ledger.script()
     );
-    let run = rig
-        .submit(&host.workflow("secrets: [TOKEN]\n  env: {dir: mine}", &format!("cd; {script}")));
+    let keys = "secrets: [TOKEN]\n  env: {dir: mine}\n  allow_background: true";
+    let run = rig.submit(&host.workflow(keys, &format!("cd; {script}")));
     let (finished, log) = (rig.finished(&run), rig.logs(&run, "job"));
     assert_eq!(finished["outputs"]["sum"], "job+2", "{}\n{log}", rig.why(&run));
     assert_eq!(fs::read_to_string(host.file("seen")).unwrap(), format!("{TOKEN}|mine"));

@@ -77,10 +77,10 @@ pub(crate) fn read<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     outputs: Option<Item<'n, '_>>,
-    (index, every): (usize, DurationMs),
+    (index, quiet): (usize, DurationMs),
     kind: &str,
 ) -> Action {
-    let params = Json::new(&one(reader, item, outputs, (index, every), kind));
+    let params = Json::new(&one(reader, item, outputs, (index, quiet), kind));
     Action::Work { kind: kind.parse().expect("the name is valid"), params }
 }
 
@@ -88,10 +88,10 @@ pub(crate) fn read<'n>(
 pub(crate) fn term<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
-    (index, every): (usize, DurationMs),
+    (index, quiet): (usize, DurationMs),
     kind: &str,
 ) -> Term {
-    let mut params = one(reader, item, None, (index, every), kind);
+    let mut params = one(reader, item, None, (index, quiet), kind);
     if WorkKind::Sql.is(kind) {
         // Otherwise the check would output its rows, and fail if there are many.
         params[RESPONSE]["outputs"] = json!({});
@@ -121,7 +121,7 @@ fn one<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     outputs: Option<Item<'n, '_>>,
-    (index, every): (usize, DurationMs),
+    (index, quiet): (usize, DurationMs),
     kind: &str,
 ) -> Tree {
     match Kind::find(kind) {
@@ -138,18 +138,18 @@ fn one<'n>(
                     "a file sensor cannot set `outputs`; it outputs `path`, `size` and `count`";
                 reader.bad_value(item, Code::Conflict, message.to_owned());
             }
-            file(reader, item, index, every)
+            file(reader, item, index, quiet)
         }
     }
 }
 
-fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, every: DurationMs) -> Tree {
+fn file<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize, quiet: DurationMs) -> Tree {
     let Some(Arrival { path, unchanged_for, s3, connection }) = arrival(reader, item, Some(index))
     else {
         return Tree::Null;
     };
     // An object appears whole.
-    let default = (s3.is_none() && connection.is_none()).then(|| quiet_period(every));
+    let default = (s3.is_none() && connection.is_none()).then_some(quiet);
     let unchanged_for = unchanged_for.or(default).unwrap_or_default();
     let mut params = json!({"path": path, "unchanged_for_ms": unchanged_for.0});
     if let Some(name) = connection {

@@ -189,14 +189,17 @@ pub(crate) fn read<'n>(
         wait.on_timeout = reader.one_of(item, &CHOICES, "value for `on_timeout`");
     }
     let (outputs, every) = (task.get("outputs"), sensor::every(reader, fields.get("poll")));
+    // A file that is there from the start must count before the timeout.
+    let quiet =
+        sensor::quiet_period(wait.timeout.map_or(every, |it| every.min(DurationMs(it.0 / 2))));
     let sensor_kind = kind.filter(|kind| KindFacts::of(kind).is_check);
     let action = match sensor_kind.and_then(|kind| Some((kind, fields.get(kind)?))) {
         Some((kind, found)) => {
             refuse(reader, &fields, "on_failure", "`workflow`");
-            sensor::read(reader, found, outputs, (index, every), kind)
+            sensor::read(reader, found, outputs, (index, quiet), kind)
         }
         None => {
-            condition(reader, item, &fields, kind, (index, every), &mut wait.condition);
+            condition(reader, item, &fields, kind, (index, quiet), &mut wait.condition);
             check(reader, item, &fields, &mut wait);
             if wait.sensor_count() == 0 {
                 return (Action::Wait(wait), None);
@@ -309,7 +312,7 @@ fn condition<'n>(
     item: Item<'n, '_>,
     fields: &Fields<'n, '_>,
     kind: Option<&str>,
-    (index, every): (usize, DurationMs),
+    (index, quiet): (usize, DurationMs),
     nodes: &mut Vec<Node>,
 ) {
     let Some((kind, found)) = kind.and_then(|kind| Some((kind, fields.get(kind)?))) else { return };
@@ -321,7 +324,7 @@ fn condition<'n>(
         "until" => nodes.extend(until(reader, found, index).map(Node::Term)),
         "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
         _ if KindFacts::of(kind).is_check => {
-            nodes.push(Node::Term(sensor::term(reader, found, (index, every), kind)));
+            nodes.push(Node::Term(sensor::term(reader, found, (index, quiet), kind)));
         }
         _ => {
             let Some(parts) = reader.list(found, "a list of conditions") else { return };
@@ -329,7 +332,7 @@ fn condition<'n>(
             for (at, node) in parts.iter().enumerate() {
                 let part = Item { node, key: None, path: Path::Index(&found.path, at) };
                 let before = nodes.len();
-                self::part(reader, part, (index, every), nodes);
+                self::part(reader, part, (index, quiet), nodes);
                 count += u32::from(nodes.len() > before);
             }
             if count == 0 {
@@ -345,7 +348,7 @@ fn condition<'n>(
 fn part<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
-    (index, every): (usize, DurationMs),
+    (index, quiet): (usize, DurationMs),
     nodes: &mut Vec<Node>,
 ) {
     if let Value::Scalar(_) = item.node.value {
@@ -354,7 +357,7 @@ fn part<'n>(
     }
     let Some(fields) = reader.fields(item.node, &item.path, &TERM) else { return };
     let kind = kind_of(reader, item, &fields);
-    condition(reader, item, &fields, kind, (index, every), nodes);
+    condition(reader, item, &fields, kind, (index, quiet), nodes);
 }
 
 /// Reads a duration such as `10m`, or a point in time.

@@ -3,10 +3,8 @@
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
-use minijinja::State;
 use minijinja::value::{Value as Item, ValueKind};
 
-use crate::context::ZONE;
 use crate::time::{Moment, Zone};
 
 /// Longer text is not read as a number or a boolean. The largest float has 309 digits.
@@ -49,12 +47,6 @@ fn has_time_of_day(text: &str) -> bool {
 fn starts_like(text: &str, shape: &str) -> bool {
     let fits = |(byte, wanted): (u8, u8)| byte == wanted || wanted == b'0' && byte.is_ascii_digit();
     text.len() >= shape.len() && text.bytes().zip(shape.bytes()).all(fits)
-}
-
-/// The zone of the dates and times that name none. Outside a run, they follow their neighbours.
-pub(crate) fn zone<'t>(state: &State<'_, '_>, mut texts: impl Iterator<Item = &'t str>) -> Zone {
-    let of_run = state.lookup(ZONE).and_then(|zone| zone.downcast_object_ref::<Zone>().cloned());
-    of_run.or_else(|| texts.find_map(Zone::of_offset_in)).unwrap_or_default()
 }
 
 /// Reads a date or a time as the time since 1970. A date is the start of its day.

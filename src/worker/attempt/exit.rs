@@ -31,6 +31,11 @@ pub(super) fn is_declared(outcome: &Outcome) -> bool {
 }
 
 impl Attempt {
+    /// Whether the code is 0, or one that the task declares.
+    pub(super) fn is_no_failure(&self, code: i32) -> bool {
+        [Some(0), self.exit_codes.skip, self.exit_codes.reschedule].contains(&Some(code))
+    }
+
     /// Returns the outcome for a code that the task declares.
     pub(super) fn declared_exit(&self, code: i32) -> Option<Outcome> {
         if self.exit_codes.skip == Some(code) {

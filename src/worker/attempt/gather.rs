@@ -69,7 +69,7 @@ impl Attempt {
         }
     }
 
-    /// Saves the artifacts of a script that exited with 0, but whose background jobs were killed.
+    /// Saves the artifacts of a script that did not fail, but whose background jobs were killed.
     pub(super) async fn leave_unfinished(&mut self) -> Outcome {
         let _ = self.save_artifacts(artifacts::save_existing).await;
         Outcome::unfinished()

@@ -35,7 +35,7 @@ pub(super) fn killed_processes(count: u32, names: &[String]) -> Option<String> {
     let names = if names.is_empty() { names } else { format!(" ({names})") };
     Some(format!(
         "quorate: warning: killed {processes}{names} still running {}s after the script ended; \
-         unfinished work is lost. Use `wait` or `kill` in the script",
+         any unfinished work is lost",
         LEFTOVER_GRACE.0 / 1_000
     ))
 }

@@ -474,7 +474,9 @@ impl Attempt {
                 let outcome = match (cause, status) {
                     (Cause::Stopped, _) => Outcome::Stopped,
                     (Cause::LeaseOver, _) => Outcome::Lost,
-                    (Cause::Itself, Status::Code(0)) if *has_killed_job && self.requires_jobs => {
+                    (Cause::Itself, Status::Code(code))
+                        if *has_killed_job && self.requires_jobs && self.is_no_failure(code) =>
+                    {
                         self.leave_unfinished().await
                     }
                     (Cause::Itself, Status::Code(0)) => {

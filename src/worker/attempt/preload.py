@@ -553,7 +553,8 @@ def supervise(client: socket.socket, script: int, grace: float) -> dict:
             others = other_processes()
             result["killed"] = max(len(others), 1)
             result["killed_names"] = sorted(set(others.values()))[:5]
-            return {**result, "has_killed_job": any(map(is_in_own_session, others))}
+            working = [pid for pid, name in others.items() if name != "sleep"]
+            return {**result, "has_killed_job": any(map(is_in_own_session, working))}
         ready = select.select([client.fileno(), woken], [], [], left)[0]
         if woken in ready:
             os.read(woken, 4096)

@@ -352,7 +352,8 @@ fn elapsed(started: BootNs) -> DurationMs {
 pub(super) struct Killed {
     /// The names of some of them.
     pub(super) names: Vec<String>,
-    /// Whether one was in the script's session, and so was no daemon.
+    /// Whether one was a job. A daemon has left the script's session, and a `sleep`, such as
+    /// remains of a loop that the script has killed, does no work.
     pub(super) has_job: bool,
 }
 
@@ -364,8 +365,8 @@ fn descendants() -> Killed {
     if let Some((own, (_, own_session))) = own.and_then(|own| Some((own, name_and_session(own)?))) {
         visit_below(own, |pid| {
             if let Some((name, session)) = name_and_session(pid) {
+                found.has_job |= session == own_session && name != "sleep";
                 found.names.push(name);
-                found.has_job |= session == own_session;
             }
         });
     }

@@ -213,7 +213,7 @@ pub struct Exit {
     /// The names of some of the processes that [`Usage::killed_processes`] counts.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub killed_names: Since<2, Vec<String>>,
-    /// Whether one of them was a job of the script: a daemon has a session of its own.
+    /// Whether one of them was a job of the script, and not a daemon or a `sleep`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_killed_job: Since<6, bool>,
 }

@@ -4,13 +4,13 @@
 //! { "path": "/data/in/*.csv", "unchanged_for_ms": 30000 }
 //! ```
 //! Succeeds if any file or directory matches. Outputs the `path` and `size` of the first match by
-//! name, and the `count` of matches. With `unchanged_for_ms`, no match may have been modified
+//! name, and the `count` of matches. With `unchanged_for_ms`, no match may have changed
 //! within that time, which indicates that the writer has finished. With `s3`, the path is an
 //! `s3://` pattern.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use quorate_model::workflow::WorkKind;
@@ -25,6 +25,9 @@ use super::{Context, Invocation, TaskKind};
 
 /// Maximum number of ignored paths that one check names.
 const WARNINGS_MAX: usize = 100;
+
+/// How long a check waits for the files that it has found to count.
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -83,7 +86,7 @@ pub(super) async fn execute(params: &Value) -> Result<Outputs, Failure> {
             found.map(|_| Outputs::new())
         }
         Some(access) => check_bucket(&path, quiet, &access, allowed).await,
-        None => check_disk(&path, quiet),
+        None => check_disk(&path, quiet).await,
     }
 }
 
@@ -105,8 +108,24 @@ async fn check_bucket(
     outputs(path, found.first_key_value().map(|(url, it)| (url.as_str(), it.size)), found.len())
 }
 
-fn check_disk(path: &str, quiet: Duration) -> Result<Outputs, Failure> {
-    let now = SystemTime::now();
+async fn check_disk(path: &str, quiet: Duration) -> Result<Outputs, Failure> {
+    let mut found = find_on_disk(path)?;
+    // The next poll may be much later than the moment at which the files count.
+    if let Some((_, left)) = unsettled(&found, quiet).filter(|(_, left)| *left <= WAIT_MAX) {
+        tokio::time::sleep(left).await;
+        found = find_on_disk(path)?;
+    }
+    if let Some((file, _)) = unsettled(&found, quiet) {
+        return Err(Failure::transient(format!(
+            "{} has changed within `unchanged_for`, so it may still be written",
+            file.display()
+        )));
+    }
+    let first = found.first().and_then(|(file, about)| Some((file.to_str()?, about.len())));
+    outputs(path, first, found.len())
+}
+
+fn find_on_disk(path: &str) -> Result<Vec<(PathBuf, Metadata)>, Failure> {
     let Matches { files, unreadable } =
         glob::find_files(path, Directories::UnlessBare).map_err(Failure::permanent)?;
     let (found, misnamed): (Vec<_>, Vec<_>) =
@@ -115,21 +134,23 @@ fn check_disk(path: &str, quiet: Duration) -> Result<Outputs, Failure> {
     warnings
         .take(WARNINGS_MAX)
         .for_each(|warning| log_line(format_args!("quorate: warning: {warning}")));
-    let is_recent = |about: &Metadata| {
-        // A writer can set a modification time in the future, but not the time of that change.
-        let changed = SystemTime::UNIX_EPOCH + Duration::from_secs(about.ctime().unsigned_abs());
-        let last = about.modified().ok().filter(|at| *at <= now).unwrap_or(changed);
-        now.duration_since(last).unwrap_or_default() < quiet
+    Ok(found)
+}
+
+/// Returns the match that has changed last, and the time until it counts, unless all count.
+fn unsettled(found: &[(PathBuf, Metadata)], quiet: Duration) -> Option<(&Path, Duration)> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    // A writer such as `rsync -a` sets the modification time, but cannot set this one.
+    let left = |about: &Metadata| {
+        let nanos = u32::try_from(about.ctime_nsec()).unwrap_or_default();
+        let changed = Duration::new(about.ctime().try_into().unwrap_or_default(), nanos);
+        quiet.saturating_sub(now.saturating_sub(changed))
     };
-    for (file, about) in found.iter().filter(|_| !quiet.is_zero()) {
-        if is_recent(about)
-            || about.is_dir() && glob::contents(file, &Excluded::default()).iter().any(is_recent)
-        {
-            return Err(Failure::transient(format!("{} is still being written", file.display())));
-        }
-    }
-    let first = found.first().and_then(|(file, about)| Some((file.to_str()?, about.len())));
-    outputs(path, first, found.len())
+    let all = found.iter().filter(|_| !quiet.is_zero()).map(|(file, about)| {
+        let inside = about.is_dir().then(|| glob::contents(file, &Excluded::default()));
+        (file.as_path(), inside.iter().flatten().map(left).fold(left(about), Duration::max))
+    });
+    all.max_by_key(|(_, left)| *left).filter(|(_, left)| !left.is_zero())
 }
 
 fn outputs(path: &str, first: Option<(&str, u64)>, count: usize) -> Result<Outputs, Failure> {
@@ -148,7 +169,8 @@ mod tests {
 
     fn inspect(path: &str, unchanged_for_ms: u64) -> Result<Value, String> {
         let params = json!({"path": path, "unchanged_for_ms": unchanged_for_ms});
-        let found = futures_util::FutureExt::now_or_never(execute(&params)).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let found = runtime.block_on(execute(&params));
         found.map(Value::from).map_err(|failure| failure.message().to_owned())
     }
 
@@ -168,23 +190,15 @@ mod tests {
     }
 
     #[test]
-    fn waits_until_the_file_is_unchanged() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let path = file.path().to_str().unwrap();
-        assert!(inspect(path, 3_600_000).unwrap_err().ends_with("is still being written"));
-        let yesterday = SystemTime::now() - Duration::from_secs(86_400);
-        file.as_file().set_modified(yesterday).unwrap();
-        inspect(path, 3_600_000).unwrap();
-    }
-
-    #[test]
-    fn file_with_a_time_in_the_future_becomes_unchanged() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let path = file.path().to_str().unwrap();
-        file.as_file().set_modified(SystemTime::now() + Duration::from_secs(86_400)).unwrap();
-        assert!(inspect(path, 3_600_000).unwrap_err().ends_with("is still being written"));
-        std::thread::sleep(Duration::from_millis(20));
-        inspect(path, 10).unwrap();
+    fn waits_until_the_file_is_unchanged_whatever_its_modification_time() {
+        let day = Duration::from_secs(86_400);
+        for modified in [SystemTime::now() - day, SystemTime::now() + day] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let path = file.path().to_str().unwrap();
+            file.as_file().set_modified(modified).unwrap();
+            assert!(inspect(path, 3_600_000).unwrap_err().ends_with("may still be written"));
+            inspect(path, 200).unwrap();
+        }
     }
 
     #[test]
@@ -197,10 +211,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().to_str().unwrap();
         let file = fs::File::create(folder.path().join("part")).unwrap();
-        let yesterday = SystemTime::now() - Duration::from_secs(86_400);
-        fs::File::open(path).unwrap().set_modified(yesterday).unwrap();
-        assert!(inspect(path, 3_600_000).unwrap_err().ends_with("is still being written"));
-        file.set_modified(yesterday).unwrap();
-        inspect(path, 3_600_000).unwrap();
+        let writer = std::thread::spawn(move || {
+            for size in 0..200 {
+                file.set_len(size).unwrap();
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        });
+        assert!(inspect(path, 500).unwrap_err().ends_with("may still be written"));
+        writer.join().unwrap();
+        inspect(path, 500).unwrap();
     }
 }

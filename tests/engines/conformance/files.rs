@@ -177,7 +177,7 @@ fn a_pattern_selects_the_same_files_under_every_key() {
         let tasks = json!([
             {"id": "some", "run": copy, "artifacts": path},
             {"id": "all", "run": copy, "artifacts": "t"},
-            {"id": "sensor", "wait": {"file": format!("{source}/{pattern}")}},
+            {"id": "sensor", "wait": {"file": format!("{source}/{pattern}"), "poll": "1s"}},
             {"id": "last", "needs": ["some", "all"], "inputs": inputs,
              "run": format!("rm -rf {shared}/got; cp -R . {shared}/got")},
         ]);
@@ -218,7 +218,10 @@ fn triggers_and_sensors_report_every_name() {
     table.retain(|path, _| path.iter().count() == 1);
     table.insert("line\nbreak".into(), String::new());
 
-    let run = run_to_success(rig, &json!({"tasks": [{"id": "see", "wait": {"file": pattern}}]}));
+    let run = run_to_success(
+        rig,
+        &json!({"tasks": [{"id": "see", "wait": {"file": {"path": pattern, "unchanged_for": "1s"}}}]}),
+    );
     let log = rig.logs(&run, "see");
     assert!(log.contains(r#"caf\xE9.csv" is ignored"#), "{log}");
     rig.until("each file has had its run", || (ledger.count("end") >= table.len()).then_some(()));

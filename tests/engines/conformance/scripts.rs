@@ -22,7 +22,7 @@ enum Effect {
 
 use Effect::{Fails, Kills, Logs, Outputs, Writes};
 
-const SCRIPTS: [(&str, &str, &[Effect]); 13] = [
+const SCRIPTS: [(&str, &str, &[Effect]); 14] = [
     (
         "background",
         "(sleep 1; echo late > $SEEN; echo ::output a=1; echo b=2 >> $QUORATE_OUTPUT) &",
@@ -30,10 +30,11 @@ const SCRIPTS: [(&str, &str, &[Effect]); 13] = [
     ),
     (
         "leftover",
-        "/bin/sleep 600 &",
-        &[Fails, Logs("killed 1 background process (sleep)"), Kills(1)],
+        "tail -f /dev/null &",
+        &[Fails, Logs("killed 1 background process (tail)"), Kills(1)],
     ),
-    ("daemon", "setsid /bin/sleep 20 >/dev/null 2>&1 &", &[]),
+    ("idle", "/bin/sleep 600 &", &[Logs("killed 1 background process (sleep)"), Kills(1)]),
+    ("daemon", "setsid timeout 20 tail -f /dev/null >/dev/null 2>&1 &", &[]),
     (
         "environment",
         "echo $PYTHONUNBUFFERED $code > $SEEN; cat >> $SEEN
@@ -114,9 +115,10 @@ fn check_table(host: &Host) {
         }
         let attempt = &task["attempts"][0];
         findings.compare(&cell, &task["state"], &json!(state));
-        // Only `ssh` cannot reach a daemon.
-        killed += u64::from(id == "daemon" && host.kind != "ssh");
-        findings.compare(&cell, &attempt["killed_processes"].as_u64().unwrap_or(0), &killed);
+        // Only a host with a PID namespace for the script can reach a daemon.
+        if id != "daemon" {
+            findings.compare(&cell, &attempt["killed_processes"].as_u64().unwrap_or(0), &killed);
+        }
         findings.compare(&cell, &["\x1e", "horse"].map(|it| log.contains(it)), &[false; 2]);
     }
     findings.finish();

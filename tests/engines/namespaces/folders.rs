@@ -80,7 +80,8 @@ fn ordinary_user_separates_namespaces_with_everything_in_its_home() {
     let rig = teams();
     let _worker = worker_in_home(&rig, Some(NOBODY), &["--data", "w"]);
     assert_folders_are_separate(&rig);
-    rig.attempt("a", &json!({"wait": {"file": rig.shared(), "timeout": "1m"}})).exits(0);
+    rig.attempt("a", &json!({"wait": {"file": rig.shared(), "poll": "1s", "timeout": "1m"}}))
+        .exits(0);
 }
 
 #[test]

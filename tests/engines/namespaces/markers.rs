@@ -200,7 +200,8 @@ fn wait_reaches_no_marker() {
     check(&rig, &[], |owner, folder| {
         let workflow = format!("{owner}::owned");
         rig.quorate(&format!("submit owned --wait{}", flag(owner))).exits(0);
-        let file = json!({"wait": {"file": format!("{folder}/*.csv")}});
+        let file =
+            json!({"wait": {"file": {"path": format!("{folder}/*.csv"), "unchanged_for": "0s"}}});
         vec![file, json!({"wait": {"workflow": workflow}})]
     });
 }
@@ -213,14 +214,14 @@ fn workflow_reaches_no_marker() {
 #[test]
 fn noop_reaches_no_marker() {
     check(&teams(), &[], |owner, _| {
-        vec![json!({"noop": true, "when": format!("vars.OF_{owner} | length > 0")})]
+        vec![json!({"noop": true, "when": format!("vars.OF_{owner} | string | length > 0")})]
     });
 }
 
 #[test]
 fn switch_reaches_no_marker() {
     check(&teams(), &[], |owner, _| {
-        let arm = json!({"when": format!("vars.OF_{owner} | length > 0"), "then": "u"});
+        let arm = json!({"when": format!("vars.OF_{owner} | string | length > 0"), "then": "u"});
         vec![json!([{"switch": [arm]}, {"id": "u", "noop": true}])]
     });
 }

@@ -548,12 +548,12 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The outcome of a script that exited with 0, but whose background jobs had to be killed.
+    /// The outcome of a script that did not fail, but whose background jobs had to be killed.
     #[must_use]
     pub fn unfinished() -> Self {
         // Stored text: part of format 6, do not reword.
-        let reason = "the script's background jobs were killed before they had finished; end it \
-                      with `wait`, or set `allow_background: true` if they are only helpers";
+        let reason = "the script's background jobs were killed before they had finished; wait \
+                      for each of them, or set `allow_background` if they are only helpers";
         Self::Broken { reason: reason.to_owned() }
     }
 

@@ -83,8 +83,13 @@ pub(crate) async fn cancel(global: &Global, args: CancelArgs) -> anyhow::Result<
     let client = connect::client(global).await?;
     let (mut out, words) = (stdout(), args.why.words());
     let grace = if args.force { Some(Span::default()) } else { args.grace };
+    let mut cancelled = std::collections::BTreeSet::new();
     for run in &args.runs {
         let id = connect::find_run(&client, run).await?;
+        // A second cancel would stop the teardowns.
+        if !cancelled.insert(id) {
+            continue;
+        }
         let accepted = client.cancel(id, &words, grace).await?;
         print_id(&mut out, &args.output, "run", &id, &accepted)?;
         out.flush()?;

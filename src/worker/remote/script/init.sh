@@ -21,7 +21,7 @@ find_program() {
 
 # Lists the script's live processes in `ids`, `names` and `count`. If the container shares its PID
 # namespace, only the script's session and this process group belong to it. Sets `jobs` unless all
-# are daemons.
+# are daemons or `sleep`.
 scan() {
     ids='' names='' count=0 jobs=''
     read -r line </proc/self/stat
@@ -36,8 +36,10 @@ scan() {
         if [ "$1" = $$ ] || [ "$2" = Z ] || [ "$3" = 0 ]; then continue; fi
         [ $$ = 1 ] || [ "$4" = $$ ] || [ "$5" = "$_q_script" ] || continue
         # A daemon has left the script's session, which without `setsid` is that of this shell.
-        if [ "$5" = "$_q_script" ] || [ "$5" = "$own_session" ]; then jobs=yes; fi
         line=${line#*\(}
+        if [ "$5" = "$_q_script" ] || [ "$5" = "$own_session" ]; then
+            [ "${line%\) *}" = sleep ] || jobs=yes
+        fi
         ids="$ids $1" count=$((count + 1))
         [ "$count" -gt 100 ] || names="$names/${line%\) *}"
     done

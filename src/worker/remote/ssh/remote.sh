@@ -100,16 +100,17 @@ await_other_processes() {
         found=$(targets $$ $$) && [ -n "$found" ] && [ ! -e "$dir/stopped" ] || return 0
         [ "$waited" = 5 ] || sleep 1
     done
-    count=0 names=
+    count=0 names='' has_job=''
     for process in $found; do
         count=$((count + 1))
         [ "$count" -le 100 ] || continue
         read -r name <"/proc/$process/comm" || name=$(ps -o comm= -p "$process") || continue
         names=$names/${name##*/}
+        [ "${name##*/}" = sleep ] || has_job=yes
     done
     report "killed $count$names"
     # A daemon is in another session, and so is not among them.
-    report unfinished
+    [ -z "$has_job" ] || report unfinished
 }
 
 claim() {

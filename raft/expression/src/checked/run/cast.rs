@@ -149,7 +149,7 @@ fn time(state: &mut State<'_, '_>, value: &Item) -> Result<Option<Item>, Error> 
         let unix_ms = value.as_i64().filter(|ms| ms.checked_ilog10() == Some(12));
         return Ok(unix_ms.map(|ms| Item::from(i128::from(ms) * NANOS_PER_MS)));
     };
-    let zone = reading::zone(state, [text].into_iter());
+    let zone = crate::date_filters::zone(state);
     Ok(reading::instant(text, &zone).map(|instant| Item::from(instant.as_nanos())))
 }
 

@@ -3,7 +3,7 @@
 mod copy;
 mod scratch;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,13 +35,16 @@ const CHANGES: &str = "SELECT total_changes()";
 /// Lists the files of the database and of those attached to it. One in memory has an empty name.
 const FILES: &str = "SELECT file FROM pragma_database_list WHERE file <> ''";
 
+/// Returns the file of the database that was attached last.
+const LAST_FILE: &str = "SELECT file FROM pragma_database_list ORDER BY seq DESC LIMIT 1";
+
 /// Makes the long statements of this process fail.
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// How many steps of SQLite's virtual machine pass between two checks for an interruption.
 const STEPS_PER_CHECK: i32 = 10_000;
 
-pub(super) struct Sqlite(pub(super) SqliteConnection, Facts, Option<Scratch>);
+pub(super) struct Sqlite(pub(super) SqliteConnection, Facts, Vec<Scratch>);
 
 impl Session for Sqlite {
     /// Takes the write lock up front, so no writer can run between our read and our write.
@@ -57,11 +60,11 @@ impl Session for Sqlite {
         let may_continue = || !IS_INTERRUPTED.load(Ordering::Relaxed);
         connection.lock_handle().await?.set_progress_handler(STEPS_PER_CHECK, may_continue);
         let scratch = facts.refuses_scratch.then(|| Scratch::watch(options.get_filename()));
-        Ok(Self(connection, facts, scratch.flatten()))
+        Ok(Self(connection, facts, Vec::from_iter(scratch.flatten())))
     }
 
     fn check_kept(&self) -> Result<(), Failure> {
-        self.2.as_ref().map_or(Ok(()), Scratch::check)
+        self.2.iter().try_for_each(Scratch::check)
     }
 
     async fn claims(&mut self, _key: &str) -> Result<bool, Error> {
@@ -114,16 +117,15 @@ impl Session for Sqlite {
         _in_transaction: bool,
         max_rows: Option<usize>,
     ) -> Result<StatementResult, Failure> {
-        // These can take the work to another file.
-        if ["attach", "vacuum"].contains(&statement.word(0)) {
-            self.2 = None;
-        }
+        let is_export = statement.word(0) == "vacuum" && statement.has(&["into"]);
+        let known = (is_export && self.1.refuses_scratch).then(scratch::own_files);
         let (before, sql) = (self.changes().await?, self.checked_text(statement).await?);
         // After DDL, the same text can have other columns, so the statement is not cached.
         let query = sqlx::query::<sqlite::Sqlite>(AssertSqlSafe(sql)).persistent(false);
         let found = self.0.fetch_many(bind(query, statement, values, Number::is_f64));
         let answer =
             collect_rows::<sqlite::Sqlite>(found, Rows::new(self.1, max_rows), |_| 0, read).await?;
+        self.follow(statement, known).await?;
         let affected = self.changes().await?.saturating_sub(before);
         Ok(StatementResult { affected, ..answer })
     }
@@ -134,6 +136,35 @@ impl Session for Sqlite {
 }
 
 impl Sqlite {
+    /// Follows the work into the file that a statement has attached, or has added to the `known` ones.
+    async fn follow(
+        &mut self,
+        statement: &Statement,
+        known: Option<Vec<PathBuf>>,
+    ) -> Result<(), Failure> {
+        let file = if let Some(known) = known {
+            scratch::own_files().into_iter().find(|file| !known.contains(file))
+        } else if statement.word(0) == "attach" && self.1.refuses_scratch {
+            let last = sqlx::query_scalar::<_, String>(LAST_FILE).fetch_one(&mut self.0).await;
+            match last.map_err(|error| failure(&error))? {
+                in_memory if in_memory.is_empty() => return Ok(()),
+                file => Some(file.into()),
+            }
+        } else {
+            return Ok(());
+        };
+        match file.and_then(|file| Some((Scratch::watch(&file)?, file))) {
+            // Later statements may delete the rows that they have moved there.
+            Some((found, file)) if found.is_empty() || statement.word(0) == "vacuum" => {
+                return Err(scratch::lost(&file));
+            }
+            Some((found, _)) => self.2.push(found),
+            // The work reaches a file that lasts, so the others may be scratch space.
+            None => self.2.clear(),
+        }
+        Ok(())
+    }
+
     /// Returns the SQL of a statement, unless SQLite would read a misspelled name as a string.
     ///
     /// SQLite has a setting for this, but it would also break the views that a database has.

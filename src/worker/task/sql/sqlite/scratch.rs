@@ -26,17 +26,29 @@ impl Scratch {
         path.starts_with(own).then(|| Self { before: stamp(&path), path })
     }
 
+    /// Whether the database has no table, so that only a write could use it.
+    pub(super) fn is_empty(&self) -> bool {
+        self.before.is_none()
+    }
+
     /// Fails if the file has changed.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        if stamp(&self.path) == self.before {
-            return Ok(());
-        }
-        Err(Failure::permanent(format!(
-            "the changes to the SQLite file {} are lost, because it is deleted with the task's \
-             folder; use an absolute path, list the file under `artifacts`, or use sqlite::memory:",
-            self.path.file_name().unwrap_or_default().display()
-        )))
+        if stamp(&self.path) == self.before { Ok(()) } else { Err(lost(&self.path)) }
     }
+}
+
+/// Lists the task's folder, into which `VACUUM INTO` writes a relative path.
+pub(super) fn own_files() -> Vec<PathBuf> {
+    fs::read_dir(".").into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// The failure of a task that writes to a file in the workspace.
+pub(super) fn lost(file: &Path) -> Failure {
+    Failure::permanent(format!(
+        "the changes to the SQLite file {} are lost, because it is deleted with the task's folder; \
+         use an absolute path, list the file under `artifacts`, or keep the database in memory",
+        file.file_name().unwrap_or_default().display()
+    ))
 }
 
 /// Returns `None` if the database has no table. A transaction writes its first page in any case.
