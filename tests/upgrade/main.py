@@ -162,7 +162,7 @@ class Scenario:
         self.check_versions(held=False, is_final=True)
         self.check_converted()
         self.load.check_reasons(self.worker)
-        self.check_cli(old, third)
+        self.check_cli(old, third, is_final=True)
         self.check_forecast(cluster)
 
         self.step("check that old servers are refused")
@@ -211,7 +211,7 @@ class Scenario:
         first = self.cluster.servers[0]
         team.start(self.worker)
         team.run_on(first)
-        self.check_cli(self.old, first)
+        self.check_cli(self.old, first, is_final=True)
         team.check_old_cli(self.old)
         self.restart(first, self.new)
         self.load.check_progress(self.worker)
@@ -395,8 +395,10 @@ class Scenario:
         self.load.check_progress(*self.load.workers)
         self.check_versions(held=True)
 
-    def check_cli(self, binary: Binary, server: Server) -> None:
+    def check_cli(self, binary: Binary, server: Server, is_final: bool = False) -> None:
         """Runs common commands of one version against a server of the other version."""
+        # After the upgrade, an unchanged file gets the new defaults once.
+        version = "v2" if is_final else "v1"
         run = self.load.submit(binary, "short-3", via=server)
         commands = [
             (["wait", run], ""),
@@ -406,7 +408,7 @@ class Scenario:
             (["ls", "runs", "--workflow", "long"], "running"),
             (["ls", "workflows"], "scheduled"),
             (["ls", "workers"], "server-3"),
-            (["apply", "-f", str(self.cluster.root / "short-3.json")], "v1"),
+            (["apply", "-f", str(self.cluster.root / "short-3.json")], version),
             (["schedule", "history", "scheduled"], ""),
             (["variable", "set", "written_by", binary.version], ""),
             (["variable", "ls"], "written_by"),
