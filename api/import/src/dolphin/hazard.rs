@@ -121,7 +121,7 @@ impl Context<'_, '_> {
     }
 
     /// Reports the hazards of a task that runs a program on a worker.
-    pub(super) fn report_hazards(&mut self, body: &mut Body) {
+    pub(super) fn report_hazards(&mut self, body: &Body) {
         let resources = self.resource_code(".sh") + &self.resource_code(".py");
         let text = self.task_text() + "\n" + &without_comments(&resources);
         let has_tilde = text.match_indices("~/").any(|(at, _)| !text[..at].ends_with([':', '$']));
@@ -151,7 +151,7 @@ impl Context<'_, '_> {
         }
     }
 
-    fn report_script(&mut self, body: &mut Body) {
+    fn report_script(&mut self, body: &Body) {
         let Some(launch) = &body.launch else { return };
         let (environment, own) = (self.environment_scripts(), launch.outline.as_str());
         let resources = self.resource_code(".sh");
@@ -165,11 +165,9 @@ impl Context<'_, '_> {
             || starts_daemon(&without_comments(&format!("{}\n{other}", scripts.join("\n"))))
         {
             self.changed(
-                "it leaves a process in the background, which is killed 5 s after the script ends; \
-                 add `wait`, or run the process as a service",
+                "it leaves a process in the background, which is killed 5 s after the script ends and \
+                 fails the task; add `wait`, or run the process as a service",
             );
-            // In DolphinScheduler, the exit code alone decides the result.
-            body.keys.set("allow_background", true);
         }
         let code = scripts.map(commands).join("\n");
         if runs(&code, "sudo") || runs(&code, "su") {

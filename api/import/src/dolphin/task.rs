@@ -153,7 +153,7 @@ fn body(context: &mut Context<'_, '_>, at: usize) -> Converted {
     let task = context.task(at);
     task.fault.clone().map_or(Ok(()), Err)?;
     let params = &Fields::new(task.params.clone());
-    let mut body = match task.kind.as_str() {
+    let body = match task.kind.as_str() {
         "SHELL" => script::shell(context, params),
         "PYTHON" => script::python(context, params),
         "REMOTESHELL" => script::remote(context, params),
@@ -180,7 +180,7 @@ fn body(context: &mut Context<'_, '_>, at: usize) -> Converted {
     }
     context.resources(params)?;
     if body.is_process() {
-        context.report_hazards(&mut body);
+        context.report_hazards(&body);
     }
     // Releases up to 2.x write these for every task type.
     params.ignore(&["localParams", "varPool", "dependence", "conditionResult", "switchResult"]);
