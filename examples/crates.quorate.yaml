@@ -44,6 +44,8 @@ timeout: 10m
 
 defaults:
   timeout: 1m
+  # Every task is safe to repeat, so it starts again if its worker is lost.
+  retry: {limit: 1, delay: 1s}
   # A wrapper for all scripts that writes the ledger and sleeps. `$0` is the script.
   shell:
     - bash
@@ -82,7 +84,6 @@ tasks:
       echo "$SHA256  $LOCKFILE" | sha256sum --check
       [ "$QUORATE_ATTEMPT" -gt 1 ] || { echo "unchanged so far; retrying to check again" >&2; exit 75; }
     env: {SHA256: "${{ tasks.lockfile.outputs.sha256 }}"}
-    retry: {limit: 1, delay: 1s}
 
   - id: packages
     name: Number the packages

@@ -239,6 +239,8 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     // Ignore the rest of the environment, whose settings are meant for real servers.
     let mut config = settings.complete()?;
     config.is_local_run = true;
+    // The node never returns, so its tasks must not outlive it.
+    config.disconnect_grace = Some(std::time::Duration::ZERO);
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
             eprint_warning(

@@ -178,6 +178,8 @@ impl Agent {
         self.watched.shutdown().await;
         self.setup.lease_handle.detach();
         if is_detached {
+            // A late successor could not tell that the unstarted attempts never began.
+            self.apply(Event::Drain).await;
             tracing::info!(running = self.table.running(), "leaving tasks to the next agent");
             self.forget_settled().await;
         } else {

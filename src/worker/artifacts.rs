@@ -151,6 +151,15 @@ pub(crate) fn check(origin: &Origin, entries: &[String]) -> Result<(), String> {
     Selection::of(origin, entries, Missing::Fail).map(drop)
 }
 
+/// Whether `entries` select a canonical path below the current directory.
+#[cfg(feature = "sql")]
+pub(crate) fn selects(entries: &[String], file: &Path) -> bool {
+    let Ok(directory) = fs::canonicalize(".") else { return false };
+    let origin = Origin { directory, is_private: true, protected: Arc::default() };
+    let found = Selection::of(&origin, entries, Missing::Allow).unwrap_or_default();
+    found.files.values().any(|path| origin.directory.join(path) == file)
+}
+
 /// Hard-links a file, or moves it if linking fails. A container may have written the file as
 /// another user.
 fn share(from: &Path, to: &Path) -> io::Result<()> {

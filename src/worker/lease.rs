@@ -42,6 +42,9 @@ pub(crate) enum Refusal {
     OtherEpoch,
     /// The request is for an earlier registration of this worker.
     Earlier,
+    /// The same, and this process was granted that registration. It knows every attempt that began
+    /// under it.
+    Replaced,
     /// The lease has expired.
     Over,
 }
@@ -105,7 +108,7 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::OtherEpoch => "the request is for a different registration",
-            Self::Earlier => "the request is for an earlier registration",
+            Self::Earlier | Self::Replaced => "the request is for an earlier registration",
             Self::Over => "the lease has expired",
         })
     }

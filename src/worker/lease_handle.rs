@@ -1,11 +1,12 @@
 //! The worker's registration and lease, shared by the session, the agent and the keeper.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_model::{Dispatch, DurationMs, Epoch};
+use quorate_model::{Dispatch, DurationMs, Epoch, WorkerId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -19,6 +20,9 @@ const EXTEND_MAX: Duration = Duration::from_secs(1);
 
 /// How long a stopping worker waits for a commit by a leader that renews the lease.
 const COMMIT_MAX: Duration = Duration::from_secs(6);
+
+/// How many registrations are remembered. An attempt of an older one counts as lost.
+const GRANTED_MAX: usize = 16;
 
 /// How often that wait checks whether the leader still renews the lease.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -43,6 +47,8 @@ struct Inner {
     keeper: Option<KeeperSender>,
     /// The latest lease, even after it was given up. A grace counts from its last renewal.
     latest: Option<Lease>,
+    /// The latest registrations that this process has made.
+    granted: VecDeque<(WorkerId, Epoch)>,
 }
 
 impl LeaseHandle {
@@ -60,6 +66,8 @@ impl LeaseHandle {
     pub(crate) fn grant(&self, lease: Lease) {
         let mut inner = self.lock();
         inner.lease = Some(lease);
+        inner.granted.push_front((lease.worker, lease.epoch));
+        inner.granted.truncate(GRANTED_MAX);
         inner.notify_keeper();
     }
 
@@ -154,8 +162,13 @@ impl LeaseHandle {
         // The clock comes first. A later reading could pass a deadline that was renewed meanwhile,
         // and the refused request would never be sent again.
         let now = sys::boottime();
-        let lease = self.lock().lease.ok_or(Refusal::OtherEpoch)?;
-        lease.admits(dispatch, now)
+        let inner = self.lock();
+        match inner.lease.ok_or(Refusal::OtherEpoch)?.admits(dispatch, now) {
+            Err(Refusal::Earlier) if inner.granted.contains(&(dispatch.worker, dispatch.epoch)) => {
+                Err(Refusal::Replaced)
+            }
+            verdict => verdict,
+        }
     }
 
     /// Makes this keeper enforce the lease. If there is no lease, revokes the one that the keeper

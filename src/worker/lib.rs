@@ -90,6 +90,7 @@ use identity::Identity;
 use isolation::{Isolator, Policy};
 use keeper::Keepers;
 use known_servers::KnownServers;
+use lease_handle::LeaseHandle;
 use logs::Logs;
 use outbox::Outbox;
 use project::Stager;
@@ -210,7 +211,7 @@ impl WorkerOptions {
     }
 
     /// Builds the state that all attempts share. `self.dir` must be canonical.
-    fn host(&self) -> Result<Host, StartError> {
+    fn host(&self, lease_handle: &Arc<LeaseHandle>) -> Result<Host, StartError> {
         let Self { dir, servers, node, .. } = self;
         let (attempts, env) = (dir.join(ATTEMPTS), BaseEnv::of_this_process().with(&self.task_env));
         let isolator = Arc::new(Isolator::new(&self.isolation, dir)?);
@@ -225,7 +226,12 @@ impl WorkerOptions {
                 task_command: self.task_command.clone(),
                 path: env.path().to_owned(),
             },
-            copier: Arc::new(DurableCopier { servers: Arc::clone(servers), node: *node }),
+            copier: Arc::new(DurableCopier {
+                servers: Arc::clone(servers),
+                node: *node,
+                is_ephemeral: self.is_ephemeral,
+                lease_handle: Arc::clone(lease_handle),
+            }),
             results: outbox::SavedResults::new(dir),
             attempts,
             env,
@@ -258,7 +264,8 @@ impl Worker {
         prepare_process();
         options.dir = create_dir(&options.dir)?;
         let known = learn_servers(&mut options);
-        let host = options.host()?;
+        let lease_handle = Arc::<LeaseHandle>::default();
+        let host = options.host(&lease_handle)?;
         let (engines, requests) = (options.engines(&host), Arc::<Requests>::default());
         let kinds = remote::advertised(&engines, &options.remote);
         let job_env = BaseEnv::portable().with(&options.task_env);
@@ -270,7 +277,7 @@ impl Worker {
         let failed = |error| StartError::Directory(dir.clone(), error);
         let identity = Identity::open(&dir).map_err(failed)?;
         let (outbox, journal) = Outbox::open(&dir).map_err(failed)?;
-        let (lease_handle, outbox, counters) = (Arc::default(), Arc::new(outbox), Arc::default());
+        let (outbox, counters) = (Arc::new(outbox), Arc::default());
         let (logs, isolator) = (Arc::clone(&host.logs), Arc::clone(&host.isolator));
         let (commands, command_receiver) =
             mpsc::channel(COMMANDS_MAX + 2 * kinds.remote_slots as usize);

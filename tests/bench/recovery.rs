@@ -28,7 +28,8 @@ pub(crate) async fn lost_worker(scale: Scale) -> Result<Vec<Figure>, String> {
     // The output creates a log, which shows where the task runs. Only the first attempt stays.
     let script =
         format!("echo hi; echo >> {}; test $QUORATE_ATTEMPT -gt 1 || sleep 60", ledger.display());
-    submit(&servers.client()?, "lost", &format!("tasks: [{{id: a, run: '{script}'}}]")).await?;
+    submit(&servers.client()?, "lost", &format!("tasks: [{{id: a, retry: 1, run: '{script}'}}]"))
+        .await?;
     await_starts(&ledger, 1);
     let holder = until("a node has the task's log", || {
         (0..NODES).find(|node| find_log(&servers.folder().join(node.to_string())).is_some())

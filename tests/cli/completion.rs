@@ -71,6 +71,8 @@ tasks:
   - {id: lost, sql: {connection: "sqlite:a.db", query: WRITE}}
   - {id: single, sql: {connection: "sqlite:a.db", query: create table t (n)}}
   - {id: kept, sql: {connection: "sqlite:a.db", query: WRITE}, artifacts: [a.db]}
+  - {id: other, sql: {connection: "sqlite:a.db", query: WRITE}, artifacts: [b.db]}
+  - {id: matched, sql: {connection: "sqlite:a.db", query: WRITE}, artifacts: ["*.db"]}
   - {id: absolute, sql: {connection: "sqlite:LEDGER.db", query: WRITE}}
   - {id: memory, sql: {connection: "sqlite::memory:", query: WRITE}}
   - {id: read, sql: {connection: "sqlite:a.db", query: create temp table t (n); select * from t}}
@@ -86,10 +88,13 @@ tasks:
     user.run(&format!("quorate submit {file} --wait")).exits(3);
     assert_eq!(
         states(&user),
-        "lost=failed single=failed kept=succeeded absolute=succeeded memory=succeeded \
-         read=succeeded export=succeeded backup=failed archive=failed intact=succeeded"
+        "lost=failed single=failed kept=succeeded other=failed matched=succeeded \
+         absolute=succeeded memory=succeeded read=succeeded export=succeeded backup=failed archive=failed intact=succeeded"
     );
-    user.run("quorate logs @last lost").exits(0).prints("the changes to the SQLite file a.db are");
+    for task in ["lost", "other"] {
+        let log = user.run(&format!("quorate logs @last {task}"));
+        log.exits(0).prints("the changes to the SQLite file a.db are");
+    }
 }
 
 #[test]

@@ -152,3 +152,37 @@ fn every_registration_restarts_the_grace() {
     assert_starts(&cluster, &[(&run, 1)]);
     assert_history_valid(&cluster, vec![]);
 }
+
+#[test]
+fn task_without_retry_runs_through_a_long_restart_of_the_only_server() {
+    let mut cluster = Cluster::start(1, &Options { slots: 1, ..Options::with_short_lease() });
+    cluster.start_worker("far", &["--slots", "1"]);
+    let runs = [(); 2].map(|()| cluster.client.plain().submit(LONG_THEN_NEXT));
+    for run in &runs {
+        cluster.await_start(run, "long");
+    }
+    cluster.nodes[0].terminate();
+    thread::sleep(Duration::from_secs(10));
+    cluster.nodes[0].restart();
+    assert_starts(&cluster, &[(&runs[0], 1), (&runs[1], 1)]);
+    assert_history_valid(&cluster, vec![]);
+}
+
+#[test]
+fn task_without_retry_is_unreachable_and_then_held() {
+    let mut cluster = Cluster::start(1, &Options { workers: false, ..Options::with_short_lease() });
+    cluster.start_worker("first", &[]);
+    let run = cluster.client.plain().submit(LONG_THEN_NEXT);
+    cluster.await_start(&run, "long");
+    cluster.start_worker("second", &[]);
+    let client = cluster.client.clone();
+    let await_flag = |flag: &str| {
+        let task = || client.list(&format!("/v1/runs/{run}/tasks")).remove(0);
+        until(2 * SOON, flag, || (task()[flag] == true).then_some(()));
+    };
+    cluster.workers[0].power_off();
+    await_flag("unreachable");
+    cluster.workers[0].restart();
+    await_flag("held");
+    assert_eq!(cluster.ledger.starts(&run, "long"), 1);
+}

@@ -46,3 +46,26 @@ fn failed_post_says_that_it_may_have_taken_effect() {
         assert_eq!(ran.exits(75).err.contains("the outcome is unknown"), is_unknown);
     }
 }
+
+#[test]
+fn accepted_write_is_not_sent_again() {
+    let large = json!({"text": "x".repeat(70_000)}).to_string();
+    let site = Site::start(move |_| ok(&large));
+    let mut user = User::new();
+    let _server = Server::start_with(&mut user, &["--http-allow", "127.0.0.1"]);
+    let request = |method: &str, path: &str| json!({"method": method, "url": site.url(path)});
+    let unmet = |method: &str, path: &str| {
+        let mut request = request(method, path);
+        request["expect"] = json!({"condition": "response.status == 201"});
+        json!({"id": path[1..], "http": request})
+    };
+    let outputs = json!({"text": "${{ response.json.text }}"});
+    let oversized = json!({"id": "large", "http": request("PUT", "/large"), "outputs": outputs});
+    let tasks = [unmet("POST", "/pay"), unmet("GET", "/read"), oversized];
+    let workflow = json!({"defaults": {"retry": {"limit": 2, "delay": "0s"}}, "tasks": tasks});
+    let file = user.file("w.json", &workflow.to_string());
+    user.run(&format!("quorate submit {file} --wait")).exits(3);
+    let sent = [("POST", "/pay"), ("PUT", "/large"), ("GET", "/read")];
+    assert_eq!(sent.map(|(method, path)| site.count(method, path)), [1, 1, 3]);
+    user.run("quorate logs @last pay").exits(0).prints("no retry follows");
+}

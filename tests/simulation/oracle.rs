@@ -178,7 +178,12 @@ impl Oracle {
     pub(super) fn begins_once(&self, task: TaskId) -> bool {
         self.task_matches(task, |definition| {
             definition.on_lost == OnLost::Fail && definition.retry.limit == 0
-        })
+        }) || self.is_plain(task)
+    }
+
+    /// Whether a task has no keys. The operator never retries such a task.
+    pub(super) fn is_plain(&self, task: TaskId) -> bool {
+        self.task_matches(task, |definition| *definition.conduct.holds_by_default)
     }
 
     /// Whether a task shares the only slot of a pool.
@@ -263,12 +268,26 @@ fn start_run(run: RunId, rng: &mut Rng) -> Request {
         tasks,
         ..Definition::default()
     };
+    let definition = if rng.percent(20) { plain(&definition) } else { definition };
     let source = WorkflowSource::Inline { name, definition };
     // Some runs are preemptible.
     let priority = rng.percent(25).then_some(-PRIORITY_MAX);
     let start = StartRun { priority, ..StartRun::new(run, source) };
     let key = IdempotencyKey { key: run.to_string(), request_hash: 1 };
     Request { key: Some(key), ..Command::StartRun(Box::new(start)).into() }
+}
+
+/// Compiles the same work from a file without keys, so that it has today's defaults.
+fn plain(drawn: &Definition) -> Definition {
+    let files = drawn.tasks.iter().map(|task| json!({"id": task.id, "run": "true"}));
+    let text = json!({"tasks": files.collect::<Vec<_>>()}).to_string();
+    let parsed = quorate_spec::parse(&text, Some("simulated")).expect("the file is valid");
+    let mut definition = parsed.definition;
+    for (task, drawn) in definition.tasks.iter_mut().zip(&drawn.tasks) {
+        (task.needs, task.env) = (drawn.needs.clone(), drawn.env.clone());
+        (task.action, task.demand.job) = (drawn.action.clone(), drawn.demand.job.clone());
+    }
+    definition
 }
 
 fn task(index: u32, rng: &mut Rng) -> TaskDefinition {

@@ -419,13 +419,18 @@ impl Servers {
         let mut alive = self.engine.busy_tasks();
         alive.extend(self.processes.alive().iter().map(|(_, dispatch)| dispatch.task));
         let (verdict, nth) = self.roll(|rng| (rng.pick(&VERDICTS), rng.index(5)));
+        let verdict_for = |task| match verdict {
+            ManualAction::Retry if self.oracle.is_plain(task) => ManualAction::Failed,
+            _ => verdict,
+        };
         node.with_state(|state| {
             let held = state.runs().iter().flat_map(|(&run, found)| {
                 let held = |task: &Task| task.status == TaskStatus::Held;
                 let held = (0..).zip(&found.tasks).filter(move |(_, task)| held(task));
                 held.map(move |(index, _)| TaskId { run, index })
             });
-            let mut requests: Vec<Request> = held.map(|task| decide(task, verdict)).collect();
+            let mut requests: Vec<Request> =
+                held.map(|task| decide(task, verdict_for(task))).collect();
             requests.extend(background::missing(state));
             requests.extend(self.abandonments(state));
             let workers = state.workers();

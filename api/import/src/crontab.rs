@@ -245,6 +245,8 @@ impl Table<'_> {
             if let Some(program) = program.filter(|program| program.starts_with('/')) {
                 job.notes.need(NeedKind::Program, program, "");
             }
+            // cron neither repeats an interrupted job nor waits for a person.
+            document.set("on_lost", "fail");
             self.script(&mut job, &mut document, &command, input.as_deref());
         }
         job.finish(&name, document);

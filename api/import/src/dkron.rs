@@ -228,6 +228,8 @@ fn task(
     task.set_nonempty("runs_on", labels);
     let retries = fields.number("retries");
     task.set_nonempty("retry", (retries > 0).then_some(retries.min(1000)));
+    // dkron retries only an execution that has reported its failure.
+    task.set("on_lost", "fail");
     if retries > 1000 {
         job.notes.changed(Some(&id), "the task is retried at most 1,000 times");
     }

@@ -2,9 +2,7 @@
 
 use quorate_model::plan::RESPONSE;
 use quorate_model::workflow::validate::{PATTERN_BYTES_MAX, PERIOD_MIN};
-use quorate_model::workflow::{
-    Action, OnLost, OnMasterLoss, Retry, TaskDefinition, Term, WorkKind,
-};
+use quorate_model::workflow::{Action, OnMasterLoss, Retry, TaskDefinition, Term, WorkKind};
 use quorate_model::{DurationMs, Json};
 use serde_json::{Value as Tree, json};
 
@@ -60,11 +58,9 @@ pub(crate) static ARRIVAL: Schema = Schema {
 
 /// Applies the settings of a sensor task: each poll is short and safe to repeat.
 pub(crate) fn as_sensor(task: TaskDefinition, limit: Option<DurationMs>) -> TaskDefinition {
-    let (retry, on_lost, on_master_loss) = (Retry::default(), OnLost::Retry, OnMasterLoss::Stop);
     TaskDefinition {
-        retry,
-        on_lost,
-        on_master_loss,
+        retry: Retry::default(),
+        on_master_loss: OnMasterLoss::Stop,
         disconnect_grace: Default::default(),
         timeout: limit.or(Some(POLL_TIME_DEFAULT)),
         deadline: None,

@@ -50,7 +50,7 @@ pub(crate) struct Defaults {
     /// `depends_on_past`, unless it is false.
     pub(crate) past: Option<past::Past>,
     pub(crate) retry: Retry,
-    pub(crate) on_lost: OnLost,
+    pub(crate) on_lost: Option<OnLost>,
     pub(crate) preemptible: bool,
     pub(crate) omits_previews: bool,
     pub(crate) allows_background: bool,
@@ -217,7 +217,11 @@ pub(crate) fn body<'n>(
     }
     // The leader looks for the values that `expect` reads only in a task with this flag.
     task.conduct.0.has_new_params = expectation::is_wide(&task.action);
-    uses::email::send_once(fields, &mut task);
+    let is_email = uses::email::send_once(fields, &mut task);
+    if task.poll.is_none() {
+        let default = defaults.on_lost.filter(|it| !is_email || *it != OnLost::Retry);
+        worker_loss::resolve(reader, fields, default, &mut task);
+    }
     (task, targets)
 }
 
@@ -301,9 +305,6 @@ fn worker_settings<'n>(
             .get("environment")
             .filter(|_| !matches!(path, Path::Root))
             .and_then(|item| variable::environment(reader, item, Role::Env(index))),
-        on_lost: fields
-            .get("on_lost")
-            .map_or(defaults.on_lost, |item| worker_loss::on_lost(reader, item)),
         on_master_loss,
         disconnect_grace: Since(grace),
         exit_codes: Since(crate::exit_codes::read(reader, fields).unwrap_or_default()),

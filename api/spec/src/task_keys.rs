@@ -231,9 +231,10 @@ pub(crate) static TASK: Schema = Schema {
             "type": "boolean", "default": false,
         },
         /// What to do when the task's worker is lost and its progress is unknown: retry the task,
-        /// end it as lost, or hold it for an operator.
+        /// end it as lost, or hold it for an operator. The default is `retry` if the task has a
+        /// `retry`, and otherwise `hold`.
         "on_lost" [Hook, Single, Defaults, Work, NoWait]: {
-            "enum": ["retry", "fail", "hold"], "default": "retry",
+            "enum": ["retry", "fail", "hold"],
         },
         /// Whether an attempt of a backfill may be killed, and started again later, when other work
         /// needs its place.
@@ -249,7 +250,7 @@ pub(crate) static TASK: Schema = Schema {
         },
         /// How long the task keeps running while its worker cannot reach a leader, up to 24h. It
         /// starts nowhere else during that time. `0s` means only for the lease. The default is the
-        /// server setting of the same name.
+        /// server setting of the same name, or else 5m for a task that a loss would hold or fail.
         "disconnect_grace" [Hook, Single, Defaults, Work, Optional, NoWait]: {
             "$ref": "#/$defs/duration", "examples": ["10m"],
         },

@@ -1,7 +1,7 @@
 //! The policies for a task whose worker is lost or cannot reach a leader.
 
 use quorate_model::DurationMs;
-use quorate_model::workflow::{OnLost, OnMasterLoss, TaskDefinition};
+use quorate_model::workflow::{Action, OnLost, OnMasterLoss, TaskDefinition, WorkKind};
 
 use crate::diagnostic::Code;
 use crate::section::{Fields, Item, Reader};
@@ -31,6 +31,23 @@ pub(crate) fn without_leader<'n>(
         reader.report.error_with_help(Code::Limit, place, &item.path, message, "use 24h or less");
     }
     (OnMasterLoss::Stop, grace)
+}
+
+/// Sets `on_lost`. Without that key, only `retry` allows a repeat of an unknown outcome.
+pub(crate) fn resolve<'n>(
+    reader: &mut Reader<'n>,
+    fields: &Fields<'n, '_>,
+    default: Option<OnLost>,
+    task: &mut TaskDefinition,
+) {
+    // The next attempt finds the job at its status URL, and does not start it again.
+    let is_taken_over = matches!(&task.action, Action::Work { kind, params }
+        if WorkKind::Http.is(kind.as_str()) && !params.value()["job"].is_null());
+    let declared = fields.get("on_lost").map(|item| on_lost(reader, item)).or(default);
+    let allowed = (task.retry.covers_loss() || is_taken_over).then_some(OnLost::Retry);
+    let policy = declared.or(allowed);
+    task.conduct.0.holds_by_default.0 = policy.is_none();
+    task.on_lost = policy.unwrap_or(OnLost::Hold);
 }
 
 /// `on_master_loss: continue`.

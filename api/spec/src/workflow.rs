@@ -266,10 +266,7 @@ fn defaults<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Defaults {
         trigger_rule: fields.get("trigger_rule").map(|item| task::trigger_rule(reader, item)),
         past: past::read(reader, &fields, None),
         retry: fields.get("retry").map(|item| retry::read(reader, item)).unwrap_or_default(),
-        on_lost: fields
-            .get("on_lost")
-            .map(|item| worker_loss::on_lost(reader, item))
-            .unwrap_or_default(),
+        on_lost: fields.get("on_lost").map(|item| worker_loss::on_lost(reader, item)),
         preemptible: fields.get("preemptible").is_some_and(|item| reader.flag(item)),
         allows_background: fields.get("allow_background").is_some_and(|item| reader.flag(item)),
         omits_previews: fields.get("previews").is_some_and(|item| !reader.flag(item)),

@@ -53,7 +53,7 @@ pub(super) fn sentence(notice: &Notification) -> String {
         AlertKind::Condition => "needs attention",
         AlertKind::ConditionEnded => "no longer needs attention",
         AlertKind::Approval => "needs approval",
-        AlertKind::WorkerLost => "is unreachable; its tasks are being reassigned",
+        AlertKind::WorkerLost => "is unreachable",
         AlertKind::NoQuorum => "has no quorum; no runs can start and no changes can be made",
         AlertKind::Disk => "is low on disk space",
         AlertKind::Test => "sent a test notification",

@@ -78,7 +78,9 @@ pub use types::backfill::{
 };
 pub use types::bundle::{BUNDLES_MAX, Bundle, BundleId, BundleIdError};
 pub use types::calendar::{Calendar, Shift, calendar};
-pub use types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt, RESTORED_CHECKPOINT};
+pub use types::checkpoint::{
+    AUTOCOMMIT_CHECKPOINT, CHECKPOINT_BYTES_MAX, Checkpoint, Doubt, RESTORED_CHECKPOINT,
+};
 pub use types::checksum::{AttemptFiles, Checksum};
 pub use types::child::{COLLECTED_BYTES_MAX, Child, Items, NESTING_MAX, OnceOnly, Parent};
 pub use types::concurrency::{ConcurrencyTicket, DateOptions, Preemption, QUEUED_RUNS_MAX};

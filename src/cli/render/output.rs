@@ -49,7 +49,7 @@ pub(crate) fn paint(state: &str) -> Paint {
         | "blocked" | "bad" => RED,
         "running" => BLUE,
         "retrying" | "stopping" | "paused" | "cancelled" | "draining" | "drained" | "poor"
-        | "missing" | "incomplete" | "stale" => YELLOW,
+        | "missing" | "incomplete" | "stale" | "unreachable" => YELLOW,
         "skipped" | "waiting" => DIM,
         _ => PLAIN,
     }

@@ -43,7 +43,7 @@ impl TaskNow {
             id: task.id.to_string(),
             state: task.state,
             held: task.held,
-            stuck: task.stuck,
+            stuck: task.stuck || task.unreachable,
             attempt: task.attempts_begun,
             worker: latest.map(|attempt| name(attempt.worker)),
             took_ms: if task.ended_at.is_some() { task.duration_ms } else { running_ms },
@@ -126,7 +126,7 @@ pub(crate) fn held(task: &TaskView) -> Option<String> {
 
 /// Describes what a blocked task is waiting for.
 pub(crate) fn stuck(task: &TaskView) -> Option<String> {
-    let what = task.waits_for.as_ref().filter(|_| task.stuck)?;
+    let what = task.waits_for.as_ref().filter(|_| task.stuck || task.unreachable)?;
     Some(format!("waiting for {what}"))
 }
 

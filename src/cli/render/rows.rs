@@ -109,7 +109,11 @@ impl Item for TaskRow {
         let waiting = || task.waits_for.as_ref().map(|what| format!("waiting for {what}"));
         vec![
             self.id().into(),
-            Cell::state(if task.stopping { "stopping" } else { task.state.text() }),
+            Cell::state(match task.state.text() {
+                _ if task.unreachable => "unreachable",
+                _ if task.stopping => "stopping",
+                state => state,
+            }),
             task.attempts_begun.to_string().into(),
             took(task.duration_ms, task.started_at, now_ms),
             Cell::maybe(worker.as_ref()),

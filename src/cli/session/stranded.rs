@@ -1,5 +1,4 @@
-//! Abandons the remote jobs of `quorate run` that wait for an operator, because its temporary node
-//! has none.
+//! Fails the tasks of `quorate run` that wait for an operator, because its temporary node has none.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -24,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// job does not show as stuck while a call to its engine is repeated.
 type Outages = HashMap<String, (Duration, Instant)>;
 
-/// Fails every task on the node whose job stays stuck.
+/// Fails every task on the node that is held, or whose job stays stuck.
 pub async fn abandon_stuck_jobs(client: &Client) -> Infallible {
     let mut outages = Outages::new();
     loop {
@@ -37,7 +36,11 @@ pub async fn abandon_stuck_jobs(client: &Client) -> Infallible {
 
 async fn sweep(client: &Client, outages: &mut Outages) -> Result<(), Error> {
     for run in running(client).await? {
-        for task in client.tasks(run).await?.iter().filter(|task| task.stuck) {
+        for task in client.tasks(run).await?.iter().filter(|task| task.stuck || task.held) {
+            if task.held {
+                fail(client, run, task).await?;
+                continue;
+            }
             let job = task.attempts.last().and_then(|attempt| attempt.job.as_ref());
             let Some(job) = job.filter(|job| job.can_be_abandoned()) else { continue };
             let waited = outages.get(&job.name).map_or(Duration::ZERO, |it| it.0 + POLL_INTERVAL);
@@ -79,10 +82,15 @@ async fn abandon(client: &Client, run: RunId, task: &TaskView, job: &JobView) ->
         ),
     );
     if client.task(run, id).await?.held {
-        // A forced result uses no retry, which could overlap with the job.
-        let (AbandonJobRequest { by, comment, .. }, verdict) = (request, ManualAction::Failed);
-        let decision = TaskDecision { verdict, only_held: true, by, comment, outputs: None };
-        client.decide(run, id, &decision).await?;
+        fail(client, run, task).await?;
     }
     Ok(())
+}
+
+/// A forced result uses no retry, which could repeat the work or overlap with it.
+async fn fail(client: &Client, run: RunId, task: &TaskView) -> Result<(), Error> {
+    let (by, comment) = ("quorate run".to_owned(), "the outcome is unknown".to_owned());
+    let verdict = ManualAction::Failed;
+    let decision = TaskDecision { verdict, only_held: true, by, comment, outputs: None };
+    client.decide(run, task.id.as_str(), &decision).await.map(drop)
 }

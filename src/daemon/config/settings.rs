@@ -180,10 +180,10 @@ settings! {
     worker: bool = "true", negated("Do not run tasks on this node");
     // A shorter lease detects dead workers sooner. A longer one survives longer leader outages
     // without killing tasks.
-    /// Worker lease: how long a worker may be unreachable before its tasks are reassigned
+    /// Worker lease: how long a worker may be unreachable before it counts as lost
     lease: Span = "10s";
     /// Default time that a task keeps running without a leader; use the same on every node
-    disconnect_grace: Span, unset("only for the lease"), example("10m");
+    disconnect_grace: Span, unset("5m for a task that cannot repeat"), example("10m");
     /// Time a follower waits for the leader before starting an election; grows on slow machines
     election_timeout: Span = "300ms";
     /// Log entries between snapshots; also roughly how far back `quorate at` can go

@@ -1,5 +1,6 @@
 //! Sends one HTTP request and follows redirects up to a limit.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -92,20 +93,23 @@ impl RequestOptions<'_> {
         proxies: &Proxies,
         outgoing: HttpRequest,
     ) -> Result<Response, Failure> {
-        self.ask_up_to(proxies, outgoing, (RESPONSE_BYTES_MAX, false)).await
+        self.ask_watched(proxies, outgoing, false, &AtomicBool::default()).await
     }
 
-    /// Like [`Self::ask_through`], but a redirect that would change the method is the response.
+    /// Like [`Self::ask_through`]. With `keeps_method`, a redirect that would change the method is
+    /// the response. Sets `is_accepted` as soon as a 2xx status arrives, before the body does.
     ///
     /// # Errors
     ///
     /// As for [`Self::ask`].
-    pub async fn ask_with_one_method(
+    pub async fn ask_watched(
         &self,
         proxies: &Proxies,
         outgoing: HttpRequest,
+        keeps_method: bool,
+        is_accepted: &AtomicBool,
     ) -> Result<Response, Failure> {
-        self.ask_up_to(proxies, outgoing, (RESPONSE_BYTES_MAX, true)).await
+        self.ask_up_to(proxies, outgoing, (RESPONSE_BYTES_MAX, keeps_method), is_accepted).await
     }
 
     /// Like [`Self::ask`], for a body of up to `bytes_max` bytes that is not compressed.
@@ -118,7 +122,8 @@ impl RequestOptions<'_> {
         outgoing: HttpRequest,
         bytes_max: usize,
     ) -> Result<Response, Failure> {
-        self.ask_up_to(&Proxies::of_node(), outgoing, (bytes_max, false)).await
+        self.ask_up_to(&Proxies::of_node(), outgoing, (bytes_max, false), &AtomicBool::default())
+            .await
     }
 
     async fn ask_up_to(
@@ -126,9 +131,11 @@ impl RequestOptions<'_> {
         proxies: &Proxies,
         outgoing: HttpRequest,
         (bytes_max, keeps_method): (usize, bool),
+        is_accepted: &AtomicBool,
     ) -> Result<Response, Failure> {
         let (server, timeout) = (origin(&outgoing.url), self.timeout);
-        let following = Box::pin(self.follow(proxies, outgoing, (bytes_max, keeps_method)));
+        let following =
+            Box::pin(self.follow(proxies, outgoing, (bytes_max, keeps_method), is_accepted));
         let result = tokio::time::timeout(timeout, following).await;
         result.unwrap_or_else(|_| {
             Err(Failure::transient(format!("{server} did not respond within {timeout:?}")))
@@ -140,10 +147,11 @@ impl RequestOptions<'_> {
         proxies: &Proxies,
         mut outgoing: HttpRequest,
         (bytes_max, keeps_method): (usize, bool),
+        is_accepted: &AtomicBool,
     ) -> Result<Response, Failure> {
         let method = outgoing.method.clone();
         for _ in 0..=self.redirects_max {
-            let mut response = self.exchange(proxies, &outgoing, bytes_max).await?;
+            let mut response = self.exchange(proxies, &outgoing, bytes_max, is_accepted).await?;
             let is_followed = REDIRECTS.contains(&response.status.as_u16())
                 && self.redirects_max > 0
                 && !(keeps_method && becomes_get(&method, response.status));
@@ -164,6 +172,7 @@ impl RequestOptions<'_> {
         proxies: &Proxies,
         outgoing: &HttpRequest,
         bytes_max: usize,
+        is_accepted: &AtomicBool,
     ) -> Result<Response, Failure> {
         let url = &outgoing.url;
         let (stream, proxy) = connection::establish(self.allowed, self.trust, proxies, url).await?;
@@ -177,6 +186,7 @@ impl RequestOptions<'_> {
         {
             return Err(connection::refused(proxy, url, head.status));
         }
+        is_accepted.store(head.status.is_success(), Ordering::Relaxed);
         let body = read(body, peer, bytes_max).await?;
         Ok(Response::new(head.status, &head.headers, body, url.clone()))
     }

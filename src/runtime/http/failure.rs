@@ -8,13 +8,20 @@ pub struct Failure {
     message: String,
     may_pass: bool,
     is_invalid: bool,
+    follows_effect: bool,
     details: Vec<(&'static str, String)>,
 }
 
 impl Failure {
     /// Creates a permanent failure, which a retry would not fix.
     pub fn permanent(message: impl Into<String>) -> Self {
-        Self { message: message.into(), may_pass: false, is_invalid: false, details: Vec::new() }
+        Self {
+            message: message.into(),
+            may_pass: false,
+            is_invalid: false,
+            follows_effect: false,
+            details: Vec::new(),
+        }
     }
 
     /// Creates a permanent failure that no change in the service would fix, such as a syntax error.
@@ -47,6 +54,17 @@ impl Failure {
     /// Returns whether the failure is [`invalid`](Self::invalid).
     pub fn is_invalid(&self) -> bool {
         self.is_invalid
+    }
+
+    /// Marks a failure that came after the service had accepted the call.
+    #[must_use]
+    pub fn after_effect(self) -> Self {
+        Self { follows_effect: true, ..self }
+    }
+
+    /// Returns whether the failure came [after the effect](Self::after_effect).
+    pub fn follows_effect(&self) -> bool {
+        self.follows_effect
     }
 
     /// Adds labelled texts for the log. Unlike the message, they are not sent in alerts.

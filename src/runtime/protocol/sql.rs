@@ -14,6 +14,12 @@ pub const TYPES_VARIABLE: &str = "RUN_CHECKS_TYPES";
 /// The variable with the zone of the SQL sessions that name none.
 pub const SESSION_ZONE_VARIABLE: &str = "RUN_SESSION_TIMEZONE";
 
+/// The variable that is set if an `http` task must not be retried after a 2xx answer to a write.
+pub const SENDS_ONCE_VARIABLE: &str = "RUN_SENDS_ONCE";
+
+/// The variable with the `artifacts` of a task that has a database session, as JSON.
+pub const ARTIFACTS_VARIABLE: &str = "RUN_ARTIFACTS";
+
 /// The facts about a task's workflow and run that its own parameters lack.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -126,7 +126,7 @@ fn adopt(
     let capture = Capture::recover(stdout, stderr, place.clone(), follow, checkpoints);
     #[rustfmt::skip]
     let attempt = Attempt {
-        dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
+        dispatch, artifacts, printed, place, workspace, capture, masks, workdir,
         protected, limits, built_in, exit_codes, replication: None, saved: None,
         interrupt: CancellationToken::new(), has_journal,
         omits_previews: extension.omits_previews, requires_jobs: extension.requires_jobs,

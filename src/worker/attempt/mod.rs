@@ -125,7 +125,6 @@ pub(crate) struct Prepared {
 /// The agent's state for a running attempt.
 pub(crate) struct Attempt {
     dispatch: Dispatch,
-    on_master_loss: OnMasterLoss,
     artifacts: Vec<String>,
     printed: Option<Printed>,
     place: AttemptDir,
@@ -351,7 +350,7 @@ fn prepare_with(
     let (replication, workdir) = (Replication::of(&extension, host), extension.workdir);
     #[rustfmt::skip]
     let attempt = Attempt {
-        dispatch, on_master_loss, artifacts, printed, place, workspace, capture, masks, workdir,
+        dispatch, artifacts, printed, place, workspace, capture, masks, workdir,
         replication, protected, limits, saved: None, built_in, exit_codes, interrupt, has_journal,
         omits_previews, requires_jobs, rows: None,
     };
@@ -494,10 +493,7 @@ impl Attempt {
             Termination::NotBegun => (Outcome::Returned, Usage::default()),
             Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
-        #[rustfmt::skip]
-        let Self {
-            dispatch, on_master_loss, place, workspace, capture, replication, interrupt, rows, ..
-        } = self;
+        let Self { dispatch, place, workspace, capture, replication, interrupt, rows, .. } = self;
         let replication = replication.filter(|_| {
             matches!(outcome, Outcome::Succeeded { .. })
                 || exit::is_declared(&outcome) && place.artifacts().exists()
@@ -505,7 +501,7 @@ impl Attempt {
         let files = capture.seal(replication.is_some(), rows).await;
         if let Some(replication) = replication {
             let success = job_report(dispatch, outcome.clone(), usage, ending.is_some(), files);
-            let copy = replication.copy(&place, on_master_loss, success, &interrupt);
+            let copy = replication.copy(&place, success, &interrupt);
             let copied = Box::pin(copy).await;
             outcome = copied.map_or_else(broken, |()| outcome);
         }

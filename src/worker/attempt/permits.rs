@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::{JobChange, UpdateJob};
-use quorate_model::workflow::WorkKind;
+use quorate_model::workflow::{ACCEPTED_EXIT, WorkKind};
 use quorate_model::{Checkpoint, Dispatch, Doubt, Name, OUTPUT_BYTES_MAX, Outcome};
 use quorate_raft::platform;
 use quorate_runtime::protocol::job::{JobOrder, JobVerdict};
@@ -149,7 +149,9 @@ impl Attempt {
         }
         // Unlike a script, these programs exit with 0 only if the work is done, also after SIGTERM.
         let has_succeeded = *status == Status::Code(0);
-        if has_succeeded {
+        let is_accepted =
+            built_in == BuiltIn::Http && *status == Status::Code(ACCEPTED_EXIT.into());
+        if has_succeeded || is_accepted {
             *cause = Cause::Itself;
         }
         if !matches!(built_in, BuiltIn::Sql { .. }) {

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::format::Since;
-use quorate_model::workflow::OnMasterLoss;
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::Project;
@@ -48,7 +47,6 @@ pub(super) struct Plan {
     /// The others.
     constants: BTreeMap<String, String>,
     namespace: String,
-    outlives_lease: bool,
 }
 
 impl Plan {
@@ -68,7 +66,6 @@ impl Plan {
             private: private.into_keys().collect(),
             constants,
             namespace: start.workflow.namespace_str().to_owned(),
-            outlives_lease: start.on_master_loss == OnMasterLoss::Continue,
         })
     }
 
@@ -118,9 +115,6 @@ impl Plan {
             Some(isolation) if isolation.user.is_some() => "the task runs as another user",
             Some(_) if !self.project.limits.is_empty() => "the task has `limits`",
             Some(_) if self.project.setup.is_some() => "the task's environment has a setup script",
-            Some(_) if self.outlives_lease => {
-                "the task has a `disconnect_grace` or `on_master_loss: continue`"
-            }
             Some(_) => {
                 let name = self.private.iter().find(|name| is_read_at_start(name))?;
                 return Some(format!("${name} holds an expression or a secret"));

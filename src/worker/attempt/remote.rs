@@ -101,7 +101,6 @@ impl Files {
         let mut attempt = Attempt {
             exit_codes: quorate_model::ExitCodes::default(),
             dispatch: context.dispatch(),
-            on_master_loss: context.on_master_loss,
             artifacts: context.artifacts.clone(),
             printed: context.printed,
             place: context.place.clone(),
@@ -151,8 +150,7 @@ impl Files {
             && matches!(outcome, Outcome::Succeeded { .. });
         attempt.capture.seal(needs_copy, attempt.rows).await;
         if needs_copy {
-            let (dispatch, of) = (context.dispatch(), context.on_master_loss);
-            let copy = self.copier.copy(dispatch, &context.place, of, interrupt);
+            let copy = self.copier.copy(context.dispatch(), &context.place, interrupt);
             outcome = Box::pin(copy).await.map_or_else(broken, |()| outcome);
         }
         (outcome, usage)

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::ReportTask;
-use quorate_model::workflow::OnMasterLoss;
 use quorate_raft::platform;
 use tokio_util::sync::CancellationToken;
 
@@ -35,12 +34,11 @@ impl Replication {
     pub(super) async fn copy(
         self,
         place: &AttemptDir,
-        of: OnMasterLoss,
         success: ReportTask,
         interrupt: &CancellationToken,
     ) -> Result<(), String> {
         let dispatch = reported_dispatch(&success);
-        let mut copy = pin!(self.copier.copy(dispatch, place, of, interrupt.cancelled()));
+        let mut copy = pin!(self.copier.copy(dispatch, place, interrupt.cancelled()));
         if let Ok(copied) = tokio::time::timeout(SAVE_AFTER, &mut copy).await {
             return copied;
         }

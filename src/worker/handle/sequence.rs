@@ -124,7 +124,9 @@ impl WorkerHandle {
     }
 
     pub(super) fn has_delivered_all(&self) -> bool {
-        self.probe.outbox.len() == 0 && self.probe.logs.uncopied.is_empty()
+        // An attempt counts as running while its artifacts are copied.
+        let is_copying = self.is_ephemeral && self.probe.counters.running() > 0;
+        !is_copying && self.probe.outbox.len() == 0 && self.probe.logs.uncopied.is_empty()
     }
 
     async fn release_lease(&mut self) {
@@ -139,6 +141,8 @@ impl WorkerHandle {
     }
 
     async fn hand_over(&self) {
+        // An attempt that is assigned from now on might never arrive, and would count as lost.
+        self.leaving.send_replace(true);
         self.submissions.close().await;
         if self.probe.counters.running() > 0 {
             self.probe.lease_handle.request_extension().await;

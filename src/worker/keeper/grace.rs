@@ -54,6 +54,11 @@ impl Graces {
         }
     }
 
+    /// Ends every grace early.
+    pub(super) fn end(&mut self, now: BootNs) {
+        self.0.values_mut().for_each(|grace| grace.ends_at = grace.ends_at.min(now));
+    }
+
     /// Stops the tasks whose grace has passed, and drops those that can run no more code.
     pub(super) fn tick(&mut self, sandboxes: &mut Sandboxes, now: BootNs) {
         if self.0.is_empty() {

@@ -503,6 +503,10 @@ impl EventLoop {
                 self.send_or_queue(&KeeperEvent::Exited(exit));
             }
         }
+        // A grace is for the next agent, which cannot come once the directory is deleted.
+        if self.waits_for_agent() && !self.has_home() {
+            self.graces.end(now);
+        }
         self.graces.tick(&mut self.sandboxes, now);
         self.enforce_graces();
         if self.sandboxes.are_idle() && self.term.is_some_and(|(_, phase)| phase == Phase::Over) {

@@ -333,7 +333,9 @@ impl Sandboxes {
         let needs_keeper = self.containment() != Containment::Pidns;
         let tasks = self.sandboxes.values().filter_map(|sandbox| sandbox.task.as_ref());
         let running = tasks.filter(|task| needs_keeper || !task.is_killed).map(|task| task.key);
-        running.chain(self.dying.iter().filter(|_| needs_keeper).map(|exit| exit.key)).collect()
+        let dying = self.dying.iter().filter(|_| needs_keeper).map(|exit| exit.key);
+        // Only this process kills a fork.
+        running.chain(dying).chain(self.warm.clients()).collect()
     }
 
     /// Asks every task to stop by `deadline`.

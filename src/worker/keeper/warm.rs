@@ -5,7 +5,7 @@
 //!         └─► sandbox ─┬► warm process
 //!                      └► init ──► script        in nested namespaces, one set per attempt
 //! ```
-//! A warm process is an ordinary task to its sandbox, so it and its forks die with the lease. The
+//! A warm process is an ordinary task to its sandbox, so it and its forks die with the keeper. The
 //! keeper gets a pidfd of the init before the script starts. When the client ends for any reason,
 //! the keeper kills the init, and reports the exit only once that namespace is empty.
 //!
@@ -125,6 +125,11 @@ impl Warm {
         let client = Client { socket, settings, process: None, init: None, ended: None };
         self.clients.insert(key, client);
         Ok(theirs)
+    }
+
+    /// Lists the attempts that may have a fork.
+    pub(super) fn clients(&self) -> impl Iterator<Item = Key> {
+        self.clients.keys().copied()
     }
 
     pub(super) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {

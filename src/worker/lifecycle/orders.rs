@@ -12,7 +12,10 @@ impl Table {
             return;
         }
         match order.lease {
-            Err(Refusal::Earlier) if order.is_lasting => self.disown(dispatch),
+            Err(Refusal::Replaced) if order.is_lasting && self.ended.admits(&dispatch) => {
+                self.report(dispatch, Report::Unstarted(Outcome::Returned));
+            }
+            Err(Refusal::Earlier | Refusal::Replaced) if order.is_lasting => self.disown(dispatch),
             Err(refusal) => tracing::info!(%dispatch, %refusal, "attempt not started"),
             Ok(()) if self.ended.has(&dispatch) => self.actions.push(Action::Resend(dispatch)),
             // A deposed leader has repeated an old order, or a job must be taken over.
@@ -76,7 +79,7 @@ impl Table {
             None => {}
         }
         match lease {
-            Err(Refusal::Earlier) => self.disown(dispatch),
+            Err(Refusal::Earlier | Refusal::Replaced) => self.disown(dispatch),
             _ if !self.ended.admits(&dispatch) => self.actions.push(Action::Resend(dispatch)),
             Ok(()) => self.report(dispatch, Report::Unstarted(Outcome::Stopped)),
             Err(refusal) => tracing::info!(%dispatch, %refusal, "ignoring stop request"),

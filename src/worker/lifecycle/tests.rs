@@ -266,3 +266,17 @@ fn no_order_of_events_repeats_an_attempt_or_loses_a_result() {
     assert!([Move::Start(1), Move::Launch, Move::Exit].into_iter().all(|it| world.play(it)));
     assert_eq!(explore(&world, depth, &mut Trail(Vec::new())), 2);
 }
+
+#[test]
+fn order_of_a_replaced_registration_is_returned_only_if_it_never_began() {
+    use crate::lease::Refusal;
+    let late = |table: &mut Table, refusal| {
+        let order = Order { lease: Err(refusal), is_lasting: true, ..order(attempt(1)) };
+        table.step(Event::Start(order)).remove(0)
+    };
+    let mut table = Table::new(1, []);
+    let first = late(&mut table, Refusal::Replaced);
+    assert!(matches!(first, Action::Report(_, Report::Unstarted(Outcome::Returned))));
+    assert!(matches!(late(&mut Table::new(1, [attempt(1)]), Refusal::Replaced), Action::Disown(_)));
+    assert!(matches!(late(&mut Table::new(1, []), Refusal::Earlier), Action::Disown(_)));
+}

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::Dispatch;
-use quorate_model::workflow::OnMasterLoss;
 use quorate_raft::platform;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{PeerSet, ReplicationError};
 use crate::disk_fault::{Fault, is_of_disk, patiently};
+use crate::lease_handle::LeaseHandle;
 use crate::servers::Servers;
+use crate::sys;
 use crate::workspace::directory::AttemptDir;
 
 /// How long to retry before the attempt fails. It covers the restart of a node.
@@ -36,13 +37,17 @@ pub(crate) struct DurableCopier {
     pub(crate) servers: Arc<dyn Servers>,
     /// The node in this process, if any. It shares this disk, so it receives no copies.
     pub(crate) node: Option<u64>,
+    /// Whether this disk goes with the process, so that the files here are never enough.
+    pub(crate) is_ephemeral: bool,
+    /// Tells whether the cluster can be reached.
+    pub(crate) lease_handle: Arc<LeaseHandle>,
 }
 
 impl DurableCopier {
     /// Fsyncs an attempt's files here, and on another node if the cluster has one. Cancel-safe.
     ///
-    /// After `interrupt`, the files here are enough, and the background replication copies them
-    /// later. To wait any longer would get the attempt declared lost, and its work repeated.
+    /// After `interrupt`, the files of a permanent worker are enough, and the background replication
+    /// copies them later. To wait any longer would get the attempt declared lost.
     ///
     /// # Errors
     ///
@@ -51,7 +56,6 @@ impl DurableCopier {
         &self,
         dispatch: Dispatch,
         place: &AttemptDir,
-        on_master_loss: OnMasterLoss,
         interrupt: impl Future<Output = ()>,
     ) -> Result<(), String> {
         // Simulated servers store no copies. The marker is from an earlier agent.
@@ -71,17 +75,12 @@ impl DurableCopier {
         };
         tokio::select! {
             biased;
-            sent = self.send_until_taken(dispatch, place, on_master_loss) => sent,
-            () = given_up => Ok(()),
+            sent = self.send_until_taken(dispatch, place) => sent,
+            () = given_up, if !self.is_ephemeral => Ok(()),
         }
     }
 
-    async fn send_until_taken(
-        &self,
-        dispatch: Dispatch,
-        place: &AttemptDir,
-        on_master_loss: OnMasterLoss,
-    ) -> Result<(), String> {
+    async fn send_until_taken(&self, dispatch: Dispatch, place: &AttemptDir) -> Result<(), String> {
         let (mut deadline, mut pause) = (None, PAUSE_MIN);
         loop {
             let reason = match self.send(dispatch, place).await {
@@ -94,10 +93,11 @@ impl DurableCopier {
             if deadline.is_none() {
                 tracing::warn!(%dispatch, reason, "cannot replicate artifacts; will retry");
             }
-            let is_late =
-                *deadline.get_or_insert_with(|| Instant::now() + PATIENCE) < Instant::now();
-            // A task that may outlive the cluster's absence waits for it as long as it takes.
-            if is_late && on_master_loss == OnMasterLoss::Stop {
+            // An outage must not fail work that is done, unless the worker has to leave some time.
+            if !self.is_ephemeral && self.lease_handle.held(sys::boottime()).is_none() {
+                deadline = Some(Instant::now() + PATIENCE);
+            }
+            if *deadline.get_or_insert_with(|| Instant::now() + PATIENCE) < Instant::now() {
                 return Err(format!(
                     "the artifacts need a second copy, but no other node took one: {reason}; \
                      check `quorate cluster health` and the free disk space"

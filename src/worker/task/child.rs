@@ -86,6 +86,9 @@ pub fn run(kind: &str, spec: &Path) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             log_line(format_args!("quorate: {kind}: {}", failure.message()));
+            if failure.follows_effect() {
+                return quorate_model::workflow::ACCEPTED_EXIT.into();
+            }
             if failure.is_invalid() {
                 return INVALID_POLL.into();
             }

@@ -306,7 +306,7 @@ async fn three_hundred_starts_leak_nothing() {
 #[tokio::test]
 async fn start_after_lease_expiry_is_returned() {
     let dir = tempfile::tempdir().unwrap();
-    let host = options(dir.path().to_owned(), lines().0).host().unwrap();
+    let host = options(dir.path().to_owned(), lines().0).host(&Default::default()).unwrap();
     let start = task(dispatch(0, 1, 11), "exit 1");
     let Prepared { pipes, attempt, .. } = prepare(start, None, Key(1), None, &host).unwrap();
     drop(pipes);

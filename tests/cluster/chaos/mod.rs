@@ -41,7 +41,7 @@ use fault_record::{FaultRecord, tally};
 use nemesis::Nemesis;
 use plan::{Choice, Kind, Plan};
 pub(crate) use tools::{Clocks, Tracer};
-use workload::{CLIENTS, Observations, PeriodicSchedule, WATCHERS, watch, work};
+use workload::{CLIENTS, Observations, PeriodicSchedule, WATCHERS, fail_held, watch, work};
 
 /// Duration of the fault phase in seconds. Set by `scripts/chaos`.
 const SECONDS: &str = "QUORATE_TESTS_CHAOS_SECONDS";
@@ -145,7 +145,8 @@ impl Testbed {
         let Self { cluster, schedule, .. } = self;
         let due_to = schedule.stop(cluster);
         // The judge reports any run that never finishes.
-        cluster.runs_drain();
+        fail_held(&cluster.client);
+        while !cluster.runs_drain() && fail_held(&cluster.client) > 0 {}
         let mut history = cluster.history();
         let clocks = records.iter().any(FaultRecord::moved_clock_forward);
         history.beat =

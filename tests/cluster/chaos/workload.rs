@@ -74,6 +74,17 @@ fn once(beats: usize) -> String {
     format!("{}    on_lost: fail\n", task(ONCE, &[], beats))
 }
 
+/// Fails the held tasks, as an operator would. Returns how many there were.
+pub(super) fn fail_held(client: &Client) -> usize {
+    let runs = client.list("/v1/runs?state=running");
+    let held = runs.iter().filter(|run| run["tasks"]["held"].as_u64() > Some(0));
+    let fail = |run: &&Value| {
+        let path = format!("/v1/runs/{}/tasks/{ONCE}/mark-failed", run["id"].as_str().unwrap());
+        client.request(&Request::new("POST", path).json(&json!({}))).is_ok()
+    };
+    held.filter(fail).count()
+}
+
 /// A task that keeps running without a leader.
 fn lasting(beats: usize) -> String {
     format!("{}    on_master_loss: continue\n", task("lasting", &[], beats))
@@ -134,6 +145,10 @@ pub(super) fn work(
             && let Some(run) = client.acknowledged().last()
         {
             cancels.push(cancel(client, run, began, CANCEL_LIMIT));
+        }
+        // It may be held until the faults are over, so the client does not wait for it.
+        if rng.below(12) == 0 {
+            client.plain().submit_within(&task(ONCE, &[], 25 << rng.below(3)), SUBMIT_LIMIT);
         }
         if rng.below(6) == 0 {
             return project::submit(client, rng.below(1 << 30));

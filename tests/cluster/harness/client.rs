@@ -43,11 +43,19 @@ pub(crate) struct Client {
     proof: PathBuf,
     /// The id of the bundle that its submits use.
     bundle: Option<String>,
+    /// The `defaults` of its workflows. Most tests follow a task to its next worker.
+    defaults: &'static str,
 }
 
 impl Client {
     pub(crate) fn new(addresses: Vec<SocketAddr>, proof: PathBuf) -> Self {
-        Self { addresses, first: Arc::default(), submits: Arc::default(), proof, bundle: None }
+        let (first, submits, defaults) = (Arc::default(), Arc::default(), "on_lost: retry");
+        Self { addresses, first, submits, proof, bundle: None, defaults }
+    }
+
+    /// Returns a clone whose workflows allow no repeat.
+    pub(crate) fn plain(&self) -> Self {
+        Self { defaults: "", ..self.clone() }
     }
 
     /// Returns a clone whose submits use an uploaded bundle.
@@ -129,7 +137,8 @@ impl Client {
     pub(crate) fn workflow(&self, tasks: &str) -> Workflow {
         let name = format!("s{}", SUBMITS.fetch_add(1, Ordering::Relaxed));
         let proof = self.proof.display().to_string();
-        let text = format!("name: {name}\nenv: {{PROOF: {proof:?}}}\ntasks:\n{tasks}");
+        let head = format!("name: {name}\ndefaults: {{{}}}", self.defaults);
+        let text = format!("{head}\nenv: {{PROOF: {proof:?}}}\ntasks:\n{tasks}");
         Workflow { name, text, bundle: self.bundle.clone() }
     }
 

@@ -190,7 +190,7 @@ fn acknowledged_submits_have_one_run(history: &History) -> Vec<String> {
 }
 
 /// J5: every run and task has finished, and no task started more often than its retries and lost
-/// workers allow. A task with `on_lost: fail` starts at most once.
+/// workers allow. A task with `on_lost: fail`, or with no keys, starts at most once.
 fn runs_end_within_their_attempts(history: &History) -> Vec<String> {
     let mut violations = Vec::new();
     let lines = by_task(history);

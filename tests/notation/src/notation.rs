@@ -8,7 +8,8 @@
 //! - `timeout=`, `lost=` and `masterless=`: the timeout, `on_lost` and `on_master_loss`.
 //! - `requires=a,b` (`all_success`), `skips=`, `teardown=` and `active=`: the optional rules.
 //!   `result` adds the task to `result_from`. `early` and `run_active=` apply to the workflow.
-//! - `grace=`: the `disconnect_grace`.
+//! - `grace=`: the `disconnect_grace`. `plain`: today's defaults for a task without `retry`.
+//! - `kind=`: another task kind than `run`.
 //! - `wait=`: the start delay. `late=`: the deadline. `offer=`: the dispatch timeout.
 //! - `on=`: a required worker label. `cpu=` in millicores, `memory=` in bytes, `pool=reports/2`
 //!   and `priority=`.
@@ -38,7 +39,7 @@ use std::collections::BTreeMap;
 use quorate_model::format::Since;
 use quorate_model::workflow::{
     Action, Approval, Arm, Call, Definition, Dependency, EventSource, ExpectedResult, ForEach,
-    Input, JobKind, Node, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare,
+    Input, JobKind, Node, OnLost, OnTimeout, OnWaitTimeout, Param, ParamKind, Poll, PoolShare,
     Prerequisite, RetryCause, Rules, SlotKind, Switch, TaskDefinition, Term, TriggerDefinition,
     Wait,
 };
@@ -61,6 +62,13 @@ pub fn workflow(line: &str) -> Result<Definition, String> {
         for option in options {
             match option.split_once('=').unwrap_or((option, "")) {
                 ("result", _) => definition.result_from.0.push(at),
+                ("plain", _) => {
+                    (task.on_lost, task.conduct.0.holds_by_default.0) = (OnLost::Hold, true);
+                    definition.checks_completion.0 = true;
+                }
+                ("kind", kind) => {
+                    task.action = Action::Work { kind: name(kind), params: Json::new(&json!({})) }
+                }
                 ("early", _) => definition.decides_early.0 = true,
                 ("run_active", limit) => per_run = limit.parse().ok(),
                 ("active", limit) => task.active_limits.0.per_task = limit.parse().ok(),

@@ -116,7 +116,9 @@ impl Context<'_, '_> {
         document.set_nonempty("vars", std::mem::take(&mut self.vars));
         document.set_nonempty("files", self.listed.iter().collect::<Vec<_>>());
         defaults.set_nonempty("group", self.worker_group(&schedule.worker_group));
-        document.set_nonempty("defaults", defaults);
+        // DolphinScheduler starts the tasks of a lost worker again, also those without retries.
+        defaults.set("on_lost", "retry");
+        document.set("defaults", defaults);
         document.set("tasks", tasks);
         document.set_nonempty("outputs", outputs);
         document.set("origin", self.origin());

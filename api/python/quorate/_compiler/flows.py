@@ -59,6 +59,9 @@ def record(graph: Graph, flow: Flow) -> None:
     own = {key: given[key] for key in TASK_KEYS if given.get(key) is not None}
     if shared["connections"]:
         own["connections"] = _joined(own.get("connections"), shared["connections"])
+    tasks = [it for it, _ in reached(flow, graph.source.root) if isinstance(it, Task)]
+    if given.get("replay") or tasks and all(it.settings.get("replay") for it in tasks):
+        own.setdefault("on_lost", "retry")
     own |= {"secrets": shared["secrets"] or None, "journal": True, "preemptible": False}
     graph.is_recording = True
     node = graph.add(flow.__name__, own | {"env": {"PYTHONHASHSEED": "0"}}, flow.lines)

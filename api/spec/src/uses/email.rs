@@ -1,6 +1,6 @@
 //! The rules for a task whose template has `builtin: email`.
 
-use quorate_model::workflow::{Action, OnLost, RetryCause, TaskDefinition, WorkKind};
+use quorate_model::workflow::{Action, RetryCause, TaskDefinition, WorkKind};
 
 use super::call::{Builtin, Call};
 use crate::diagnostic::Code;
@@ -50,18 +50,16 @@ pub(super) fn check(
 }
 
 /// Keeps a mail from going out twice. Only the task's own keys allow that, because `defaults` are
-/// written for work that can be repeated.
-pub(crate) fn send_once(fields: &Fields<'_, '_>, task: &mut TaskDefinition) {
+/// written for work that can be repeated. Returns whether the task sends a mail.
+pub(crate) fn send_once(fields: &Fields<'_, '_>, task: &mut TaskDefinition) -> bool {
     let is_email = matches!(&task.action, Action::Work { kind, params }
         if WorkKind::Uses.is(kind.as_str()) && Builtin::of(&params.value()) == Some(Builtin::Email));
     if !is_email {
-        return;
+        return false;
     }
     task.conduct.0.refuses_preemption |= !fields.has("preemptible");
-    if task.on_lost == OnLost::Retry && !fields.has("on_lost") {
-        task.on_lost = OnLost::Fail;
-    }
     if task.retry.limit > 0 && (task.retry.on.is_empty() || !fields.has("retry")) {
         task.retry.on = vec![RetryCause::ExitCode(NOT_SENT)];
     }
+    true
 }

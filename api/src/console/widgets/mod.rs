@@ -79,6 +79,8 @@ pub(crate) fn task(task: &TaskView) -> Markup {
     let name = task.state.text();
     if task.held {
         state("asking", "lost, held")
+    } else if task.unreachable {
+        state("retrying", "unreachable")
     } else if task.stopping {
         state(name, "stopping")
     } else if task.is_handled {

@@ -183,6 +183,9 @@ pub struct TaskView {
     /// Whether the task is lost and held for a manual decision.
     #[serde(default)]
     pub held: bool,
+    /// Whether the task's worker has lost its lease. The attempt may still run there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
     /// Human-readable description of what the task is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
@@ -342,6 +345,7 @@ impl TaskView {
             waits_for: parts.as_ref().map(|parts| parts.iter().map(|part| &*part.text).collect()),
             waits_for_parts: parts.filter(has_time).unwrap_or_default(),
             stuck: false,
+            unreachable: false,
             hook: spec.hook,
             needs: spec.direct_needs().filter_map(id).collect(),
             trigger_rule: spec.trigger_rule,
@@ -413,6 +417,10 @@ impl TaskView {
         Self {
             waits_for: Some(super::queued::explain(&obstacle)),
             stuck: obstacle.needs_operator(),
+            unreachable: matches!(
+                obstacle,
+                BlockedReason::InGrace { .. } | BlockedReason::Away { .. }
+            ),
             ..self
         }
     }

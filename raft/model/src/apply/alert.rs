@@ -22,6 +22,7 @@ use crate::types::reason::Reason;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::schedule::ScheduleId;
 use crate::types::setting::{SettingKind, SettingValue};
+use crate::types::task::TaskStatus;
 
 impl State {
     /// Returns the channels to notify. Uses the workflow's `rules` if there are any, and otherwise
@@ -181,6 +182,16 @@ pub(crate) fn job_stranded(state: &mut State, task: TaskId, kind: AlertKind) {
     for_run(state, task.run, name, kind, |_, _| Reason::job_stranded());
 }
 
+/// Raises the alert for a held task. `cause` is the note of a flow, or empty.
+pub(crate) fn task_held(state: &mut State, task: TaskId, cause: &str) {
+    let Ok(name) = state.task_definition(task).map(|spec| spec.id.clone()) else { return };
+    let why = match cause {
+        "" => Reason::task_held(&task.run, &name),
+        cause => Reason::flow_held(&cause, &task.run, &name),
+    };
+    for_run(state, task.run, Some(name), AlertKind::Lost, |_, _| why);
+}
+
 /// Raises an alert about a task.
 pub(crate) fn for_task(state: &mut State, task: TaskId, kind: AlertKind, detail: &str) {
     let name = state.task_definition(task).ok().map(|spec| spec.id.clone());
@@ -200,13 +211,18 @@ fn for_run(
     let position =
         task.as_ref().and_then(|it| state.definition(inner.definition).position(it.as_str()));
     let failed = task.as_ref().zip(position.and_then(|at| inner.tasks.get(at)));
+    let is_held = failed.is_some_and(|(_, it)| it.status == TaskStatus::Held);
     let failed = failed
         .filter(|_| kind == AlertKind::Failure)
         .map(|(name, it)| FailedTask::of(id, name, it));
     let Some((id, run, about)) = outermost(state, id, task) else { return };
     let definition = state.definition(run.definition);
     let rules = definition.alerts.as_deref();
-    let to = state.recipients(&definition.namespace, rules, kind, &about);
+    let mut to = state.recipients(&definition.namespace, rules, kind, &about);
+    // The run neither ends nor fails, so no other alert would reach those who watch for failures.
+    if is_held && kind == AlertKind::Lost && state.has(Feature::HoldAlerts) {
+        to.extend(state.recipients(&definition.namespace, rules, AlertKind::Failure, &about));
+    }
     let is_trouble =
         matches!(kind, AlertKind::Failure | AlertKind::Timeout) && run.standing().counts();
     let recovery = is_trouble

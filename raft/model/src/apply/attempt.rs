@@ -11,10 +11,10 @@ use crate::types::job::JobEnd;
 use crate::types::reason::{Reason, ReasonCode};
 use crate::types::task::{
     ATTEMPTS_KEPT_MAX, AttemptRecord, ForcedResult, LOSSES_MAX, Outcome, RunningAttempt,
-    StopReason, TaskEnd, TaskStatus, Usage,
+    StopReason, Task, TaskEnd, TaskStatus, Usage,
 };
 use crate::types::timer::Timer;
-use crate::types::workflow::{OnLost, Poll};
+use crate::types::workflow::{KindFacts, OnLost, Poll, TaskDefinition};
 
 /// Ends all attempts of a worker as lost. Those whose job may exist are orphaned instead.
 pub(crate) fn lose_all(state: &mut State, output: &mut Output, worker: WorkerId) {
@@ -63,8 +63,25 @@ pub(crate) fn end_reported(
     task: TaskId,
     report: (Outcome, Usage, Option<String>),
 ) {
-    let on_lost = state.task_definition(task).map(|spec| spec.on_lost).unwrap_or_default();
-    finish(state, output, task, report, JobEnd::Confirmed, on_lost);
+    let on_lost = state.task_in_run(task).map(|(_, found, spec)| loss_policy(found, spec));
+    finish(state, output, task, report, JobEnd::Confirmed, on_lost.unwrap_or_default());
+}
+
+/// Returns what follows if the running attempt is lost, and its job is over. The default hold does
+/// not apply to work that is known to have had no effect, or whose calls say what may repeat.
+fn loss_policy(found: &Task, spec: &TaskDefinition) -> OnLost {
+    if !*spec.conduct.holds_by_default {
+        return spec.on_lost;
+    }
+    let facts = KindFacts::of(spec.action.kind());
+    let may_restart = match found.running_attempt().and_then(|running| running.job.as_deref()) {
+        Some(job) if job.doubt.is_some() || *job.may_have_effect => false,
+        // Without a doubt, its transaction was rolled back or never began.
+        _ if facts.has_session => true,
+        Some(job) => !job.may_exist() && !facts.may_run_unsubmitted,
+        None => journal::allows_restart(found),
+    };
+    if may_restart { OnLost::Retry } else { OnLost::Hold }
 }
 
 /// Ends a task's running attempt as lost, although its job may exist. Only an operator may cause
@@ -310,8 +327,7 @@ fn repeats(state: &State, task: TaskId, next_step: Disposition, outcome: &Outcom
     let (Ok(found), Ok(spec)) = (state.task(task), state.task_definition(task)) else {
         return false;
     };
-    found.failures < spec.retry.limit
-        && spec.retry.covers(end, Some(outcome), state.cluster_version())
+    found.failures < spec.retry.limit && spec.retries(end, Some(outcome), state.cluster_version())
 }
 
 /// Replaces a disposition that would claim that the work did not take effect, or would repeat it.
@@ -327,15 +343,16 @@ fn in_doubt(next_step: Disposition, on_lost: OnLost) -> Disposition {
 
 /// Retries a task that failed or timed out, or ends it if no retry applies.
 pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
-    let Ok(retry) = state.task_definition(task).map(|found| found.retry.clone()) else { return };
-    let (now, version) = (state.now(), state.cluster_version());
+    let Ok((_, found, spec)) = state.task_in_run(task) else { return };
+    let outcome = found.attempts.last().map(|last| &last.outcome);
+    let is_retried = spec.retries(end, outcome, state.cluster_version());
+    let (now, retry) = (state.now(), spec.retry.clone());
     journal::settle(state, task, false);
     let found = state.task_mut(task);
     found.failures = found.failures.saturating_add(1);
     found.saved_state.0 = None;
     let failures = found.failures;
-    let outcome = found.attempts.last().map(|last| &last.outcome);
-    if failures > retry.limit || !retry.covers(end, outcome, version) {
+    if failures > retry.limit || !is_retried {
         propagate::end_task(state, output, task, end);
         return;
     }
@@ -355,18 +372,22 @@ fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: On
     let found = state.task_mut(task);
     found.losses = found.losses.saturating_add(1);
     let is_last = found.losses >= LOSSES_MAX;
+    if on_lost == OnLost::Hold {
+        (found.status, found.held) = (TaskStatus::Held, Some(held));
+    }
     if is_last || on_lost != OnLost::Retry {
         let detail = found.note.clone().filter(|_| found.journal.is_some()).unwrap_or_default();
-        alert::for_task(state, task, AlertKind::Lost, &detail);
+        if on_lost == OnLost::Hold && state.has(Feature::HoldAlerts) {
+            alert::task_held(state, task, &detail);
+        } else {
+            alert::for_task(state, task, AlertKind::Lost, &detail);
+        }
     }
     match on_lost {
         OnLost::Retry if is_last => propagate::end_task(state, output, task, TaskEnd::Lost),
         OnLost::Retry => propagate::make_ready(state, output, task),
         OnLost::Fail => propagate::end_task(state, output, task, TaskEnd::Lost),
         OnLost::Hold => {
-            let found = state.task_mut(task);
-            found.status = TaskStatus::Held;
-            found.held = Some(held);
             state.runs.note_question(task.run);
             output.events.push(Event::Task(task));
         }

@@ -6,6 +6,7 @@ use crate::state::State;
 use crate::types::id::{Attempt, TaskId};
 use crate::types::journal::{Call, Replay};
 use crate::types::reason::Reason;
+use crate::types::task::Task;
 use crate::types::workflow::OnLost;
 
 /// How many functions a reason names.
@@ -45,6 +46,12 @@ pub(super) fn obstacle(state: &State, task: TaskId, attempt: Attempt) -> Option<
         .or_else(|| interrupted(OnLost::Hold))
         .or_else(|| named(&is_unrecorded).map(|calls| Reason::flow_result_missing(&calls)));
     Some((OnLost::Hold, reason?))
+}
+
+/// Whether the author has said of a recorded call that it may be replayed or repeated.
+pub(super) fn allows_restart(task: &Task) -> bool {
+    let mut calls = task.journal.iter().flat_map(|journal| &journal.calls);
+    calls.any(|call| call.spec.replay.is_some() || call.spec.on_lost == Some(OnLost::Retry))
 }
 
 /// Names the functions of some calls, if there are any.

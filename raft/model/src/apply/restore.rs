@@ -17,7 +17,11 @@ impl State {
             (0..found.tasks.len()).map(move |position| TaskId::new(run, position))
         });
         let flows: Vec<TaskId> = tasks.clone().filter(|&task| self.is_running_flow(task)).collect();
+        let jobs: Vec<TaskId> = tasks.clone().filter(|&task| self.is_guarded_job(task)).collect();
         let sessions: Vec<TaskId> = tasks.filter(|&task| self.may_have_session(task)).collect();
+        for task in jobs {
+            self.job_mut(task).into_iter().for_each(|job| job.may_have_effect.0 = true);
+        }
         for task in flows {
             self.task_mut(task).journal.0.get_or_insert_default().is_restored = true;
         }
@@ -32,6 +36,14 @@ impl State {
             job.checkpoint.0 =
                 Some(Checkpoint { sequence, id, state: RESTORED_CHECKPOINT.to_owned() });
         }
+    }
+
+    fn is_guarded_job(&self, task: TaskId) -> bool {
+        self.task_in_run(task).is_ok_and(|(_, found, spec)| {
+            found.running_attempt().is_some()
+                && spec.demand.job.is_some()
+                && *spec.conduct.holds_by_default
+        })
     }
 
     fn is_running_flow(&self, task: TaskId) -> bool {

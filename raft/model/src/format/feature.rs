@@ -136,5 +136,6 @@ features! {
         OneLanguage: "Converted workflows are stored, and new settings have today's rules for types",
         FirstCancels: "The first cancel of a run, and a cancel of many, leave teardowns running",
         Completion: "A task fails if its background jobs are killed, or its SQLite file is not kept",
+        HoldAlerts: "The alert for a held task names `quorate decide`, and counts as a failure",
     }
 }

@@ -3,18 +3,18 @@
 use crate::state::State;
 use crate::types::id::TaskId;
 use crate::types::worker::Worker;
-use crate::types::workflow::{OnLost, OnMasterLoss};
+use crate::types::workflow::OnMasterLoss;
 
 impl State {
     /// Whether a ready task may start on a worker, as far as that worker's life span is concerned.
     ///
-    /// A task whose loss fails it or needs an operator goes to an ephemeral worker only if its
+    /// A task whose author has declared its loss costly goes to an ephemeral worker only if that
     /// author selects workers by their labels.
     pub(crate) fn tolerates(&self, task: TaskId, worker: &Worker) -> bool {
         !*worker.is_ephemeral
             || self.task_definition(task).is_ok_and(|spec| {
                 !spec.demand.labels.is_empty()
-                    || (spec.on_lost, spec.on_master_loss) == (OnLost::Retry, OnMasterLoss::Stop)
+                    || !spec.declares_once() && spec.on_master_loss == OnMasterLoss::Stop
             })
     }
 

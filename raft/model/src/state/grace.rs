@@ -2,7 +2,17 @@
 
 use crate::state::State;
 use crate::types::id::{DurationMs, TaskId, WorkerId};
-use crate::types::workflow::{KindFacts, OnMasterLoss, TaskDefinition};
+use crate::types::workflow::{Definition, KindFacts, OnLost, OnMasterLoss, TaskDefinition};
+
+/// The grace of a task that nothing would replace. It covers the restart of a server.
+const GRACE_DEFAULT: DurationMs = DurationMs(5 * 60_000);
+
+impl Definition {
+    /// Returns the grace of a task, if neither the task nor the cluster sets one.
+    pub(crate) fn default_grace(&self, task: &TaskDefinition) -> Option<DurationMs> {
+        (*self.checks_completion && task.on_lost != OnLost::Retry).then_some(GRACE_DEFAULT)
+    }
+}
 
 impl TaskDefinition {
     /// The longest `disconnect_grace`.

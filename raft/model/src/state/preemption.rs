@@ -6,7 +6,7 @@ use crate::state::concurrency::limit_of;
 use crate::types::id::{RunId, TaskId};
 use crate::types::run::{Run, RunStatus};
 use crate::types::task::TaskEnd;
-use crate::types::workflow::{OnLost, TaskDefinition};
+use crate::types::workflow::TaskDefinition;
 
 pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
     state.task_definition(task).is_ok_and(|spec| may_restart(state, task.run, spec))
@@ -14,7 +14,7 @@ pub(crate) fn is_restartable(state: &State, task: TaskId) -> bool {
 
 /// An older definition does not show whether its author allowed preemption, so it has none.
 fn may_restart(state: &State, run: RunId, spec: &TaskDefinition) -> bool {
-    spec.on_lost == OnLost::Retry
+    !spec.declares_once()
         && !spec.conduct.refuses_preemption
         && !(state.has(Feature::OneLanguage) && is_older(state, run))
 }

@@ -15,6 +15,9 @@ pub const CHECKPOINT_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 pub const RESTORED_CHECKPOINT: &str =
     r#"{"commit":{"receipt":null,"outputs":{},"is_restored":true}}"#;
 
+/// The state before a statement that commits by itself.
+pub const AUTOCOMMIT_CHECKPOINT: &str = r#""autocommit""#;
+
 /// The step that an attempt is about to take.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkpoint {

@@ -121,6 +121,10 @@ pub struct Job {
     /// Set if it is unknown whether the job took effect.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub doubt: Since<3, Option<Doubt>>,
+    /// Whether a task that holds by default may have had an effect that `phase` and `doubt` do not
+    /// show: a statement has committed by itself, or a restore has removed later entries.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub may_have_effect: Since<6, bool>,
 }
 
 /// An attempt whose worker no longer follows its job.
@@ -230,6 +234,7 @@ impl Job {
             is_stranded: Since(false),
             checkpoint: Since(None),
             doubt: Since(None),
+            may_have_effect: Since(false),
         }
     }
 

@@ -268,7 +268,7 @@ impl RunContext {
     /// Describes what happens to a running task if its worker is lost. Until the lease expires,
     /// nothing else explains why the task makes no progress.
     fn provision(&self, task: &TaskView) -> Option<String> {
-        let runs = task.state == TaskState::Running && !task.stuck;
+        let runs = task.state == TaskState::Running && !task.stuck && !task.unreachable;
         let latest = task.attempts.last().filter(|_| runs)?;
         if latest.job.as_ref().is_some_and(|job| job.state == JobState::Orphaned) {
             return None;

@@ -16,7 +16,7 @@ use quorate_runtime::protocol::job::{JobOrder, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
 use quorate_runtime::protocol::project::{Preload, Project, RESUME_VARIABLE, Script};
 use quorate_runtime::protocol::secret::Secrets;
-use quorate_runtime::protocol::sql::Facts;
+use quorate_runtime::protocol::sql::{Facts, SENDS_ONCE_VARIABLE};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -211,6 +211,9 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
         [WorkKind::Http, WorkKind::Look, WorkKind::Sql].iter().any(|it| it.is(kind.as_str()));
     if let Some(zone) = workflow.timezone.clone().filter(|_| has_response) {
         env.insert(quorate_runtime::protocol::sql::ZONE_VARIABLE.to_owned(), zone);
+    }
+    if *workflow.checks_completion && WorkKind::Http.is(kind.as_str()) && task.poll.is_none() {
+        env.insert(SENDS_ONCE_VARIABLE.to_owned(), true.to_string());
     }
     let requires_jobs = workflow.requires_jobs_of(task);
     let task = StartTask {

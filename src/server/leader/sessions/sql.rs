@@ -3,7 +3,7 @@
 use quorate_model::workflow::{KindFacts, WorkKind};
 use quorate_model::{COLLECTED_BYTES_MAX, Json, State, TaskId};
 use quorate_runtime::protocol::messages::StartTask;
-use quorate_runtime::protocol::sql::{FACTS, Facts};
+use quorate_runtime::protocol::sql::{ARTIFACTS_VARIABLE, FACTS, Facts};
 use serde_json::{Value, json};
 
 /// Returns the facts about a task of a live run.
@@ -13,8 +13,7 @@ pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
     let spec = state.task_definition(task).ok()?;
     Some(Facts {
         is_poll: spec.poll.is_some(),
-        refuses_scratch: *state.definition(owner.definition).checks_completion
-            && spec.artifacts.is_empty(),
+        refuses_scratch: *state.definition(owner.definition).checks_completion,
         keeps_types: *state.definition(owner.definition).keeps_types,
         has_strict_names: !state.definition(owner.definition).is_from_older_edition(),
         // The list adds a comma for each item, and its brackets.
@@ -28,6 +27,9 @@ pub(super) fn add(task: &mut StartTask, facts: Facts) {
     let is_tracked = KindFacts::of(task.kind.as_str()).has_session;
     if !is_tracked && !WorkKind::Look.is(task.kind.as_str()) {
         return;
+    }
+    if !task.artifacts.is_empty() {
+        task.env.insert(ARTIFACTS_VARIABLE.to_owned(), json!(task.artifacts).to_string());
     }
     let mut params = task.params.value();
     let queries: Vec<&mut Value> = if is_tracked {

@@ -102,6 +102,9 @@ async fn steadily(
         let (failure, pause) = match requester.ask(poll.clone()).await {
             Ok(response) => {
                 let status = response.status;
+                if status.is_success() {
+                    requester.tracker.find_job();
+                }
                 if status.is_success() || status == StatusCode::NOT_FOUND {
                     return Ok(response);
                 }

@@ -251,12 +251,9 @@ impl Requester<'_> {
             question.headers.insert(IDEMPOTENCY_KEY, value(&ascii_key(&self.told.key))?);
         }
         let way = RequestOptions { timeout, ..self.way };
-        let request = Box::pin(async {
-            match self.keeps_method {
-                true => way.ask_with_one_method(&self.proxies, question).await,
-                false => way.ask_through(&self.proxies, question).await,
-            }
-        });
+        let request = async |is_accepted: &_| {
+            Box::pin(way.ask_watched(&self.proxies, question, self.keeps_method, is_accepted)).await
+        };
         let response = self.tracker.send(&method, request).await?;
         let method = match response.is_redirected_to_get {
             true => format!("{method} was redirected to GET"),

@@ -2,10 +2,13 @@
 
 use std::cell::Cell;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::Method;
+use quorate_model::OUTPUT_BYTES_MAX;
 use quorate_runtime::http::Response;
+use quorate_runtime::protocol::sql::SENDS_ONCE_VARIABLE;
 use tokio::time::timeout;
 
 use super::super::child::{Failure, Outputs, log_line, stop_signal};
@@ -13,21 +16,15 @@ use super::super::child::{Failure, Outputs, log_line, stop_signal};
 /// How long a stopped task waits for the response to a request that changes something.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The state of the last request whose method can change something.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Write {
-    /// None was sent, or the server refused it.
-    #[default]
-    None,
-    InFlight,
-    Unanswered,
-    Accepted,
-}
-
-/// Follows the requests of one attempt.
+/// Follows the requests of one attempt that can change something.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
-    write: Cell<Write>,
+    /// Set from when such a request is sent until its response is complete.
+    is_unanswered: Cell<bool>,
+    is_in_flight: Cell<bool>,
+    is_accepted: AtomicBool,
+    /// Whether a poll has seen the job, so that a retry would find it.
+    is_found: Cell<bool>,
     is_stopping: Cell<bool>,
 }
 
@@ -40,22 +37,25 @@ impl Tracker {
     pub(super) async fn send(
         &self,
         method: &Method,
-        request: impl Future<Output = Result<Response, Failure>>,
+        request: impl AsyncFnOnce(&AtomicBool) -> Result<Response, Failure>,
     ) -> Result<Response, Failure> {
         if self.is_stopping.get() {
             return Err(stopped());
         }
         if method.is_safe() {
-            return request.await;
+            return request(&AtomicBool::default()).await;
         }
-        self.write.set(Write::InFlight);
-        let response = request.await;
-        self.write.set(match &response {
-            Ok(response) if response.status.is_success() => Write::Accepted,
-            Ok(_) => Write::None,
-            Err(_) => Write::Unanswered,
-        });
+        self.is_in_flight.set(true);
+        self.is_unanswered.set(true);
+        let response = request(&self.is_accepted).await;
+        self.is_in_flight.set(false);
+        self.is_unanswered.set(response.is_err());
         response
+    }
+
+    /// Notes that the job's status URL knows the job.
+    pub(super) fn find_job(&self) {
+        self.is_found.set(true);
     }
 
     /// Runs the task until it ends or is stopped, and logs what a failure leaves behind.
@@ -68,7 +68,7 @@ impl Tracker {
             done = &mut task => done,
             _ = signal.recv() => {
                 self.is_stopping.set(true);
-                if self.write.get() == Write::InFlight {
+                if self.is_in_flight.get() {
                     log_line("asked to stop; waiting for the response to the request");
                     timeout(RESPONSE_WAIT_MAX, task).await.unwrap_or_else(|_| Err(stopped()))
                 } else {
@@ -76,15 +76,33 @@ impl Tracker {
                 }
             }
         };
-        match self.write.get() {
-            Write::InFlight | Write::Unanswered => log_line(
-                "note: the outcome is unknown; a request that reached the server may take effect",
-            ),
-            Write::Accepted if done.is_err() => {
-                log_line("note: the server accepted the request, and its effect is not undone");
+        if !self.is_accepted.load(Ordering::Relaxed) {
+            if self.is_unanswered.get() {
+                log_line(
+                    "note: the outcome is unknown; a request that reached the server may take effect",
+                );
             }
-            Write::Accepted | Write::None => {}
+            return done;
         }
-        done
+        let is_final = !self.is_found.get() && std::env::var_os(SENDS_ONCE_VARIABLE).is_some();
+        done.and_then(within_limit).map_err(|failure| {
+            log_line("note: the server accepted the request, and its effect is not undone");
+            if !is_final {
+                return failure;
+            }
+            log_line("note: no retry follows, because it would send the request again");
+            failure.after_effect()
+        })
+    }
+}
+
+/// Refuses outputs that the cluster would refuse, because that failure would be retried.
+fn within_limit(outputs: Outputs) -> Result<Outputs, Failure> {
+    match serde_json::json!(outputs).to_string().len() {
+        ..=OUTPUT_BYTES_MAX => Ok(outputs),
+        bytes => Err(Failure::permanent(format!(
+            "the outputs are {bytes} bytes, over the limit of {OUTPUT_BYTES_MAX}; select less \
+             under `outputs`"
+        ))),
     }
 }

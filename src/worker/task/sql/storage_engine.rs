@@ -16,14 +16,15 @@ const MODIFIERS: [&str; 7] =
 const LOOKUP: &str = "SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e \
      ON e.engine = t.engine WHERE e.transactions = 'NO' AND t.table_name = ";
 
-/// Checks the tables that the statements name as their targets.
-pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Result<(), Failure> {
+/// Checks the tables that the statements name as their targets. Returns whether one of them has no
+/// transactions.
+pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Result<bool, Failure> {
     let expects_rollback = task.guard().is_some()
         || task.abilities.has_transactions && task.params.transaction != Some(false);
     if !task.dialect.is_mysql() || !expects_rollback {
-        return Ok(());
+        return Ok(false);
     }
-    let (mut selected, mut tables) = (None, BTreeSet::new());
+    let (mut selected, mut tables, mut has_any) = (None, BTreeSet::new(), false);
     for (statement, _) in task.effects() {
         let Some(name) = first_name(statement) else { continue };
         match statement.word(0) {
@@ -55,6 +56,7 @@ pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Resul
                      task fails or is cancelled, and a retry repeats them; use an InnoDB table, or \
                      set `transaction: false`"
                 ));
+                has_any = true;
                 continue;
             };
             return Err(Failure::permanent(format!(
@@ -63,7 +65,7 @@ pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Resul
             )));
         }
     }
-    Ok(())
+    Ok(has_any)
 }
 
 /// Returns the name after a statement's verb, without its quotes.

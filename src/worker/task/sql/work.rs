@@ -36,7 +36,10 @@ pub(super) async fn work<S: Loader>(
         zone::set(session, name).await?;
     }
     offsets::adapt(session, &mut task).await?;
-    storage_engine::check(session, &task).await?;
+    if storage_engine::check(session, &task).await? {
+        // The cluster must know that a rollback will not undo the work.
+        progress.enter(Stage::Autocommit).await?;
+    }
     if task.dialect != Dialect::Sqlite {
         let is_busy = params.once
             && session.is_handed_over(&identity.key).await.map_err(|error| failure(&error))?;

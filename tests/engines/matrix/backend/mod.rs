@@ -116,6 +116,10 @@ pub(super) fn submit(rig: &Rig, trial: &Trial, mut job: Value) -> String {
     let (cell, variant) = (trial.cell, trial.cell.variant);
     let (group, rows) = (format!("{:?}", variant.system), "${{ tasks.job.outputs.rows }}");
     (job["id"], job["group"]) = (json!("job"), json!(group));
+    // The table has the fates of work that may start again. A sensor always may.
+    if variant.kind() != "wait" {
+        job["on_lost"] = json!("retry");
+    }
     if variant.name.ends_with("-grace") {
         job["disconnect_grace"] = json!("10m");
     }

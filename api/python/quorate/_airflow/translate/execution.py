@@ -49,7 +49,7 @@ def retry_keys(task: Any, graph: Graph, report: Report) -> Keys:
         # Airflow waits for one to two times each delay. Jitter would also change the longest one.
         first = min(max(math.ceil(delay), 1), longest)
         retry.update(delay=text.duration(first), backoff=factor, max_delay=text.duration(longest))
-    return {"retry": retry}
+    return {"retry": retry, "on_lost": "retry"}
 
 
 def placement_keys(task: Any, pools: Collection[str], report: Report) -> Keys:

@@ -69,7 +69,8 @@ impl AssignTask {
         if !state.tolerates(task, holder) {
             return Err(Rejection::Ineligible { worker });
         }
-        let grace = Since(spec.grace(*grace, holder.lease));
+        let default = grace.or_else(|| state.definition(run.definition).default_grace(spec));
+        let grace = Since(spec.grace(default, holder.lease));
         check_pool(state, task, &spec.demand)?;
         if state.reached_limit(task).is_some() {
             return Err(Rejection::NotReady { task, status: "at its limit".to_owned() });

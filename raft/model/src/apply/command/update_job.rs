@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::apply::job::{alert_if_stranded, bounded_status};
 use crate::apply::output::Output;
 use crate::state::State;
-use crate::types::checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, Doubt};
+use crate::types::checkpoint::{AUTOCOMMIT_CHECKPOINT, CHECKPOINT_BYTES_MAX, Checkpoint, Doubt};
 use crate::types::effect::{Dispatch, Event};
 use crate::types::job::{JOB_ID_BYTES_MAX, JOB_LINK_BYTES_MAX, Job, JobError, JobPhase};
 use crate::types::rejection::Rejection;
@@ -69,6 +69,7 @@ impl UpdateJob {
             running.job.0 =
                 Some(Box::new(Job::reserved(task, running.attempt, running.assigned_at)));
         }
+        let holds_by_default = *state.task_definition(task)?.conduct.holds_by_default;
         let job = state.job_mut(task).ok_or(JobError::NoJob(task))?;
         match change {
             JobChange::Submitting { is_pinned } => {
@@ -86,6 +87,7 @@ impl UpdateJob {
                 alert_if_stranded(state, task);
             }
             JobChange::Checkpoint(next) => {
+                job.may_have_effect.0 |= holds_by_default && next.state == AUTOCOMMIT_CHECKPOINT;
                 if job.checkpoint.as_ref().is_none_or(|last| last.sequence < next.sequence) {
                     (job.phase, job.id) = (JobPhase::Submitted, Some(next.id.clone()));
                     job.checkpoint.0 = Some(next);

@@ -85,6 +85,11 @@ reasons! {
     // Why a task ended.
     condition_false(condition: Text) => "condition is false: {condition}",
         frozen Note "condition is false: {condition}";
+    task_held(run: Word, task: Word) =>
+        "it is held; check what it did, and then run `quorate decide {run} {task}` with \
+         `succeeded`, `failed` or `retry`";
+    flow_held(cause: Text, run: Word, task: Word) =>
+        "{cause}; run `quorate decide {run} {task}` with `succeeded`, `failed` or `retry`";
     job_stranded() =>
         "its job may still run; see `quorate why`, stop the job, and run `quorate abandon`";
     approval_timed_out() => "the approval timed out",

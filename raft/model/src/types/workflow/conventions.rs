@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Definition, EventSource, TaskDefinition, TriggerDefinition, WorkKind};
+use super::{Definition, EventSource, OnLost, TaskDefinition, TriggerDefinition, WorkKind};
 use crate::format::Since;
 use crate::types::id::DurationMs;
 use crate::types::run::RunEnd;
@@ -64,7 +64,12 @@ impl Definition {
     /// Removes the checks of completion, which a cluster of the previous version cannot store.
     pub fn omit_completion_checks(&mut self) {
         self.checks_completion.0 = false;
-        self.tasks.iter_mut().for_each(|task| task.conduct.0.allows_background.0 = false);
+        for task in &mut self.tasks {
+            task.conduct.0.allows_background.0 = false;
+            if std::mem::take(&mut task.conduct.0.holds_by_default.0) {
+                task.on_lost = OnLost::Retry;
+            }
+        }
     }
 
     /// Returns the window that the date of an `all` trigger reads besides the one that fires it.
@@ -100,6 +105,9 @@ pub struct Conduct {
     /// Whether the script succeeds although its background jobs are killed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub allows_background: Since<6, bool>,
+    /// Whether `on_lost` is `hold` only because the author has not allowed a repeat.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub holds_by_default: Since<6, bool>,
 }
 
 /// Edges that neither handle a failure nor keep it from being handled.
@@ -129,6 +137,12 @@ pub enum AfterStop {
 }
 
 impl TaskDefinition {
+    /// Whether the author has written `on_lost: fail` or `hold`.
+    #[must_use]
+    pub fn declares_once(&self) -> bool {
+        self.on_lost != OnLost::Retry && !*self.conduct.holds_by_default
+    }
+
     /// Whether the task still runs when its run is stopped with this result.
     pub(crate) fn outlasts(&self, end: RunEnd) -> bool {
         match self.conduct.after_stop {

@@ -87,6 +87,7 @@ fn copy(task: &TaskDefinition) -> TaskDefinition {
             tracks_yarn: task.conduct.tracks_yarn,
             omits_previews: task.conduct.omits_previews,
             allows_background: task.conduct.allows_background,
+            holds_by_default: task.conduct.holds_by_default,
             ..Conduct::default()
         }),
         ..TaskDefinition::new(task.id.clone(), action)

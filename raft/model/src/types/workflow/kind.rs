@@ -35,6 +35,8 @@ pub struct KindFacts {
     /// Whether its remote job supports a `disconnect_grace`. Jobs on a cluster engine outlive their
     /// worker anyway. Apply reads this, so it must not change for a released kind.
     pub job_has_grace: bool,
+    /// Whether its work may run on the worker while its remote job is only reserved.
+    pub may_run_unsubmitted: bool,
 }
 
 /// The facts that a row leaves out, and those of a kind that this release does not know.
@@ -45,6 +47,7 @@ const PLAIN: KindFacts = KindFacts {
     reads_files: true,
     uses_proxies: false,
     job_has_grace: false,
+    may_run_unsubmitted: false,
 };
 
 macro_rules! kinds {
@@ -119,7 +122,7 @@ kinds! {
     /// A Kubernetes job.
     Kubernetes = "kubernetes" {}
     /// A Spark application.
-    Spark = "spark" {}
+    Spark = "spark" { may_run_unsubmitted: true }
     /// A script on another host.
     Ssh = "ssh" { connections: &[("", Service::Ssh)], job_has_grace: true }
 }

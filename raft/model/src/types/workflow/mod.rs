@@ -60,7 +60,7 @@ pub use requirements::{
     POOL_SLOTS_MAX, PRIORITY_MAX, PoolShare, Requirements, Resources, is_preemptible,
 };
 pub use retention::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
-pub use retry::{Retry, RetryCause};
+pub use retry::{ACCEPTED_EXIT, Retry, RetryCause};
 pub use rules::{
     ACTIVE_LIMIT_MAX, ActiveLimits, PAIRED_NEEDS_MAX, Prerequisite, REQUIRES_MAX, TaskRules,
 };

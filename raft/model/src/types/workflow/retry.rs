@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::{TaskDefinition, WorkKind};
 use crate::format::{Feature, FormatVersion};
 use crate::types::id::{DurationMs, TaskId};
 use crate::types::task::{Outcome, TaskEnd};
@@ -43,7 +44,7 @@ pub enum RetryCause {
     Signal,
     /// The attempt timed out.
     Timeout,
-    /// The worker was lost. Always retried, unless [`OnLost`](super::OnLost) says otherwise.
+    /// The worker was lost. The compiler turns this into [`OnLost::Retry`](super::OnLost::Retry).
     WorkerLost,
 }
 
@@ -60,7 +61,36 @@ impl Default for Retry {
     }
 }
 
+/// The exit code of an `http` task that fails after the server has accepted its request.
+pub const ACCEPTED_EXIT: u8 = 76;
+
+impl TaskDefinition {
+    /// Whether a failed attempt has had its effect, so that no retry may follow.
+    pub(crate) fn is_spent_by(&self, outcome: Option<&Outcome>, version: FormatVersion) -> bool {
+        let is_accepted = outcome == Some(&Outcome::Exited { code: ACCEPTED_EXIT.into() })
+            && WorkKind::Http.is(self.action.kind());
+        // A retry of an unfinished script would repeat its work, and lose the same jobs again.
+        version.has(Feature::Completion) && (is_accepted || outcome == Some(&Outcome::unfinished()))
+    }
+
+    /// Whether `retry` applies to this failure.
+    pub(crate) fn retries(
+        &self,
+        end: TaskEnd,
+        outcome: Option<&Outcome>,
+        version: FormatVersion,
+    ) -> bool {
+        self.retry.covers(end, outcome, version) && !self.is_spent_by(outcome, version)
+    }
+}
+
 impl Retry {
+    /// Whether the policy allows a repeat of an attempt whose outcome is unknown.
+    #[must_use]
+    pub fn covers_loss(&self) -> bool {
+        self.limit > 0 && (self.on.is_empty() || self.on.contains(&RetryCause::WorkerLost))
+    }
+
     /// Returns the delay after failure number `failures`, counted from 1.
     #[must_use]
     pub fn delay_after(&self, failures: u32) -> DurationMs {
@@ -94,16 +124,7 @@ impl Retry {
     ///
     /// A shell exits with 128 plus the signal that killed a program, unless it has replaced itself
     /// with that program. From format 4, a cause matches both forms.
-    pub(crate) fn covers(
-        &self,
-        end: TaskEnd,
-        outcome: Option<&Outcome>,
-        version: FormatVersion,
-    ) -> bool {
-        // A retry would repeat the finished work, and lose the same jobs again.
-        if version.has(Feature::Completion) && outcome == Some(&Outcome::unfinished()) {
-            return false;
-        }
+    fn covers(&self, end: TaskEnd, outcome: Option<&Outcome>, version: FormatVersion) -> bool {
         let is_timeout = end == TaskEnd::TimedOut;
         let has_both_forms = version.has(Feature::SignalExitCodes);
         let applies = |cause: &RetryCause| match (cause, outcome) {

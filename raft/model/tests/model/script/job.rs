@@ -33,6 +33,7 @@ impl Script {
             "checkpoint" => {
                 let sequence = take(args, "sequence")?.unwrap_or(1);
                 let state = "x".repeat(take(args, "bytes")?.unwrap_or(0));
+                let state = if text == "autocommit" { format!("{text:?}") } else { state };
                 JobChange::Checkpoint(Checkpoint { sequence, id: text, state })
             }
             "doubt" => {

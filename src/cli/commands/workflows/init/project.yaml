@@ -9,6 +9,10 @@ files: [scripts/]
 # For Python, list the packages in requirements.txt. Tasks then run in a virtual environment.
 # python: {requirements: requirements.txt}
 
+# A task starts again after a failure or a lost worker only if `retry` allows it.
+defaults:
+  retry: {limit: 2, delay: 5s}
+
 tasks:
   - id: extract
     run: ./scripts/extract.sh > orders.csv

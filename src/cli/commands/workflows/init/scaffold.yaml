@@ -7,7 +7,7 @@ description: Counts the words in a string and prints the result.
 params:
   text: {type: string, default: one two three}
 
-# Defaults for all tasks. A task can override them.
+# Defaults for all tasks. A task can override them. Without `retry`, a task never starts twice.
 defaults:
   retry: {limit: 2, delay: 5s}
   timeout: 10m

@@ -4,6 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorate_runtime::protocol::sql::ARTIFACTS_VARIABLE;
+
+use crate::artifacts;
 use crate::task::child::Failure;
 use crate::task::sql::progress::workspace;
 
@@ -20,10 +23,10 @@ pub(super) struct Scratch {
 type Stamp = (u64, u64, SystemTime);
 
 impl Scratch {
-    /// Returns `None` unless the open database `file` is in the workspace.
+    /// Returns `None` unless the open database `file` is in the workspace, and is no artifact.
     pub(super) fn watch(file: &Path) -> Option<Self> {
         let (path, own) = (file.canonicalize().ok()?, workspace()?.canonicalize().ok()?);
-        path.starts_with(own).then(|| Self { before: stamp(&path), path })
+        (path.starts_with(own) && !is_artifact(&path)).then(|| Self { before: stamp(&path), path })
     }
 
     /// Whether the database has no table, so that only a write could use it.
@@ -35,6 +38,11 @@ impl Scratch {
     pub(super) fn check(&self) -> Result<(), Failure> {
         if stamp(&self.path) == self.before { Ok(()) } else { Err(lost(&self.path)) }
     }
+}
+
+fn is_artifact(file: &Path) -> bool {
+    let entries = std::env::var(ARTIFACTS_VARIABLE).unwrap_or_default();
+    artifacts::selects(&serde_json::from_str::<Vec<String>>(&entries).unwrap_or_default(), file)
 }
 
 /// Lists the task's folder, into which `VACUUM INTO` writes a relative path.
