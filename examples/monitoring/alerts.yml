@@ -202,7 +202,7 @@ groups:
           action: "quorate cluster health shows the cause; files that only the store has are unavailable"
       - alert: QuorateCondition
         expr: |
-          max by (kind, namespace) (quorate_conditions{kind=~"certificate|secret_key|secret_store|store_credential|token|no_worker"}) > 0
+          max by (kind, namespace) (quorate_conditions{kind=~"certificate|secret_key|secret_store|store_credential|token|no_worker|run_queue"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

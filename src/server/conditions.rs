@@ -41,6 +41,12 @@ const NO_WORKER_LISTED: DurationMs = DurationMs(30_000);
 /// The same before an alert. An autoscaler that has to add a machine takes less.
 const NO_WORKER_ALERTED: DurationMs = DurationMs(300_000);
 
+/// How many runs of a workflow wait for their turn when its queue counts as growing.
+const QUEUE_ALERTED: usize = 3;
+
+/// The same for the wait of one run, because the queue of a daily workflow grows slowly.
+const TURN_ALERTED: DurationMs = DurationMs(3_600_000);
+
 /// How long a store of secrets may be down before an alert.
 const OUTAGE_ALERTED: Duration = Duration::from_secs(60);
 
@@ -109,6 +115,7 @@ impl Conditions {
                 })
             }));
             found.extend(without_worker(state, now));
+            found.extend(growing_queues(state, now));
         });
         found
     }
@@ -259,6 +266,22 @@ fn without_worker(state: &State, now: UnixMs) -> Vec<Finding> {
         condition: Condition::NoWorker(namespace),
     };
     oldest.into_iter().map(finding).collect()
+}
+
+/// Finds the workflows whose runs queue up for their turn. The condition lasts until the queue is
+/// empty, so that a queue which hovers at the threshold raises one alert.
+fn growing_queues(state: &State, now: UnixMs) -> impl Iterator<Item = Finding> {
+    state.turn_queues().into_iter().filter_map(move |(workflow, (count, since))| {
+        let condition = Condition::RunQueue(workflow.clone());
+        let holds = count >= QUEUE_ALERTED
+            || now.since(since) >= TURN_ALERTED
+            || state.open_conditions().any(|open| *open == condition);
+        let message = format!(
+            "runs of workflow {workflow} queue up for their turn ({count} waiting); run `quorate \
+             why` on one of them, or set `concurrency` to overlap or skip runs"
+        );
+        holds.then_some(Finding { condition, message, level: Level::Warning })
+    })
 }
 
 fn lacks_worker(reason: &BlockedReason) -> bool {

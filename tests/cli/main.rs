@@ -58,6 +58,7 @@ mod systemd;
 mod teams;
 mod timeline;
 mod transcript;
+mod turns;
 mod users;
 mod workers;
 mod workflows;

@@ -262,7 +262,9 @@ fn start_run(run: RunId, rng: &mut Rng) -> Request {
     let active_limits =
         Since(ActiveLimits { per_run: rng.percent(15).then_some(1), per_task: None });
     let tasks = (0..count).map(|at| TaskDefinition { active_limits, ..task(at, rng) }).collect();
+    let takes_turns = run.0.as_u128().is_multiple_of(8);
     let definition = Definition {
+        checks_completion: Since(takes_turns),
         timeout: rng.percent(5).then(|| DurationMs(rng.within(2_000..=20_000))),
         decides_early: Since(rng.percent(30)),
         tasks,
@@ -272,7 +274,12 @@ fn start_run(run: RunId, rng: &mut Rng) -> Request {
     let source = WorkflowSource::Inline { name, definition };
     // Some runs are preemptible.
     let priority = rng.percent(25).then_some(-PRIORITY_MAX);
-    let start = StartRun { priority, ..StartRun::new(run, source) };
+    let mut start = StartRun { priority, ..StartRun::new(run, source) };
+    if takes_turns {
+        let (schedule, since) = ("main".parse().expect("the name is valid"), start.logical_time);
+        start.logical_time.0 = run.0.as_u64_pair().0 >> 32;
+        start.trigger = quorate_model::Trigger::Schedule { schedule, since };
+    }
     let key = IdempotencyKey { key: run.to_string(), request_hash: 1 };
     Request { key: Some(key), ..Command::StartRun(Box::new(start)).into() }
 }

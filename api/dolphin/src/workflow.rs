@@ -137,7 +137,7 @@ impl Workflow {
         });
         let serial = view.concurrency.as_ref().filter(|it| it.limit == 1);
         let execution = match serial.map(|it| it.on_conflict) {
-            None => "PARALLEL",
+            None | Some(OnConflict::Allow) => "PARALLEL",
             Some(OnConflict::Skip) => "SERIAL_DISCARD",
             Some(OnConflict::Replace) => "SERIAL_PRIORITY",
             Some(_) => "SERIAL_WAIT",

@@ -213,6 +213,8 @@ impl Table<'_> {
         let mut document = Map::new().with("name", &name);
         document.set_nonempty("description", self.description());
         self.schedule(&mut job, &mut document, fields);
+        // cron starts a job although its last run has not ended.
+        document.set("concurrency", yaml::overlapping());
         match self.variables.get("MAILTO") {
             None => {}
             Some(&"") => document.set("alerts", Yaml::List(Vec::new())),

@@ -57,7 +57,7 @@ pub(crate) fn convert(jobs: &[(String, Value)], options: &Options, output: &mut 
             }
         }
         match fields.text("concurrency").as_str() {
-            "" | "allow" => {}
+            "" | "allow" => document.set("concurrency", yaml::overlapping()),
             "forbid" => document.set("concurrency", Map::new().with("on_conflict", "skip")),
             other => job.notes.needs_work(None, format!("unknown concurrency {other:?}")),
         }

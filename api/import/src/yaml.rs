@@ -309,6 +309,11 @@ pub(crate) fn one_or_list<T: Into<Yaml>>(mut items: Vec<T>) -> Yaml {
     if items.len() == 1 { items.remove(0).into() } else { items.into() }
 }
 
+/// The `concurrency` of a workflow whose runs do not take turns.
+pub(crate) fn overlapping() -> Map {
+    Map::new().with("on_conflict", "allow")
+}
+
 /// A duration in the largest units that fit: `90m` is `1h30m`.
 pub(crate) fn duration(seconds: u64) -> String {
     let (mut text, mut rest) = (String::new(), seconds);

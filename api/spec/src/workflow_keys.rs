@@ -147,7 +147,8 @@ pub(crate) static FILE: Schema = Schema {
         "decide_early": {"type": "boolean", "default": false},
         /// Maximum number of tasks and loop items of one run that run at once. Unlimited by default.
         "max_active_tasks": {"type": "integer", "minimum": 1, "maximum": 1000000},
-        /// Limit on concurrent runs of the workflow. Unlimited by default. A number sets `limit`.
+        /// Limit on concurrent runs of the workflow. A number sets `limit`. Without it, the runs of
+        /// schedules, workflow triggers, backfills and reruns take turns, and others are unlimited.
         "concurrency" | "max_active_runs": {
             "anyOf": [
                 {"type": "integer", "minimum": 1, "maximum": 10000},

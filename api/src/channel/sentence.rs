@@ -83,6 +83,7 @@ fn condition_subject(condition: &quorate_model::Condition) -> String {
         Condition::StoreCredential(node) => t!("the Vault token of node {id}", node),
         Condition::Token(name) => t!("token {name}", name),
         Condition::NoWorker(name) => t!("the queue of namespace {name}", name),
+        Condition::RunQueue(name) => t!("the queue of workflow {name}", name),
     }
 }
 

@@ -150,6 +150,7 @@ pub use types::token::{
 };
 pub use types::token_terms::{SIGN_IN_LIFETIME, TokenTerms, Trust};
 pub use types::trigger::{CHAIN_MAX, Refusal, TriggerName, TriggerState};
+pub use types::turn::TurnState;
 pub use types::version_tag::VersionTag;
 pub use types::wait::{
     DEPENDENCY_WINDOWS_MAX, DependencyWindow, Lookup, ObservedRun, Progress, WaitState,

@@ -16,7 +16,7 @@ use super::text::{self, Text};
 use crate::names;
 use crate::output::{Draft, Notes};
 use crate::report::{Finding, NeedKind};
-use crate::yaml::{Map, Yaml, duration};
+use crate::yaml::{Map, Yaml, duration, overlapping};
 
 /// How often a workflow is converted again without the tasks that fail validation.
 const ROUNDS_MAX: usize = 3;
@@ -292,7 +292,7 @@ impl Context<'_, '_> {
     fn run_settings(&mut self, schedule: &Schedule, document: &mut Map) {
         let workflow = self.workflow;
         match workflow.execution_type.as_str() {
-            "" | "PARALLEL" => {}
+            "" | "PARALLEL" => document.set("concurrency", overlapping()),
             "SERIAL_WAIT" => document.set("concurrency", 1),
             "SERIAL_DISCARD" => document.set("concurrency", serial("skip")),
             "SERIAL_PRIORITY" => {
@@ -300,7 +300,8 @@ impl Context<'_, '_> {
                 document.set("concurrency", serial("replace"));
             }
             other => {
-                self.needs_work(format!("the execution type {other} is unknown; runs may overlap"))
+                self.needs_work(format!("the execution type {other} is unknown; runs may overlap"));
+                document.set("concurrency", overlapping());
             }
         }
         document.set_nonempty("on_failure", schedule.end_on_failure.then_some("stop"));

@@ -348,8 +348,7 @@ impl RunView {
             version: run.version,
             state: RunState::from(&**run),
             stopping,
-            waits_for: run
-                .is_queued()
+            waits_for: (run.is_queued() || run.waits_for_turn())
                 .then(|| queued_reason(run, definition))
                 .or_else(|| gated_reason(run)),
             pause: run.pause.as_ref().map(PauseView::of),
@@ -434,7 +433,12 @@ impl RunView {
         if found.run.waits_for_writer().is_some() {
             return Self { alerts, ..self };
         }
-        Self { alerts, ..self.with_blockers(state.queue_blockers(found.id)) }
+        let ahead = state.queue_blockers(found.id);
+        if awaits_turn(&found.run) {
+            let waits_for = self.waits_for.map(|brief| turn_reason(ahead).unwrap_or(brief));
+            return Self { alerts, waits_for, ..self };
+        }
+        Self { alerts, ..self.with_blockers(ahead) }
     }
 
     fn with_blockers(self, ahead: Option<QueueBlockers>) -> Self {
@@ -469,9 +473,29 @@ pub(super) fn queued_reason(run: &Run, definition: &Definition) -> String {
     if run.waits_for_quota() {
         return format!("the live runs quota of namespace {}", run.workflow.namespace_str());
     }
+    if awaits_turn(run) {
+        return "its turn, because one run works at a time".to_owned();
+    }
     let limit = definition.concurrency.as_ref().map_or(1, |spec| spec.limit);
     let limit = run.turn.as_ref().and_then(|turn| *turn.raised_limit).unwrap_or(limit);
     format!("a free slot (workflow {} has a concurrency limit of {limit})", run.workflow)
+}
+
+/// Whether a run that cannot start, or cannot start a task, lacks its turn.
+fn awaits_turn(run: &Run) -> bool {
+    if run.is_queued() { run.turn_state.is_some() } else { run.waits_for_turn() }
+}
+
+/// Names the run that has the turn.
+pub(super) fn turn_reason(ahead: Option<QueueBlockers>) -> Option<String> {
+    let QueueBlockers { begun, queued } = ahead?;
+    let run = begun.first()?;
+    Some(match queued {
+        0 => format!("its turn, after run {run}; `concurrency` lets runs overlap"),
+        more => {
+            format!("its turn, after run {run} and {more} more; `concurrency` lets runs overlap")
+        }
+    })
 }
 
 /// Describes the upstream date for which the ready tasks of a run wait.

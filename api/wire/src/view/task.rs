@@ -410,6 +410,14 @@ impl TaskView {
         let status = state.task(id).map(|task| &task.status);
         let may_begin =
             matches!(status, Ok(TaskStatus::Ready)) && !state.is_held(run) && !state.is_gated(run);
+        let is_unstarted = matches!(status, Ok(TaskStatus::Waiting(_)))
+            && state.runs().get(&run).is_some_and(|it| {
+                it.status == RunStatus::Queued && it.turn_state.is_some() && it.waits_for_turn()
+            });
+        if is_unstarted || may_begin && state.awaits_turn(id) {
+            let waits_for = super::run::turn_reason(state.queue_blockers(run)).or(self.waits_for);
+            return Self { waits_for, ..self };
+        }
         if !may_begin && !matches!(status, Ok(TaskStatus::Running(_))) {
             return self;
         }
@@ -528,7 +536,11 @@ fn waits_for(
         TaskStatus::Delayed { .. } | TaskStatus::Awaiting if task.deferral.is_some() => {
             plain(task.deferral.as_deref()?)
         }
-        TaskStatus::Waiting(_) if run.waits_for_quota() || run.waits_for_writer().is_some() => {
+        TaskStatus::Waiting(_)
+            if run.waits_for_quota()
+                || run.waits_for_writer().is_some()
+                || run.status == RunStatus::Queued && run.turn_state.is_some() =>
+        {
             plain(&super::run::queued_reason(run, definition))
         }
         TaskStatus::Waiting(_) if run.status == RunStatus::Queued => plain("its run to start"),
@@ -545,6 +557,9 @@ fn waits_for(
             super::run::gated_reason(run).as_deref().unwrap_or("a check of its upstream dates"),
         ),
         TaskStatus::Deciding => plain("its condition to be evaluated"),
+        TaskStatus::Ready if run.waits_for_turn() && spec.needs_turn() => {
+            plain(&super::run::queued_reason(run, definition))
+        }
         TaskStatus::Ready => plain(&BlockedReason::full(&spec.demand).to_string()),
         TaskStatus::Delayed { at } if task.attempts_begun > Attempt(0) && spec.poll.is_none() => {
             timed("its next attempt ", MessagePart::at(*at))

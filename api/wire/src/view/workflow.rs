@@ -119,6 +119,9 @@ pub struct WorkflowView {
     /// Whether a task fails if its background jobs are killed, or its SQLite file is not kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_completion: bool,
+    /// Whether scheduled, triggered, backfill and repeated runs work one at a time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_take_turns: bool,
     /// Whether a run takes the time zone of the run that starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inherits_timezone: bool,
@@ -247,6 +250,7 @@ impl WorkflowView {
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
             checks_completion: checks_completion.0,
+            runs_take_turns: spec.takes_turns(),
             inherits_timezone: spec.takes_zone(),
             decide_early: decides_early.0,
             result_from: result_from.iter().filter_map(id).collect(),

@@ -46,7 +46,7 @@ pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run,
     }
     gate::on_task_started(state, output, task);
     let run = Run { parent: Some(Box::new(of)), ..run };
-    propagate::create_run(state, output, id, run, DateOptions::default());
+    propagate::create_run(state, output, id, run, (DateOptions::default(), None));
 }
 
 /// Passes the result of a child run to the task that waits for it.

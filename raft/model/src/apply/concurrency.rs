@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use crate::apply::output::Output;
-use crate::apply::{alert, intervention, preemption, propagate, quota, wait, writers};
+use crate::apply::{alert, intervention, preemption, propagate, quota, turns, wait, writers};
 use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::state::concurrency::{
-    ConcurrencyGroup, RunKey, concurrency_of, finishing_blocker, group_key, index_run,
+    ConcurrencyGroup, RunKey, concurrency_of, finishing_blocker, group_key, index_run, limit_of,
     needlessly_preempted, next_to_start, preemption_victim,
 };
 use crate::state::handover::{Handover, next_handover};
@@ -29,7 +29,7 @@ pub(crate) fn enter(state: &mut State, output: &mut Output, id: RunId) {
     }
     if quota::applies(state, id) {
         quota::set_waiting(state, output, id, true);
-    } else if spec.is_none() {
+    } else if limit_of(state, id) == usize::MAX && state.runs[&id].turn_state.is_none() {
         activate(state, output, id);
     } else {
         output.events.push(Event::Run(id));
@@ -91,7 +91,7 @@ pub(crate) fn raise_limits(state: &mut State, output: &mut Output, workflow: &Na
     }
 }
 
-fn set_raised_limit(state: &mut State, id: RunId, limit: Option<u32>) {
+pub(super) fn set_raised_limit(state: &mut State, id: RunId, limit: Option<u32>) {
     if let Some(turn) = &mut state.run_mut(id).turn {
         turn.raised_limit = Since(limit);
     }
@@ -119,7 +119,10 @@ pub(crate) fn hand_over(state: &mut State, output: &mut Output) {
 /// nothing changes.
 pub(crate) fn settle(state: &mut State, output: &mut Output) {
     fill(state, output);
-    while wait::wake_waiters(state, output) || quota::admit_next(state, output) {
+    while wait::wake_waiters(state, output)
+        || turns::settle(state, output)
+        || quota::admit_next(state, output)
+    {
         fill(state, output);
     }
 }
@@ -129,9 +132,7 @@ pub(crate) fn settle(state: &mut State, output: &mut Output) {
 fn fill(state: &mut State, output: &mut Output) {
     while let Some(name) = output.changed_groups.pop_first() {
         while let Some(run) = next_to_start(state, &name) {
-            // The quota may have filled up while the run waited for its concurrency limit.
-            let is_limited = quota::applies(state, run) && output.beyond_quota != Some(run);
-            if is_limited && !state.share_of(run).has_room_for_run() {
+            if quota::is_reached(state, output, run) {
                 quota::set_waiting(state, output, run, true);
             } else {
                 activate(state, output, run);
@@ -153,7 +154,7 @@ fn fill(state: &mut State, output: &mut Output) {
     }
 }
 
-fn activate(state: &mut State, output: &mut Output, id: RunId) {
+pub(super) fn activate(state: &mut State, output: &mut Output, id: RunId) {
     if state.runs.get(&id).is_some_and(|run| run.preemption().is_some()) {
         preemption::end_preemption(state, output, id);
         return;

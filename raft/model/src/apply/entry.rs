@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::command::Command;
 use crate::apply::output::Output;
-use crate::apply::{concurrency, quota};
+use crate::apply::{concurrency, quota, turns};
 use crate::format::Since;
 use crate::state::State;
 use crate::state::fence::Fence;
@@ -96,15 +96,21 @@ impl State {
         let mut output = Output::default();
         let answers =
             entry.requests.into_iter().map(|request| self.answer(request, &mut output)).collect();
-        if !output.events.is_empty() {
+        turns::release_stalled(self, &mut output);
+        while !output.events.is_empty() {
+            let before = output.events.len();
             concurrency::hand_over(self, &mut output);
             quota::prevent_deadlocks(self, &mut output);
+            if output.events.len() == before || !turns::release_stalled(self, &mut output) {
+                break;
+            }
         }
         self.runs.update_index();
         #[rustfmt::skip]
         let Output {
             effects, mut events, retired, pruned, expired, amended, late_reports, deeds,
             schedules_advanced, changed_groups: _, changed_runs: _, beyond_quota: _,
+            changed_lines: _, events_seen: _,
         } = output;
         events.extend(schedules_advanced.then_some(Event::Schedules));
         Applied { answers, effects, events, retired, pruned, expired, amended, late_reports, deeds }

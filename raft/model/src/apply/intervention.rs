@@ -101,6 +101,7 @@ pub(crate) fn prioritize(state: &mut State, output: &mut Output, run: RunId, pri
     queued.into_iter().for_each(|task| state.enqueue(task));
     state.running_tasks(run).into_iter().for_each(|task| state.update_preemptible(task));
     concurrency::reindex(state, output, run);
+    output.events.extend(state.turn_owner(run).map(|_| Event::Run(run)));
     for child in state.children_of(run) {
         prioritize(state, output, child, priority);
     }

@@ -49,6 +49,7 @@ mod schedule;
 mod schedule_switch;
 mod teardown;
 mod trigger;
+mod turns;
 mod verdict;
 mod version;
 mod wait;

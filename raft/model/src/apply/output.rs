@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::concurrency::GroupKey;
+use crate::state::turns::LineKey;
 use crate::types::audit::AuditRecord;
 use crate::types::date_record::Expiry;
 use crate::types::effect::{Dispatch, Effect, Event};
@@ -27,6 +28,10 @@ pub(crate) struct Output {
     pub(crate) schedules_advanced: bool,
     /// Concurrency groups in which a queued run may now be able to start.
     pub(crate) changed_groups: BTreeSet<GroupKey>,
+    /// Lines that a run has left without ending.
+    pub(crate) changed_lines: BTreeSet<LineKey>,
+    /// The number of events whose runs have been filed in their lines.
+    pub(crate) events_seen: usize,
     /// Changed runs whose waiting tasks have not been notified yet.
     pub(crate) changed_runs: BTreeMap<RunId, RunChange>,
     /// The run that may start although its namespace has reached its quota of live runs.

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use crate::apply::output::Output;
 use crate::apply::verdict::{evaluate_with_note, unhandled_failures};
 use crate::apply::{
-    alert, child, concurrency, gate, import, job, preemption, teardown, wait, writers,
+    alert, child, concurrency, gate, import, job, preemption, teardown, turns, wait, writers,
 };
 use crate::format::Feature;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, task_rules};
 use crate::types::concurrency::DateOptions;
 use crate::types::effect::{Dispatch, Effect, Event};
-use crate::types::id::{Attempt, RunId, TaskId};
+use crate::types::id::{Attempt, Name, RunId, TaskId};
 use crate::types::reason::Reason;
 use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
 use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus};
@@ -32,7 +32,7 @@ pub(crate) fn create_run(
     output: &mut Output,
     id: RunId,
     mut run: Run,
-    options: DateOptions,
+    (options, line): (DateOptions, Option<&Name>),
 ) {
     if state.has(Feature::SerialNumbers) {
         let number = state.last_serial.saturating_add(1);
@@ -52,6 +52,7 @@ pub(crate) fn create_run(
     }
     state.set_run_deadline(id);
     gate::install(state, id, options.ignores_upstream);
+    turns::enroll(state, id, line);
     concurrency::enter(state, output, id);
     if options.replaces {
         writers::replace(state, output, id);
@@ -361,7 +362,8 @@ fn end_run_if_done(state: &mut State, output: &mut Output, id: RunId) {
     state.unset_run_deadline(id);
     state.set_gate(id, None);
     alert::run_ended(state, id, end);
-    state.run_mut(id).is_tearing_down.0 = false;
+    let run = state.run_mut(id);
+    (run.is_tearing_down.0, run.turn_wait.0) = (false, None);
     unpause(state, output, id);
     let run = state.run_mut(id);
     if hooks.iter().any(|(_, hook)| hook.is_for(end)) {

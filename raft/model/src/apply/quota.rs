@@ -15,6 +15,11 @@ pub(super) fn applies(state: &State, id: RunId) -> bool {
         && state.runs.get(&id).is_some_and(|it| it.status == RunStatus::Queued && !it.is_awaited())
 }
 
+/// Whether the quota has filled up while a run waited for its turn or its concurrency limit.
+pub(super) fn is_reached(state: &State, output: &Output, id: RunId) -> bool {
+    applies(state, id) && output.beyond_quota != Some(id) && !state.share_of(id).has_room_for_run()
+}
+
 /// Makes a queued run wait for the quota, or ends that wait.
 pub(super) fn set_waiting(state: &mut State, output: &mut Output, id: RunId, waits: bool) {
     if let Some(turn) = &mut state.run_mut(id).turn {

@@ -1,7 +1,7 @@
 //! Adds versions to workflows.
 
 use crate::apply::output::Output;
-use crate::apply::{concurrency, wait};
+use crate::apply::{concurrency, turns, wait};
 use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::effect::Event;
@@ -79,6 +79,7 @@ pub(super) fn add_version(
     state.sync_freshness(name);
     state.sync_asset_queues(name);
     concurrency::raise_limits(state, output, name);
+    turns::enroll_all(state, output, name);
     output.events.push(Event::Workflows);
     VersionTag::new(number, stamp.index)
 }

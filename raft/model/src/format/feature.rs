@@ -137,5 +137,6 @@ features! {
         FirstCancels: "The first cancel of a run, and a cancel of many, leave teardowns running",
         Completion: "A task fails if its background jobs are killed, or its SQLite file is not kept",
         HoldAlerts: "The alert for a held task names `quorate decide`, and counts as a failure",
+        Turns: "The runs that Quorate starts take turns",
     }
 }

@@ -48,11 +48,6 @@ pub(super) struct Rendering {
     log: SettingsLog,
 }
 
-/// Whether serialized JSON may contain a template. Works on the escaped form of its strings.
-fn may_have_template(json: &str) -> bool {
-    ["${{", "${%"].iter().any(|mark| json.contains(mark))
-}
-
 /// The part of an assignment that has to be rendered.
 #[derive(Debug)]
 pub(super) enum Unrendered {
@@ -74,7 +69,7 @@ impl Unrendered {
                     || definition.environment.is_some()
                     || task.environment.is_some()
                     || texts.any(|text| is_template(text))
-                    || may_have_template(params.as_str())
+                    || params.may_have_template()
                     || task.conduct.has_new_params && expectation::may_have_given(params.as_str())
                     || connection::is_used(state, &run.workflow, task);
                 is_needed.then_some(Self::Work)

@@ -46,6 +46,7 @@ impl<'a> Forecast<'a> {
             && (running.token, running.worker) == (report.token, report.worker)
             && state.workers().get(&report.worker)?.running.contains(&report.task)
             && run.can_start_tasks()
+            && !state.lacks_turn(report.task.run)
             && !(spec.active_limits.is_set() && state.has_parked_rivals(report.task))
             && run.tasks_open > 1;
         let successors = state.stored(run.definition).graph.successors(report.task.position());

@@ -113,6 +113,7 @@ fn start_with(run: RunId, earlier: &ArchivedRun, head_start: ReusedTasks) -> Opt
         concurrency_key: past.turn.as_ref().map(|turn| turn.key.clone()).unwrap_or_default(),
         head_start,
         earlier_serial: past.serial,
+        line: crate::format::Since(past.line()),
         is_foreign_call: past.is_foreign_call,
         explicit_defaults: past.explicit_defaults.clone(),
         ..StartRun::new(run, source)

@@ -200,7 +200,8 @@ impl State {
             let found = self.task_in_run(id).ok().filter(|it| it.2.active_limits.is_set());
             let Some((run, task, spec)) = found else { continue };
             let key = self.lane_key(id, &spec.demand);
-            let is_queued = task.status == TaskStatus::Ready && run.can_start_tasks();
+            let is_queued =
+                task.status == TaskStatus::Ready && run.can_start_tasks() && !self.awaits_turn(id);
             if let Some((place, _)) = self.queue_key(id).filter(|_| is_queued) {
                 built.park(&key, place);
             }

@@ -53,7 +53,8 @@ pub(crate) struct ConcurrencyGroup {
     preempted: BTreeMap<RunKey, RunId>,
     /// Runs that are waiting to start.
     queued: BTreeMap<RunKey, RunId>,
-    /// Runs that were paused while queued, or wait for their date or a quota. Other runs overtake them.
+    /// Runs that were paused while queued, or wait for their date, their turn or a quota. Other
+    /// runs overtake them.
     #[serde(rename = "parked")]
     pub(super) paused: BTreeMap<RunKey, RunId>,
 }
@@ -137,12 +138,15 @@ impl ConcurrencyGroup {
 }
 
 impl State {
-    /// Returns the runs ahead of a queued run, or `None` if the run is not queued.
+    /// Returns the runs ahead of a run that is queued or waits for its turn.
     #[must_use]
     pub fn queue_blockers(&self, id: RunId) -> Option<QueueBlockers> {
-        let run = self.runs.get(&id).filter(|run| run.is_queued())?;
+        let run = self.runs.get(&id).filter(|run| run.is_queued() || run.waits_for_turn())?;
         if let Some(writer) = run.waits_for_writer() {
             return Some(QueueBlockers { begun: vec![writer], queued: 0 });
+        }
+        if !run.is_queued() || run.turn_state.is_some() && run.preemption().is_none() {
+            return self.turn_blockers(id);
         }
         let group = self.groups.by_name.get(&group_key(run)?)?;
         let queued = group.in_order().take_while(|(_, ahead)| **ahead != id).count();
@@ -156,7 +160,7 @@ pub(crate) fn group_key(run: &Run) -> Option<GroupKey> {
 
 /// Returns the concurrency limit of a live run, or `None` if no limit applies to it.
 pub(crate) fn concurrency_of(state: &State, run: RunId) -> Option<&Concurrency> {
-    let found = state.runs.get(&run).filter(|found| found.turn.is_some())?;
+    let found = state.runs.get(&run).filter(|it| it.turn.is_some() && it.turn_state.is_none())?;
     let concurrency = state.definition(found.definition).concurrency.as_ref();
     concurrency.filter(|spec| spec.on_conflict != OnConflict::Allow)
 }
@@ -222,6 +226,7 @@ pub(crate) fn index_run(
         RunStatus::Ended { .. } => return Some(name),
         RunStatus::Queued if run.pause.is_some() || run.waits_for_quota() => &mut group.paused,
         RunStatus::Queued if run.waits_for_writer().is_some() => &mut group.paused,
+        RunStatus::Queued if run.turn_state.is_some() => &mut group.paused,
         RunStatus::Queued => &mut group.queued,
         _ if run.is_queued() => &mut group.preempted,
         RunStatus::Running | RunStatus::Stopping(_) | RunStatus::Ending { .. } => &mut group.active,
@@ -244,9 +249,10 @@ pub(crate) fn next_to_start(state: &State, name: &GroupKey) -> Option<RunId> {
     (group.active.len() + held < limit_of(state, run)).then_some(run)
 }
 
-pub(super) fn limit_of(state: &State, run: RunId) -> usize {
+pub(crate) fn limit_of(state: &State, run: RunId) -> usize {
     let raised = state.runs.get(&run).and_then(|found| *found.turn.as_ref()?.raised_limit);
-    concurrency_of(state, run).map_or(usize::MAX, |spec| raised.unwrap_or(spec.limit) as usize)
+    let limit = raised.or_else(|| Some(concurrency_of(state, run)?.limit));
+    limit.map_or(usize::MAX, |limit| limit as usize)
 }
 
 /// Returns the run to preempt, if a non-preemptible run needs a place. Picks the newest, because it

@@ -38,7 +38,8 @@ pub(crate) fn next_handover(state: &State) -> Option<Handover> {
 pub(super) fn is_idle(state: &State, id: RunId) -> bool {
     state.runs.get(&id).is_some_and(|run| run.status == RunStatus::Running)
         && !has_running_work(state, id)
-        && (state.runs[&id].awaited_date().is_some() || state.ready_tasks(id).is_empty())
+        && (state.runs[&id].awaited_date().is_some()
+            || state.ready_tasks(id).into_iter().all(|task| state.awaits_turn(task)))
 }
 
 fn handover_in(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Option<Handover> {
@@ -50,6 +51,7 @@ fn handover_in(state: &State, name: &GroupKey, group: &ConcurrencyGroup) -> Opti
         run.is_queued()
             && run.pause.is_none()
             && !run.waits_for_quota()
+            && (run.turn_state.is_none() || run.preemption().is_some())
             && run.waits_for_writer().is_none()
             && group_key(run).as_ref() == Some(name)
             && !state.is_within_preempted(id)

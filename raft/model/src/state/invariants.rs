@@ -39,6 +39,7 @@ impl State {
         self.check_timers()?;
         check_groups(self)?;
         self.check_writers()?;
+        self.check_turns()?;
         self.check_gates()?;
         self.check_schedules()?;
         self.check_backfills()?;
@@ -396,7 +397,7 @@ impl State {
                     queue.contains(demand, place) != self.is_parked(demand, place)
                 });
                 !stopping
-                    && queued == run.can_start_tasks()
+                    && queued == (run.can_start_tasks() && !self.awaits_turn(id))
                     && self.has_dispatch_timer(id, task, queued)
             }
             TaskStatus::Deciding => {

@@ -42,6 +42,7 @@ pub(crate) mod share;
 pub(crate) mod task_rules;
 pub(crate) mod trigger;
 pub(crate) mod trigger_rule;
+pub(crate) mod turns;
 pub(crate) mod usage;
 pub(crate) mod versions;
 pub(crate) mod wait;
@@ -208,6 +209,8 @@ pub struct State {
     pub(crate) conditions: Since<5, BTreeSet<crate::types::condition::Condition>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) asset_queues: Since<5, BTreeMap<ScheduleId, Arc<crate::types::asset::AssetQueue>>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) turns: Since<6, turns::Turns>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -191,9 +191,10 @@ impl State {
         Some(self.task(first.task).ok()?.ready?.at)
     }
 
-    /// Queues a task for a worker or for a decision by the leader.
+    /// Queues a task for a worker or for a decision by the leader, unless it needs its run's turn.
     pub(crate) fn enqueue(&mut self, task: TaskId) {
-        let Some((place, spec)) = self.queue_key(task) else { return };
+        let found = self.queue_key(task).filter(|_| !self.awaits_turn(task));
+        let Some((place, spec)) = found else { return };
         if self.task(task).is_ok_and(|found| found.status != TaskStatus::Ready) {
             self.deciding.insert((place.since, task));
             return;

@@ -71,7 +71,7 @@ impl State {
     }
 
     pub(crate) fn run_timeout_at(&self, id: RunId) -> Option<UnixMs> {
-        let run = self.runs.get(&id)?;
+        let run = self.runs.get(&id).filter(|run| !run.waits_for_turn())?;
         let definition = self.definition(run.definition);
         if *run.is_tearing_down && !run.is_held() {
             return definition.conventions.teardown_timeout.map(|it| run.timed_from.after(it));

@@ -1,10 +1,11 @@
 //! One writer per date: the runs that do the same work for a date take turns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{RangeBounds, RangeInclusive};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId, UnixMs};
 use crate::types::run::Run;
@@ -93,8 +94,19 @@ impl State {
     /// starts together overlap on purpose, and a preempted run may itself be waiting for `parent`.
     pub(crate) fn may_wait_in(&self, parent: RunId, line: RangeInclusive<WriterKey>) -> bool {
         let root = |id| self.self_and_ancestors(id).last().map(|(root, _)| root);
-        let mut others = self.writers.range(line).map(|(_, &id)| id);
-        others.all(|id| root(id) != root(parent) && !self.is_within_preempted(id))
+        let mut open: Vec<_> = self.writers.range(line).map(|(_, &id)| id).collect();
+        if open.iter().any(|&id| root(id) == root(parent) || self.is_within_preempted(id)) {
+            return false;
+        }
+        // Workflows that call each other can each be next in the other's line.
+        let mut seen = BTreeSet::new();
+        while let Some(id) = open.pop().filter(|_| self.has(Feature::Turns)) {
+            if seen.insert(id) {
+                open.extend(self.children_of(id));
+                open.extend(self.runs.get(&id).and_then(|run| run.waits_for_writer()));
+            }
+        }
+        !seen.contains(&parent)
     }
 
     /// The index has every unfinished run with a claim, and each waits for the one before it.

@@ -22,6 +22,9 @@ pub enum Condition {
     NoWorker(Namespace),
     /// The credential with which this node reads secrets expires soon.
     StoreCredential(u64),
+    /// The runs of this workflow start faster than they get their turns.
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    RunQueue(Name),
 }
 
 impl Condition {
@@ -35,6 +38,7 @@ impl Condition {
             Self::StoreCredential(_) => "store_credential",
             Self::Token(_) => "token",
             Self::NoWorker(_) => "no_worker",
+            Self::RunQueue(_) => "run_queue",
         }
     }
 
@@ -46,7 +50,7 @@ impl Condition {
             | Self::SecretKey(node)
             | Self::SecretStore(node)
             | Self::StoreCredential(node) => Some(*node),
-            Self::Token(_) | Self::NoWorker(_) => None,
+            Self::Token(_) | Self::NoWorker(_) | Self::RunQueue(_) => None,
         }
     }
 
@@ -58,7 +62,7 @@ impl Condition {
             | Self::SecretKey(_)
             | Self::SecretStore(_)
             | Self::StoreCredential(_) => None,
-            Self::Token(name) => Some(name.namespace()),
+            Self::Token(name) | Self::RunQueue(name) => Some(name.namespace()),
             Self::NoWorker(namespace) => Some(namespace.clone()),
         }
     }
@@ -74,7 +78,7 @@ impl fmt::Display for Condition {
             | Self::StoreCredential(node) => {
                 write!(f, "{kind}/node-{node}")
             }
-            Self::Token(name) => write!(f, "{kind}/{name}"),
+            Self::Token(name) | Self::RunQueue(name) => write!(f, "{kind}/{name}"),
             Self::NoWorker(namespace) => write!(f, "{kind}/{namespace}"),
         }
     }

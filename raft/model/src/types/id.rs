@@ -388,6 +388,11 @@ impl Json {
         Self(value.to_string().into())
     }
 
+    /// Whether one of its strings may be a template.
+    pub(crate) fn may_have_template(&self) -> bool {
+        ["${{", "${%"].iter().any(|mark| self.as_str().contains(mark))
+    }
+
     /// Builds a JSON array from documents.
     #[must_use]
     pub fn list<'a>(items: impl IntoIterator<Item = &'a Self>) -> Self {

@@ -65,6 +65,7 @@ pub(crate) mod timer;
 pub(crate) mod token;
 pub(crate) mod token_terms;
 pub(crate) mod trigger;
+pub(crate) mod turn;
 pub(crate) mod version_tag;
 pub(crate) mod wait;
 pub(crate) mod work;

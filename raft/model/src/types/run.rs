@@ -17,6 +17,7 @@ use crate::types::reason::ReasonCode;
 use crate::types::schedule::ScheduleId;
 use crate::types::serial::Serial;
 use crate::types::task::{LogStamp, Task};
+use crate::types::turn::TurnState;
 use crate::types::workflow::{Definition, DefinitionId, is_preemptible};
 
 /// How long a finished run stays in the live state, so that waiting clients can see the result.
@@ -96,6 +97,12 @@ pub struct Run {
     /// and `timed_from` is the start of that phase.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_tearing_down: Since<5, bool>,
+    /// Set if the run takes turns with the other runs that Quorate starts.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub turn_state: Since<6, Option<TurnState>>,
+    /// Since when the run has [waited for its turn](Self::waits_for_turn).
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub turn_wait: Since<6, Option<UnixMs>>,
 }
 
 /// The status of a run.
@@ -127,7 +134,7 @@ pub enum RunStatus {
         /// Why the run was stopped, if it was.
         stop: Option<RunStop>,
     },
-    /// Waiting because the workflow is at its concurrency limit.
+    /// Waiting for its turn, or because the workflow is at its concurrency limit.
     Queued,
 }
 
@@ -318,6 +325,8 @@ impl Run {
             is_foreign_call: Since(false),
             explicit_defaults: Since::default(),
             is_tearing_down: Since(false),
+            turn_state: Since(None),
+            turn_wait: Since(None),
         }
     }
 

@@ -20,6 +20,7 @@ mod shares;
 mod simulation;
 mod task_rules;
 mod testscripts;
+mod turns;
 mod versions;
 mod world;
 

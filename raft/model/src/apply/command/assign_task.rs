@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::capacity::{check_scope, check_worker};
-use crate::apply::gate;
 use crate::apply::output::Output;
+use crate::apply::{gate, turns};
 use crate::format::Since;
 use crate::state::State;
 use crate::state::contest::{Contender, Contest};
@@ -56,7 +56,7 @@ impl AssignTask {
             // Stored text: part of format 1, do not reword.
             return Err(Rejection::NotReady { task, status: found.status.to_string() });
         }
-        if run.is_held() || run.is_gated() {
+        if run.is_held() || run.is_gated() || state.awaits_turn(task) {
             return Err(Rejection::RunPaused { run: task.run });
         }
         if found.attempts.last().is_some_and(|last| last.token >= token) {
@@ -106,6 +106,7 @@ impl AssignTask {
         output.effects.push(Effect::Start(Dispatch { task, attempt, token, worker, epoch }));
         output.events.push(Event::Task(task));
         gate::on_task_started(state, output, task);
+        turns::on_task_started(state, task);
         Ok(Reply::Assigned { attempt, token })
     }
 }

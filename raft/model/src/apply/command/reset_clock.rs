@@ -123,6 +123,7 @@ impl Shift {
         run.pause.iter_mut().for_each(|pause| self.past(&mut pause.mark.at));
         let preemption = run.turn.iter_mut().flat_map(|turn| &mut turn.preemption);
         preemption.for_each(|preemption| self.past(&mut preemption.since));
+        run.turn_wait.0.iter_mut().for_each(|since| self.past(since));
         for (task, spec) in run.tasks.iter_mut().zip(&definition.tasks) {
             self.task(task, spec);
         }

@@ -85,6 +85,9 @@ pub struct StartRun {
     /// The tasks that a user has marked as succeeded, and whose triggers therefore fire.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub marked: Since<5, Vec<u32>>,
+    /// For a rerun, the [line](Run::line) in which the earlier run took turns.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub line: Since<6, Option<Name>>,
 }
 
 /// The inputs of a run that depend on its logical date. Like all templates, they are evaluated
@@ -184,6 +187,7 @@ impl StartRun {
             explicit_defaults: Since::default(),
             timezone: Since(None),
             marked: Since::default(),
+            line: Since(None),
         }
     }
 
@@ -193,7 +197,12 @@ impl StartRun {
     ///
     /// If the policy skips the run, or the queue is full.
     pub fn admit(&self, state: &State, definition: &Definition) -> Result<bool, Rejection> {
-        let Some(spec) = &definition.concurrency else { return Ok(false) };
+        // The queue for turns has the same bound.
+        let takes_turns = definition.takes_turns() && definition.is_own_start(&self.trigger);
+        let turns = takes_turns.then(|| Concurrency::new(1, OnConflict::Queue));
+        let Some(spec) = definition.concurrency.as_ref().or(turns.as_ref()) else {
+            return Ok(false);
+        };
         if matches!(self.trigger, Trigger::Import { .. }) {
             return Ok(false);
         }
@@ -281,7 +290,7 @@ impl StartRun {
         let Self {
             run, source: _, params, vars, labels, priority, trigger, logical_time, concurrency_key,
             head_start, note, must_queue: _, earlier_serial: serial, options, is_foreign_call,
-            timezone, marked,
+            timezone, marked, line,
             explicit_defaults,
         } = self;
         if state.runs.contains_key(&run) {
@@ -328,7 +337,7 @@ impl StartRun {
             let (by, reason) = (truncate_reason(note.by), truncate_reason(note.reason));
             new.note(Intervention { act: InterventionKind::Amend, by, reason, mark: created });
         }
-        propagate::create_run(state, output, run, new, *options);
+        propagate::create_run(state, output, run, new, (*options, line.as_ref()));
         for &index in marked.iter() {
             state.queue_task_triggers(TaskId { run, index });
         }

@@ -152,7 +152,7 @@ pub struct Definition {
     pub deadline: Option<DurationMs>,
     /// How a task failure affects tasks that do not depend on it.
     pub on_failure: OnFailure,
-    /// The concurrency limit; `None` means unlimited.
+    /// The concurrency limit. Without one, see [`Self::takes_turns`].
     pub concurrency: Option<Concurrency>,
     /// The default priority of runs. Tasks of a run with a higher priority are dispatched first.
     pub priority: i32,

@@ -85,7 +85,9 @@ impl Ledger {
             if run.turn.as_ref().is_some_and(|turn| *turn.raised_limit == Some(u32::MAX)) {
                 return None;
             }
+            // From cluster version 6, it makes them take turns.
             let concurrency = state.definition(run.definition).concurrency.as_ref();
+            let concurrency = concurrency.filter(|_| run.turn_state.is_none());
             concurrency.filter(|limit| limit.on_conflict != OnConflict::Allow)
         };
         let Some(concurrency) = limit_of(&run) else { return };

@@ -206,6 +206,9 @@ impl World {
                 rules::add_conventions(&mut self.rng, &mut definition);
             }
             definition.concurrency = self.rng.percent(70).then(|| self.concurrency.clone());
+            if self.replicas.state.cluster_version() >= FormatVersion::V6 && self.rng.percent(60) {
+                (definition.checks_completion.0, definition.concurrency) = (true, None);
+            }
             let source = WorkflowSource::Inline { name: notation::name("w"), definition };
             let priority = self.rng.percent(20).then_some(-PRIORITY_MAX);
             StartRun { priority, ..StartRun::new(run, source) }

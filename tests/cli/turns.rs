@@ -1,0 +1,75 @@
+//! The runs that Quorate starts take turns, judged by the lines that their tasks write.
+
+use std::fs;
+
+use quorate_test_support::site::{Site, ok};
+
+use crate::user::{Server, User, until};
+
+/// A task that notes its start and its end, and runs until the file `LEDGER.go` exists.
+const NOTES: &str = "run: 'echo in >> LEDGER; until [ -e LEDGER.go ]; do sleep 0.1; done; sleep 0.3; echo out >> LEDGER'";
+
+fn apply(user: &User, name: &str, text: &str, ledger: &str) {
+    let file = user.file(&format!("{name}.quorate.yaml"), &text.replace("LEDGER", ledger));
+    user.run(&format!("quorate apply {file}")).exits(0);
+}
+
+/// Waits for a number of lines, and joins them.
+fn notes(ledger: &str, count: usize) -> String {
+    until("the tasks have written", || {
+        let text = fs::read_to_string(ledger).unwrap();
+        (text.lines().count() >= count).then(|| text.trim().replace('\n', " "))
+    })
+}
+
+fn queued(user: &User, workflow: &str, count: usize) -> Vec<String> {
+    until("the runs are queued", || {
+        let listed = user.run(&format!("quorate ls -q --workflow {workflow} --state queued"));
+        let runs: Vec<_> = listed.exits(0).out.lines().map(str::to_owned).collect();
+        (runs.len() >= count).then_some(runs)
+    })
+}
+
+#[test]
+fn upstream_backfill_runs_its_reader_one_date_at_a_time() {
+    let mut user = User::new();
+    let (_server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
+    apply(&user, "feed", "schedule: 0 2 1 1 *\nrun: 'true'", &ledger);
+    apply(&user, "refresh", &format!("triggers: {{workflow: feed}}\n{NOTES}"), &ledger);
+    user.run("quorate backfill feed --from 2021-01-01 --to 2023-01-01 --wait").exits(0);
+    let last = &queued(&user, "refresh", 2)[0];
+    user.run(&format!("quorate why {last}"))
+        .prints("waiting for its turn, after run")
+        .prints("and 1 more; `concurrency` lets runs overlap");
+    user.file("ledger.go", "");
+    assert_eq!(notes(&ledger, 6), "in out in out in out");
+}
+
+#[test]
+fn submitted_runs_and_a_parallel_backfill_overlap() {
+    let mut user = User::new();
+    let (_server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
+    apply(&user, "load", &format!("schedule: 0 2 1 1 *\n{NOTES}"), &ledger);
+    user.run("quorate backfill load --from 2021-01-01 --to 2023-01-01 --parallel 2").exits(0);
+    user.run("quorate submit load").exits(0);
+    assert_eq!(notes(&ledger, 3), "in in in");
+}
+
+#[test]
+fn growing_queue_raises_one_alert() {
+    let (mut user, hook) = (User::new(), Site::start(|_| ok("")));
+    let _server = Server::start_with(&mut user, &["--http-allow", "127.0.0.1/32"]);
+    let ledger = user.file("ledger", "");
+    user.run(&format!("quorate channel set ops webhook url={}", hook.url("/"))).exits(0);
+    apply(&user, "slow", &format!("schedule: {{every: 1s}}\n{NOTES}"), &ledger);
+    let count = |event: &str| {
+        let bodies = hook.requests().into_iter();
+        bodies.map(|it| it.body.matches(&format!(r#""event":"{event}""#)).count()).sum::<usize>()
+    };
+    until("the alert arrives", || (count("condition") > 0).then_some(()));
+    user.run("quorate cluster health").prints("runs of workflow slow queue up for their turn");
+    assert_eq!(notes(&ledger, 1), "in");
+    user.run("quorate pause workflow/slow").exits(0);
+    until("the end arrives", || (count("condition_ended") > 0).then_some(()));
+    assert_eq!(count("condition"), 1);
+}
