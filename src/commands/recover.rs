@@ -28,7 +28,10 @@ pub(crate) struct RecoverArgs {
     /// Create a new single-node cluster from this node's data
     #[arg(long)]
     force_new_cluster: bool,
-    /// Pause all workflows and runs, so that nothing starts until you resume them
+    /// Let workflows and runs continue at once, although they may repeat work that was done since
+    #[arg(long, requires = "force_new_cluster", conflicts_with = "paused")]
+    no_pause: bool,
+    /// Pause all workflows and runs, so that nothing starts until you resume them (default)
     #[arg(long, requires = "force_new_cluster")]
     paused: bool,
     #[command(flatten)]
@@ -84,7 +87,8 @@ impl Item for View {
 /// Fails if the directory holds no node, the node is running, its files are invalid, or the user
 /// does not confirm.
 pub(crate) async fn recover(global: &Global, args: RecoverArgs) -> anyhow::Result<Exit> {
-    let RecoverArgs { data: folder, force_new_cluster, paused, output } = args;
+    let RecoverArgs { data: folder, force_new_cluster, no_pause, paused: _, output } = args;
+    let paused = !no_pause;
     if force_new_cluster && let Some((restored, aside, is_paused)) = finish_recovery(&folder)? {
         eprint_line("finished a recovery that was interrupted");
         if is_paused || !paused {

@@ -72,7 +72,10 @@ pub(crate) struct RestoreArgs {
     /// Data directory for the first node of the new cluster
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     data: PathBuf,
-    /// Pause all workflows and runs, so that nothing starts until you resume them
+    /// Let workflows and runs continue at once, although they may repeat work that was done since
+    #[arg(long, conflicts_with_all = ["paused", "drill"])]
+    no_pause: bool,
+    /// Pause all workflows and runs, so that nothing starts until you resume them (default)
     #[arg(long)]
     paused: bool,
     /// Restore for inspection only: the node runs no tasks, sends no alerts and writes to no store
@@ -247,7 +250,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
 
     use crate::daemon::cluster_key;
 
-    let RestoreArgs { file, data: folder, paused, drill, store, output } = args;
+    let RestoreArgs { file, data: folder, no_pause, paused: _, drill, store, output } = args;
     let file = store.fetch(file, S3Settings::default()).await?;
     let backup = inspect_file(file.path(), &file.name).await?;
     // Backups omit the cluster key, since many people may have access to them. The new one comes
@@ -258,7 +261,7 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
         make_private(&folder);
         cluster_key::generate_provisional(&folder)?;
     }
-    let restored = restore_as(file.path(), &folder, user(), paused || drill).await?;
+    let restored = restore_as(file.path(), &folder, user(), !no_pause).await?;
     if drill {
         crate::daemon::drill::mark(&folder).context("could not mark the restore as a drill")?;
     }
@@ -281,12 +284,12 @@ async fn restored(out: &mut dyn Write, args: RestoreArgs) -> anyhow::Result<()> 
         eprint_line(
             "this is a drill, so the real cluster can keep running; delete the folder later",
         );
-    } else if paused {
-        eprint_line("all workflows are paused; resume them with `quorate resume --restored`");
-    } else {
+    } else if no_pause {
         eprint_line(
             "runs that were active in the backup will resume; make sure the old cluster is stopped",
         );
+    } else {
+        eprint_line("all workflows are paused; resume them with `quorate resume --restored`");
     }
     if let Some(key) = backup.secret_key {
         eprint_line(format_args!(

@@ -114,8 +114,11 @@ fn changed_variable_is_listed_and_its_results_can_be_kept() {
         assert_eq!(office.executed(), "archive", "{file}");
         office
             .run(&format!("retry {run} --keep-results"))
-            .prints_stderr("cannot keep every result");
-        office.run(&format!("retry {run} --wait")).exits(0).prints_stderr("[repeated-success]");
+            .exits(7)
+            .prints_stderr("nothing is left");
+        office.run(&format!("retry {run} --wait")).exits(7).prints_stderr("--yes");
+        assert_eq!(office.executed(), "", "{file}");
+        office.run(&format!("retry {run} --wait -y")).exits(0).prints_stderr("[repeated-success]");
         assert_eq!(office.executed(), "archive send", "{file}");
     }
 }
@@ -141,6 +144,7 @@ fn bulk_retry_lists_repeats_and_can_keep_them() {
     for (flag, expected) in [("-y", "archive send"), ("--keep-results", "archive")] {
         let run = office.fail(MAIL, &["ARCHIVE=cold REGION=us"]);
         office.run(&format!("bulk retry {run} --dry-run")).exits(0).prints_stderr(REPEAT);
+        office.run(&format!("bulk retry {run}")).exits(1).prints_stderr("--yes");
         let done = office.run(&format!("bulk retry {run} {flag} -o json")).exits(0);
         assert_eq!([&done.out, &done.err].map(|it| it.contains(REPEAT)), [flag == "-y"; 2]);
         let report: Value = serde_json::from_str(&done.out).unwrap();
@@ -180,14 +184,14 @@ fn pipeline_asks_on_the_terminal_unless_nobody_can_answer() {
         office.typed(&line, "n\n").exits(123).prints(REPEAT).prints("nothing was changed");
         assert_eq!(office.executed(), "");
     }
-    for (line, answer) in [
-        ("echo n | QUORATE retry RUN --wait", "y\n"),
-        ("QUORATE retry RUN --wait </dev/null 2>/dev/null", "n\n"),
-        ("set -m; QUORATE retry RUN --wait </dev/null & wait $!", "n\n"),
+    for (line, answer, code, expected) in [
+        ("echo n | QUORATE retry RUN --wait", "y\n", 0, "archive send"),
+        ("QUORATE retry RUN --wait </dev/null 2>/dev/null", "y\n", 7, ""),
+        ("set -m; QUORATE retry RUN --wait </dev/null & wait $!", "y\n", 7, ""),
     ] {
         let run = office.fail(MAIL, &["ARCHIVE=cold REGION=us"]);
-        office.typed(&line.replace("RUN", &run), answer).exits(0);
-        assert_eq!(office.executed(), "archive send", "{line}");
+        office.typed(&line.replace("RUN", &run), answer).exits(code);
+        assert_eq!(office.executed(), expected, "{line}");
     }
 }
 
@@ -208,4 +212,37 @@ fn item_that_moves_in_a_parameter_is_not_repeated_unasked() {
     let retry = format!("retry {run} -p steps=@{steps} --keep-results --wait");
     office.run(&retry).exits(7).prints_stderr("items of task each have moved");
     assert_eq!(office.executed(), "");
+}
+
+#[test]
+fn automatic_retry_resumes_a_sub_workflow() {
+    let office = Office::new();
+    let flaky = "{id: flaky, needs: send, run: 'test -e LOG.up || { touch LOG.up; exit 1; }'}";
+    office.apply("child", &format!("tasks: [{{id: send, run: echo send >> LOG}}, {flaky}]"));
+    office.apply("w", "tasks: [{id: call, retry: {limit: 1, delay: 0s}, workflow: child}]");
+    office.run("submit w --wait").exits(0);
+    assert_eq!(office.executed(), "send");
+}
+
+#[test]
+fn repair_and_backfill_can_keep_results() {
+    let office = Office::new();
+    for (day, words) in [
+        ("2024-01-01", "repair w --from DAY --to DAY -y"),
+        ("2024-01-02", "backfill w --at DAY"),
+        ("2024-01-03", "backfill --failed-of ID"),
+    ] {
+        office.run("-y environment rm prod");
+        office.run("environment set prod REGION=eu").exits(0);
+        office.apply("w", &format!("schedule: {{cron: 0 0 * * *, paused: true}}\n{MAIL}"));
+        let id = office.run(&format!("backfill w --at {day} --wait -q")).exits(3).word();
+        assert_eq!(office.executed(), "send");
+        office.run("environment set prod ARCHIVE=cold REGION=us").exits(0);
+        let line = words.replace("DAY", day).replace("ID", &id);
+        if words.contains("--failed-of") {
+            office.run(&line).exits(7).prints_stderr("task send of w runs again");
+        }
+        office.run(&format!("{line} --keep-results --wait")).exits(0);
+        assert_eq!(office.executed(), "archive", "{words}");
+    }
 }

@@ -199,14 +199,17 @@ fn restored_backup_and_recovered_node_run_the_project() {
     cluster.nodes[0].power_off();
     fs::remove_dir_all(&cluster.nodes[0].setup.home).expect("the data can be removed");
 
-    quorate(&["snapshot", "restore", "backup", "--data", "restored"], &folder);
+    quorate(&["snapshot", "restore", "backup", "--data", "restored", "--no-pause"], &folder);
     cluster.nodes[0].setup.home = folder.join("restored");
     assert!(bundle.is_on(&cluster.nodes[0]) && other.is_on(&cluster.nodes[0]));
     cluster.nodes[0].restart();
     assert_project_runs(&cluster, &bundle);
 
     assert!(cluster.nodes[0].terminate().success());
-    quorate(&["recover", "--data", "restored", "--force-new-cluster", "--yes"], &folder);
+    quorate(
+        &["recover", "--data", "restored", "--force-new-cluster", "--no-pause", "--yes"],
+        &folder,
+    );
     cluster.nodes[0].restart();
     assert_project_runs(&cluster, &bundle);
 }

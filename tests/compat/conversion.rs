@@ -243,11 +243,11 @@ fn unchanged_file_of_edition_3_gets_the_new_defaults_once_after_the_upgrade() {
     let apply = || {
         sandbox.run("apply counts-3.yaml");
         let stored = workflow(&sandbox, "counts-3");
-        (stored["version"].as_u64().unwrap(), stored["checks_completion"] == true)
+        (stored["version"].as_u64().unwrap(), stored["has_safe_defaults"] == true)
     };
     assert_eq!(apply(), (1, false), "the previous release could not read them");
     sandbox.finalize();
-    assert!(refusal(&sandbox, "diff counts-3.yaml").contains("checks_completion"));
+    assert!(refusal(&sandbox, "diff counts-3.yaml").contains("has_safe_defaults"));
     assert_eq!([apply(), apply()], [(2, true); 2]);
     sandbox.run("diff counts-3.yaml");
 }

@@ -44,7 +44,7 @@ fn worker_with_a_stored_credential_gets_the_bundle_and_the_inputs() {
 fn backup_restores_bundles_and_users() {
     for_each_release_since(FormatVersion::V2, |release| {
         let mut sandbox = Sandbox::with(release, &[]);
-        sandbox.run("snapshot restore backup.snapshot --data data");
+        sandbox.run("snapshot restore backup.snapshot --data data --no-pause");
         sandbox.start_server();
         sandbox.start_worker("");
         let run = sandbox.run("submit project -q").trim().to_owned();

@@ -177,7 +177,7 @@ fn restore_from_store(release: Release) -> Sandbox {
     let token = release.json("store.json")["token"].take();
     sandbox.set_token(token.as_str().expect("a token"));
     let store = format!("file://{}", sandbox.path("store").display());
-    sandbox.run(&format!("snapshot restore {store} --data data"));
+    sandbox.run(&format!("snapshot restore {store} --data data --no-pause"));
     sandbox.start_server_with(&format!("--object-store {store}"));
     sandbox
 }

@@ -127,7 +127,7 @@ fn rerun_repeats_only_the_tasks_whose_settings_differ() {
         for change in ["rate 2", "rate 1", "fee 2"] {
             sandbox.run(&format!("variable set {change}"));
         }
-        let run = finish(&sandbox, &format!("retry {}", sandbox.run_id("priced")));
+        let run = finish(&sandbox, &format!("retry {} -y", sandbox.run_id("priced")));
         let attempts = |id| sandbox.task(&run, id)["attempts_begun"].take();
         assert_eq!(["rate", "fee"].map(attempts), [0, 1]);
         let calls = sandbox.get("/v1/runs?workflow=rated&children=true");

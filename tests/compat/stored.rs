@@ -225,7 +225,7 @@ fn backup_in_the_latest_format_keeps_the_recorded_facts() {
         upgraded.finalize();
         let mut restored = Sandbox::with(release, &[]);
         upgraded.run(&format!("snapshot save {}", restored.path("latest.snapshot").display()));
-        restored.run("snapshot restore latest.snapshot --data data");
+        restored.run("snapshot restore latest.snapshot --data data --no-pause");
         restored.start_server();
         let mut answers = answers_of_backup(release);
         // The upgrade has added records.
@@ -300,7 +300,7 @@ fn backup_is_inspected() {
 fn backup_is_restored_and_served() {
     for_each_release(|release| {
         let mut sandbox = Sandbox::with(release, &[]);
-        sandbox.run("snapshot restore backup.snapshot --data data");
+        sandbox.run("snapshot restore backup.snapshot --data data --no-pause");
         sandbox.start_server();
         let mut answers = answers_of_backup(release);
         // The recorded audit log follows the record of the restore.

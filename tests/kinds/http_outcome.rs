@@ -68,4 +68,10 @@ fn accepted_write_is_not_sent_again() {
     let sent = [("POST", "/pay"), ("PUT", "/large"), ("GET", "/read")];
     assert_eq!(sent.map(|(method, path)| site.count(method, path)), [1, 1, 3]);
     user.run("quorate logs @last pay").exits(0).prints("no retry follows");
+
+    let child = json!({"name": "child", "tasks": [unmet("POST", "/inner")]});
+    user.run(&format!("quorate apply {}", user.file("child.json", &child.to_string()))).exits(0);
+    let parent = user.file("parent.yaml", "tasks: [{id: call, workflow: child, retry: 1}]");
+    user.run(&format!("quorate submit {parent} --wait")).exits(3);
+    assert_eq!(site.count("POST", "/inner"), 1);
 }

@@ -109,7 +109,10 @@ impl Node {
     }
 
     pub(crate) fn restore(&self, source: &str) -> Ran {
-        self.run(&format!("snapshot restore {source} --data {}", self.path("data").display()))
+        self.run(&format!(
+            "snapshot restore {source} --no-pause --data {}",
+            self.path("data").display()
+        ))
     }
 
     pub(crate) fn artifacts(&self, run: &str) -> BTreeMap<String, Vec<u8>> {

@@ -264,7 +264,7 @@ fn start_run(run: RunId, rng: &mut Rng) -> Request {
     let tasks = (0..count).map(|at| TaskDefinition { active_limits, ..task(at, rng) }).collect();
     let takes_turns = run.0.as_u128().is_multiple_of(8);
     let definition = Definition {
-        checks_completion: Since(takes_turns),
+        has_safe_defaults: Since(takes_turns),
         timeout: rng.percent(5).then(|| DurationMs(rng.within(2_000..=20_000))),
         decides_early: Since(rng.percent(30)),
         tasks,

@@ -20,7 +20,7 @@ fn cluster_is_restored_from_backup_and_recovered_from_local_data() {
     drop(server);
 
     let data = user.home.path().join("data");
-    let restore = format!("quorate snapshot restore {file} --paused --data {}", data.display());
+    let restore = format!("quorate snapshot restore {file} --data {}", data.display());
     user.run(&restore).exits(1).prints_stderr("choose an empty directory");
     fs::remove_dir_all(&data).unwrap();
     let bytes = fs::read(&file).unwrap();
@@ -46,5 +46,6 @@ fn cluster_is_restored_from_backup_and_recovered_from_local_data() {
     let _server = Server::start(&mut user);
     user.run("quorate ls").exits(0).prints("hello").prints("succeeded");
     user.run("quorate logs @last").exits(0);
+    user.run("quorate resume --restored").exits(0).prints("hello");
     user.run("quorate submit hello --wait").exits(0);
 }

@@ -21,7 +21,10 @@ impl Client {
         options: &CreateBackfillRequest,
         times: &BackfillTimes,
     ) -> Result<BackfillAccepted, Error> {
-        self.view(Request::write(Method::POST, "/v1/backfills").fields(options, times)).await
+        let mut plain = times.clone();
+        plain.repeat_successes = false;
+        let request = |times| Request::write(Method::POST, "/v1/backfills").fields(options, times);
+        self.consenting([times, &plain].map(request)).await
     }
 
     /// Lists the logical dates that [`backfill`](Self::backfill) would run.

@@ -103,12 +103,16 @@ impl Client {
     ///
     /// See [`Error`]. A run that fails is not an error: check the report's `failed` count.
     pub async fn apply_bulk(&self, bulk: &Bulk, runs: &[RunId]) -> Result<BulkReport, Error> {
-        let request = bulk.request(Some(runs), false);
-        let mut report: BulkReport = self.view(request.clone()).await?;
+        let mut plain = bulk.clone();
+        if let BulkAction::Retry(options) = &mut plain.action {
+            options.repeat_successes = false;
+        }
+        let requests = [bulk, &plain].map(|it| it.request(Some(runs), false));
+        let mut report: BulkReport = self.consenting(requests.clone()).await?;
         let deadline = Instant::now() + self.deadline;
         while report.items.iter().any(|item| item.retryable) && Instant::now() < deadline {
             sleep(REPEAT_DELAY).await;
-            match self.view(request.clone()).await {
+            match self.consenting(requests.clone()).await {
                 Ok(newer) => report = newer,
                 // The earlier report says more than this error: it names the runs that are done.
                 Err(_) => break,

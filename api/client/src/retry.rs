@@ -1,9 +1,11 @@
 //! Reruns of finished runs.
 
 use quorate_model::RunId;
+use quorate_wire::error::Code;
 use quorate_wire::request::{Attribution, RetryOptions, RetryRunRequest, RetryScope};
 use quorate_wire::view::{Preview, Started};
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::Client;
@@ -55,7 +57,22 @@ impl Client {
         marks: &Marks,
         options: &RetryOptions,
     ) -> Result<Started, Error> {
-        self.view(retry_request(id, retry, marks, options, false)).await
+        let mut plain = options.clone();
+        plain.repeat_successes = false;
+        self.consenting([options, &plain].map(|it| retry_request(id, retry, marks, it, false)))
+            .await
+    }
+
+    /// Sends a request that may have `repeat_successes`. A server of the previous release refuses
+    /// that field and needs no consent, so it gets the `plain` request.
+    pub(crate) async fn consenting<T: DeserializeOwned>(
+        &self,
+        [request, plain]: [Request; 2],
+    ) -> Result<T, Error> {
+        match self.view(request).await {
+            Err(error) if error.code() == Some(Code::UnknownField.text()) => self.view(plain).await,
+            answer => answer,
+        }
     }
 
     /// Previews [`retry`](Self::retry).

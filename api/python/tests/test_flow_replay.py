@@ -225,10 +225,26 @@ def test_a_retry_keeps_the_successful_calls_for_the_same_values(project: Project
     assert task_of(project, run)["attempts"][0]["error"] == "[load#3] OSError: the disk is full"
     assert project.notes() == ["'charge' 'alarm'", "'charge' 1", "'log'"]
     project.add("fixed", "")
-    assert "calls of log run again" in project.cli("retry", run, "--wait")
+    assert "calls of log run again" in project.cli("retry", run, "--wait", "--yes")
     assert project.notes() == ["'charge' 'last'", "'log'"]
-    assert "calls of charge run again" in project.cli("retry", run, "--wait", "-p", "order=2")
+    assert "has completed task" in project.cli("retry", run, "--wait", "--yes", "-p", "order=2")
     assert project.notes() == ["'charge' 'last'", "'charge' 2", "'log'"]
+
+
+def test_a_retry_does_not_reuse_a_call_whose_background_job_was_killed(project: Project) -> None:
+    source = """
+        import subprocess
+        @task(replay="reuse")
+        def upload():
+            if once("slow"): subprocess.Popen(["sleep", "600"])
+            else: note("uploaded")
+        @flow
+        def main(): upload()
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "failed"
+    assert "calls of upload run again" in project.cli("retry", run, "--wait", "--yes")
+    assert project.notes() == ["'uploaded'"]
 
 
 @pytest.mark.parametrize(

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_expression::{Context, RunFacts, Zone, evaluate, quote_numbers, with_task_fuel};
-use quorate_model::command::ResolvedParams;
+use quorate_model::command::{ResolvedParams, StartRun};
 use quorate_model::plan::{Variables, concurrency_key};
 use quorate_model::workflow::{Definition, Param, ParamKind};
-use quorate_model::{Json, Name};
+use quorate_model::{Json, Name, Settings};
 use serde_json::{Map, Value, json};
 
 use crate::diagnostic::{Code, Diagnostic};
@@ -24,6 +24,31 @@ const PARAM_FLAG: &str = "-p";
 
 /// The flag that passes an input to an approval.
 const INPUT_FLAG: &str = "-i";
+
+/// Completes a start with its parameters and its concurrency key. `stored` has the variables of all
+/// namespaces.
+///
+/// # Errors
+///
+/// As for [`given_to_run`].
+pub fn resolve_start(
+    stored: Settings,
+    start: StartRun,
+    definition: &Definition,
+    given: &Map<String, Value>,
+) -> Result<StartRun, Vec<Diagnostic>> {
+    let facts = RunFacts {
+        id: start.run.to_string(),
+        trigger: start.trigger.to_string(),
+        logical_time_ms: start.logical_time.0,
+        data_since_ms: start.trigger.since(start.logical_time).0,
+        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
+    };
+    let vars = Variables::new(stored, definition, &start.vars);
+    let ResolvedParams { params, concurrency_key } =
+        given_to_run(start.source.name(), definition, given, &facts, vars)?;
+    Ok(StartRun { params, concurrency_key, ..start })
+}
 
 /// Resolves the parameters and the concurrency key of a new run.
 ///

@@ -1,16 +1,14 @@
 //! Builds the run that an event triggers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{ResolvedParams, StartRun, WorkflowSource};
-use quorate_model::plan::{ResolvedTrigger, Variables};
+use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::plan::ResolvedTrigger;
 use quorate_model::{IdempotencyKey, RunId, Settings, Trigger, UnixMs};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::arguments::{coerce_passed, given_to_run};
+use crate::arguments::{coerce_passed, resolve_start};
 use crate::diagnostic::{Code, Diagnostic};
 
 /// Parts of header names that indicate a credential or a signature.
@@ -89,17 +87,8 @@ pub fn run_of_event(
     let mut given = params.as_object().cloned().unwrap_or_default();
     coerce_passed(definition, &mut given);
     let trigger = Trigger::Event { trigger: name.clone(), event: id, since, depth };
-    let facts = RunFacts {
-        id: run.to_string(),
-        trigger: trigger.to_string(),
-        logical_time_ms: logical_time.0,
-        data_since_ms: since.0,
-        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
-    };
-    let vars = Variables::new(Arc::clone(vars), definition, &BTreeMap::new());
-    let values = given_to_run(workflow, definition, &given, &facts, vars)?;
-    let ResolvedParams { params, concurrency_key } = values;
     let source = WorkflowSource::Stored { name: workflow.clone(), version: *version };
     let (labels, new) = (definition.labels.clone(), StartRun::new(run, source));
-    Ok(StartRun { params, concurrency_key, labels, trigger, logical_time, ..new })
+    let start = StartRun { labels, trigger, logical_time, ..new };
+    resolve_start(Arc::clone(vars), start, definition, &given)
 }

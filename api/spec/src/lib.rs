@@ -120,7 +120,7 @@ use quorate_model::workflow::Definition;
 
 pub use accepted::AcceptedWarnings;
 pub use arguments::{
-    coerce, coerce_all, coerce_passed, given_to_run, resolve_params, suggest_inputs,
+    coerce, coerce_all, coerce_passed, given_to_run, resolve_params, resolve_start, suggest_inputs,
 };
 pub use diagnostic::{Code, Diagnostic, Label, Severity, Span, one_line};
 pub use document::{ALIASED_DEPTH_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, NODES_MAX};

@@ -1,5 +1,6 @@
 //! Tasks that start child runs: sub-workflows (`workflow`) and mapped tasks (`for_each`).
 
+use quorate_model::format::Since;
 use quorate_model::workflow::{
     Action, Call, ForEach, ITEMS_BYTES_MAX, ITEMS_MAX, TaskDefinition, TaskRules,
 };
@@ -38,6 +39,9 @@ pub(crate) static CALL: Schema = Schema {
         /// Whether the task waits for the child run and takes its result and outputs. If false, the
         /// child run is independent.
         "wait": {"type": "boolean", "default": true},
+        /// Whether the task's `retry` resumes the child run at its failed tasks. If false, it starts
+        /// from the first task.
+        "resume": {"type": "boolean", "default": true},
     },
     later: &[],
     hints: &[("tasks", "define the sub-workflow in its own file and refer to it by `name`")],
@@ -98,6 +102,7 @@ pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
         version: None,
         params: Json::new(&Tree::Object(Map::new())),
         is_awaited: true,
+        restarts: Since(false),
     };
     if let Value::Scalar(_) = item.node.value {
         call.workflow = named(reader, item).unwrap_or(call.workflow);
@@ -126,6 +131,7 @@ pub(crate) fn call<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize
         call.params = Json::new(&Tree::Object(params));
     }
     call.is_awaited = fields.get("wait").is_none_or(|item| reader.flag(item));
+    call.restarts.0 = fields.get("resume").is_some_and(|item| !reader.flag(item));
     Action::Workflow(call)
 }
 

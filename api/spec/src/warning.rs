@@ -11,8 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::diagnostic::{Code, Severity};
 
 /// Names that nothing reports. `accept_warnings` ignores them.
-pub(crate) const RETIRED: [&str; 4] =
-    ["changed-expression", "empty-interval", "missing-edition", "older-edition"];
+pub(crate) const RETIRED: [&str; 6] = [
+    "changed-expression",
+    "completed-since",
+    "empty-interval",
+    "missing-edition",
+    "older-edition",
+    "superseded-results",
+];
 
 struct Row {
     name: &'static str,
@@ -329,19 +335,15 @@ catalog! {
     "Retries and repairs" {
         /// A rerun uses an older version than the latest.
         NewerVersion = "newer-version", Warning;
-        /// A rerun reuses results that a later run has replaced.
-        SupersededResults = "superseded-results", Warning;
-        /// A rerun repeats a task that a later run has completed.
-        CompletedSince = "completed-since", Warning;
-        /// A sub-workflow is retried without its caller, so its work may be done twice.
+        /// A sub-workflow is retried without its caller, which stays failed.
         RetryWithoutCaller = "retry-without-caller", Warning;
         /// A task keeps a result whose inputs have changed.
         OutdatedResult = "outdated-result", Warning;
         /// A task keeps its result, because its environment has only gained variables.
         AddedVariable = "added-variable", Note;
-        /// A task that succeeded runs again, although it was not selected.
+        /// Work that has succeeded runs again or is overwritten, although it was not selected.
         RepeatedSuccess = "repeated-success", Warning;
-        /// The latest version changes the time zone or the items of work that is partly done.
+        /// The latest version changes the time zone of work that is partly done.
         ChangedPartialWork = "changed-partial-work", Warning;
         /// A rerun repeats work whose result was lost, and which may be complete.
         RepeatedLostWork = "repeated-lost-work", Warning;

@@ -98,7 +98,7 @@ pub(crate) fn read<'n>(
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
         conventions: Since(conventions), fresh_within: Since(None), converted_from: Since(None),
-        checks_completion: Since(true),
+        has_safe_defaults: Since(true),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);

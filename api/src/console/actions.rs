@@ -23,6 +23,9 @@ const ONLY_HELD: &str = "only_held";
 /// The option of a rerun that repeats no success. Sent as `true` if the form or the query has it.
 pub(crate) const KEEP_RESULTS: &str = "keep_results";
 
+/// The consent of a user who has seen that a plan repeats a success. Sent as `true` if the form has it.
+pub(crate) const REPEAT_SUCCESSES: &str = "repeat_successes";
+
 /// The form field with the page to return to. It is not sent to the API.
 pub(crate) const BACK: &str = "back";
 
@@ -159,8 +162,11 @@ fn fields(form: &Form) -> Map<String, Value> {
             Some(name) => (&mut inputs, name),
             None => (&mut fields, name.as_str()),
         };
-        let value =
-            if [ONLY_HELD, KEEP_RESULTS].contains(&name) { json!(true) } else { json!(value) };
+        let value = if [ONLY_HELD, KEEP_RESULTS, REPEAT_SUCCESSES].contains(&name) {
+            json!(true)
+        } else {
+            json!(value)
+        };
         into.insert(name.to_owned(), value);
     }
     if !inputs.is_empty() {

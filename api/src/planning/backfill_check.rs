@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::command::{BackfillSegment, StartBackfill, StartRun, WorkflowSource};
+use quorate_model::command::{BackfillSegment, StartBackfill, StartRun};
 use quorate_model::plan::Reader;
-use quorate_model::{BackfillId, DateState, Gap, Name, RunId, Trigger};
+use quorate_model::{DateState, Gap, Name, Trigger};
 use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 
@@ -30,12 +30,7 @@ pub(crate) async fn interval(
     let definition = context.app.with_state(|state| state.version_definition(&name, version));
     let empty = segment.instants.iter().find(|time| time.since == time.at);
     let Some((definition, time)) = definition.zip(empty) else { return Ok(()) };
-    let start = StartRun {
-        logical_time: time.at,
-        vars: segment.vars.0.clone(),
-        head_start: segment.runs.head_start(),
-        ..StartRun::new(RunId::default(), WorkflowSource::Stored { name, version })
-    };
+    let start = StartRun { trigger: Trigger::Manual, ..segment.start_at(*time) };
     let given = segment.params.value().as_object().cloned().unwrap_or_default();
     let start = with_params(&context.app, start, &definition, &given).map_err(refused)?;
     check_interval(&context.app, &start, &definition, "--at").await
@@ -60,6 +55,7 @@ pub(crate) async fn warnings(
         });
         found.map(|(&run, _)| guest_warning(run))
     });
+    let own = segment.clone();
     let found = date::read(&context.app, move |dates| {
         let (mut separate, mut active, mut gap) = (None, None, None);
         for time in instants.iter().take(DATES_MAX) {
@@ -72,14 +68,7 @@ pub(crate) async fn warnings(
                 active = runs.iter().find(|it| it.ended.is_none()).map(|it| (it.run, local()));
             }
             if gap.is_none() && !options.ignores_upstream {
-                let source = WorkflowSource::Stored { name: workflow.clone(), version };
-                let (backfill, schedule) = (BackfillId(0), schedule.name.clone());
-                let start = StartRun {
-                    vars: vars.0.clone(),
-                    trigger: Trigger::Backfill { backfill, schedule, since: time.since },
-                    logical_time: time.at,
-                    ..StartRun::new(RunId::default(), source)
-                };
+                let start = own.start_at(*time);
                 let gaps = dates.gaps(&Reader::of_start(&start, &definition))?;
                 gap = gaps.into_iter().find(|gap| gap.state != DateState::Running);
             }

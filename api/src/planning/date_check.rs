@@ -3,7 +3,6 @@
 //! The leader checks the upstream dates again whenever a task is about to start. This earlier check
 //! refuses a request that could only fail.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_expression::Zone;
@@ -11,7 +10,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, Reader, event_params, window_ranges};
 use quorate_model::workflow::{Definition, Graph};
 use quorate_model::{
-    Date, DateOptions, DateState, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
+    DateOptions, DateState, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -62,7 +61,8 @@ async fn check_date(
         let is_new_date = is_manual && is_dated && is_stored;
         let note =
             is_new_date.then(|| off_schedule(dates, own.source.name(), &spec, own.logical_time));
-        let earlier = is_stored.then(|| earlier_result(dates, &own, &spec)).transpose()?.flatten();
+        let earlier =
+            (is_stored && is_manual).then(|| hidden_failure(dates, &own)).transpose()?.flatten();
         let notes = note.transpose()?.flatten().into_iter().chain(earlier).collect::<Vec<_>>();
         Ok((dates.gaps(&Reader::of_start(&own, &spec))?, notes))
     });
@@ -154,29 +154,9 @@ pub(crate) fn default_for_event(
     Some(warning(Warning::DefaultInsteadOfEvent, message, help))
 }
 
-/// Warns if a rerun would overwrite the work of a later run, or a manual run would hide a failure
-/// that it does not repeat.
-fn earlier_result(
-    dates: &Dates<'_>,
-    start: &StartRun,
-    definition: &Definition,
-) -> Result<Option<ValidationIssue>, String> {
-    let workflow = start.source.name();
-    let date = dates.get(workflow, start.logical_time)?;
-    if let Trigger::Retry { of, .. } = start.trigger {
-        let reuses = start.head_start.ended.iter().any(|task| task.origin.is_some());
-        let overwrites = date.superseding(of).filter(|_| reuses).map(|later| {
-            let is_active = date.runs.iter().any(|it| it.run == later && it.ended.is_none());
-            let verb = if is_active { "is doing this work" } else { "has done this work since" };
-            let message = format!("run {later} {verb}; the rerun reuses older results");
-            warning(
-                Warning::SupersededResults,
-                message,
-                format!("check `quorate dates {workflow}` afterwards"),
-            )
-        });
-        return Ok(overwrites.or_else(|| done_since(&date.like(of), of, start, definition)));
-    }
+/// Warns if a manual run would hide a failure that it does not repeat.
+fn hidden_failure(dates: &Dates<'_>, start: &StartRun) -> Result<Option<ValidationIssue>, String> {
+    let date = dates.get(start.source.name(), start.logical_time)?;
     let failed = date.failure_hidden_by(&start.params).filter(|_| start.vars.is_empty());
     Ok(failed.map(|run| {
         let message = format!(
@@ -185,26 +165,6 @@ fn earlier_result(
         );
         warning(Warning::HiddenFailure, message, format!("if that work is still needed, run `quorate retry {run}`"))
     }))
-}
-
-/// Warns if the rerun of `of` executes a task that a later run has completed.
-fn done_since(
-    date: &Date,
-    of: RunId,
-    start: &StartRun,
-    definition: &Definition,
-) -> Option<ValidationIssue> {
-    let later = date.runs.iter().map(|it| it.run).skip_while(|&run| run != of).skip(1);
-    let later: BTreeSet<RunId> = later.collect();
-    let kept = start.head_start.ended.iter().filter(|it| it.end != TaskEnd::Cancelled);
-    let kept: BTreeSet<&Name> = kept.map(|it| &definition.tasks[it.task as usize].id).collect();
-    let (id, run) = date.tasks().find_map(|(id, task)| {
-        let is_repeated = task.end == Some(TaskEnd::Succeeded) && !kept.contains(id);
-        Some((id, task.run.filter(|run| is_repeated && later.contains(run))?))
-    })?;
-    let message = format!("run {run} has completed task {id} since, and the rerun repeats it");
-    let help = format!("to run only what is left, use `quorate repair {}`", start.source.name());
-    Some(warning(Warning::CompletedSince, message, help))
 }
 
 struct Problem<'a> {

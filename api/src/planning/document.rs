@@ -105,7 +105,7 @@ impl Document {
             return Err(differences);
         }
         if !app.with_state(|state| state.has(Feature::Completion)) {
-            definition.omit_completion_checks();
+            definition.omit_safe_defaults();
         }
         super::conversion::keep_unchanged(app, &name, &mut definition);
         if let Some(error) = script_error(app, &definition) {

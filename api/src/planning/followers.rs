@@ -1,11 +1,18 @@
 //! Lists the runs that the triggers of other workflows would start for a planned run.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_model::workflow::{EventSource, ExpectedResult};
+use quorate_model::command::StartRun;
+use quorate_model::plan::{Dates, Review};
+use quorate_model::workflow::{Definition, EventSource, ExpectedResult};
 use quorate_model::{Name, State};
 use quorate_wire::view::TriggeredView;
 
+use super::latest;
+use super::link::Link;
+use crate::backend::StoreError;
+use crate::resource::date::BackendDates;
+use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 
 /// The most workflows listed for one run.
@@ -22,6 +29,33 @@ pub(crate) struct Planned<'a> {
 /// Returns the readable workflows that a run's success triggers, directly or not, nearest first.
 pub(crate) fn of(context: &RequestContext, run: &Planned<'_>) -> Vec<TriggeredView> {
     context.app.with_state(|state| walk(state, run, |name| context.caller.may_read(name)))
+}
+
+/// Describes the rows that the triggers of a run would append again to the dates of their workflows.
+/// The author of a trigger has asked for any other repeat.
+pub(crate) fn repeats(
+    context: &RequestContext,
+    start: &StartRun,
+    definition: &Definition,
+) -> Result<Vec<String>, ApiError> {
+    let kept = start.head_start.ended.iter().filter(|it| !it.resumes());
+    let kept: BTreeSet<_> = kept.map(|it| &definition.tasks[it.task as usize].id).collect();
+    let (executes, has_overrides) = (|id: &Name| !kept.contains(id), !start.vars.is_empty());
+    let run = Planned { workflow: start.source.name(), executes: &executes, has_overrides };
+    let (source, mut found) = (BackendDates(&*context.app.backend), Vec::new());
+    for TriggeredView { workflow, .. } in of(context, &run) {
+        let Some((_, own)) = context.app.with_state(|it| latest::find(it, &workflow)) else {
+            continue;
+        };
+        let review = Review { workflow: Some(&workflow), ..Review::of_all(&source, &own) };
+        let Some(link) = Link::all(&own).into_iter().find(Link::is_trigger) else { continue };
+        if review.guards_any() {
+            let at = link.span(start.logical_time, start.logical_time).start;
+            let date = Dates::new(&source).get(&workflow, at).map_err(StoreError)?;
+            found.extend(Review { date: Some(&date), ..review }.repeats(None).map_err(StoreError)?);
+        }
+    }
+    Ok(found)
 }
 
 fn walk(state: &State, run: &Planned<'_>, may_read: impl Fn(&Name) -> bool) -> Vec<TriggeredView> {

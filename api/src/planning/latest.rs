@@ -83,27 +83,10 @@ pub(crate) fn own_labels(earlier: &ArchivedRun) -> BTreeMap<Name, String> {
     labels
 }
 
-/// Describes how the latest version changes the work of a run that it continues. The tasks at the
-/// positions `resumed` keep some of their items.
-pub(crate) fn changed_work(
-    ArchivedRun { run, definition: old, .. }: &ArchivedRun,
-    latest: &Definition,
-    resumed: impl Iterator<Item = u32>,
-) -> Vec<String> {
-    let (name, mut found) = (&run.workflow, Vec::new());
-    let [then, now] = [&**old, latest].map(|it| workflow_zone(it).date_time(run.logical_time.0));
-    if then != now {
-        found.push(format!("the time zone of {name} has changed, so its date {then} is now {now}"));
-    }
-    for task in resumed.map(|at| &latest.tasks[at as usize]) {
-        let before = old.position(task.id.as_str()).and_then(|at| old.tasks[at].for_each.as_ref());
-        if before.zip(task.for_each.as_ref()).is_some_and(|(old, new)| old.items != new.items) {
-            found.push(format!(
-                "the items of task {} of {name} have changed, so each that has moved runs again, \
-                 even if it succeeded",
-                task.id
-            ));
-        }
-    }
-    found
+/// Describes how the latest version changes the local date of a run that it continues.
+pub(crate) fn changed_date(earlier: &ArchivedRun, latest: &Definition) -> Option<String> {
+    let (name, at) = (&earlier.run.workflow, earlier.run.logical_time.0);
+    let [then, now] = [&*earlier.definition, latest].map(|it| workflow_zone(it).date_time(at));
+    (then != now)
+        .then(|| format!("the time zone of {name} has changed, so its date {then} is now {now}"))
 }

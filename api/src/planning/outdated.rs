@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_model::command::StartRun;
 use quorate_model::plan::{Dates, Difference, NewValues};
-use quorate_model::workflow::{Definition, OnLost};
-use quorate_model::{ArchivedRun, Date, Json, Name, Run, Staleness, TaskEnd};
+use quorate_model::workflow::Definition;
+use quorate_model::{ArchivedRun, Date, Json, Name, Run, RunId, Staleness, Task, TaskEnd};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 
@@ -20,6 +20,9 @@ use crate::server::error::ApiError;
 
 /// The most tasks that get a warning of their own.
 const WARNINGS_MAX: usize = 10;
+
+/// Why a task runs again if its workflow's new version cannot use its result.
+pub(super) const UNFIT: &str = "its result does not fit the new version";
 
 /// The tasks whose values differ, by position.
 #[derive(Default)]
@@ -75,7 +78,7 @@ impl Outdated {
             let mut cause = changed.or_else(upstream).map(|value| format!("{value} has changed"));
             let has_child = origin.is_none() && task.journal.is_none();
             if let Some(child) = task.origin.filter(|_| has_child && cause.is_none()) {
-                cause = app.run(child.run)?.and_then(|it| other_writer(&date, id, &it.run));
+                cause = other_writer(app, &date, id, child.run)?;
             }
             if let Some(cause) = cause {
                 found.causes.insert(task.task, cause);
@@ -118,8 +121,7 @@ impl Outdated {
             matches!(end, TaskEnd::Succeeded | TaskEnd::Cancelled) && !after.contains_key(at)
         });
         let once_only = repeated.find(|(at, _)| {
-            task(**at).on_lost != OnLost::Retry
-                || earlier.tasks[**at as usize].once_only().is_some()
+            task(**at).declares_once() || earlier.tasks[**at as usize].once_only().is_some()
         });
         if let Some(((&first, cause), (&at, _))) = cause.zip(once_only) {
             let (first, id) = (&task(first).id, &task(at).id);
@@ -173,11 +175,28 @@ fn shortened(names: &[&str]) -> String {
 
 /// Describes a run that may have overwritten the finished `items` of a loop. A date keeps no record
 /// of single items.
-fn other_writer(date: &Date, task: &Name, items: &Run) -> Option<String> {
-    let owner = items.items().and(items.parent.as_ref())?.task.run;
+fn other_writer(
+    app: &AppState,
+    date: &Date,
+    task: &Name,
+    items: RunId,
+) -> Result<Option<String>, ApiError> {
+    let Some(own) = app.run(items)?.filter(|it| it.run.items().is_some()) else { return Ok(None) };
     let active = date.runs.iter().find(|run| run.ended.is_none()).map(|run| run.run);
-    let other = active.or(date.task(task.as_str())?.run).filter(|&run| run != owner)?;
-    Some(format!("run {other} has been started for the same date"))
+    let other = active.or_else(|| date.task(task.as_str())?.run);
+    let owner = own.run.parent.as_ref().map(|it| it.task.run);
+    let Some(other) = other.filter(|&run| Some(run) != owner) else { return Ok(None) };
+    let child = app.run(other)?.and_then(|it| {
+        Some(it.run.tasks[it.definition.position(task.as_str())?].children.last()?.run)
+    });
+    let is_reused = |(own, other): (&Task, &Task)| {
+        let source = own.reused_from().map_or(items, |it| it.run);
+        own.end() != Some(TaskEnd::Succeeded)
+            || other.reused_from().is_some_and(|it| it.run == source)
+    };
+    let child = child.map(|id| app.run(id)).transpose()?.flatten();
+    let is_intact = child.is_some_and(|it| own.run.tasks.iter().zip(&it.run.tasks).all(is_reused));
+    Ok((!is_intact).then(|| format!("run {other} has been started for the same date")))
 }
 
 /// Returns a run's variables, including those inherited from its parent runs.

@@ -12,7 +12,6 @@ use quorate_spec::safeguard::{Sensitive, allowed};
 use serde_json::{Map, Value};
 
 use super::guard::Guard;
-use super::params;
 
 /// How many reruns are followed back to find the run that they repeat.
 const RERUNS_MAX: usize = 100;
@@ -74,8 +73,7 @@ impl<'a> Overrides<'a> {
         let (trigger, logical_time) = (trigger.clone(), *logical_time);
         let start = StartRun { trigger, logical_time, vars, ..StartRun::new(*run, source) };
         let of_all = self.guard.cluster.with_state(|state| state.settings(SettingKind::Variable));
-        let start =
-            params::with_params_and_variables(of_all, start, self.definition, given).ok()?;
+        let start = quorate_spec::resolve_start(of_all, start, self.definition, given).ok()?;
         Some(start.params.value())
     }
 

@@ -1,9 +1,7 @@
 //! Resolves the parameters and the tasks that a request names for a run.
 
-use quorate_expression::{RunFacts, Zone};
 use quorate_model::SettingKind;
-use quorate_model::command::{ResolvedParams, StartRun};
-use quorate_model::plan::Variables;
+use quorate_model::command::StartRun;
 use quorate_model::workflow::{Definition, ParamKind};
 use quorate_spec::Diagnostic;
 use quorate_wire::suggest::nearest;
@@ -22,27 +20,7 @@ pub(crate) fn with_params(
     given: &Map<String, Value>,
 ) -> Result<StartRun, Vec<Diagnostic>> {
     let of_all = app.with_state(|state| state.settings(SettingKind::Variable));
-    with_params_and_variables(of_all, start, definition, given)
-}
-
-/// Like [`with_params`], with the stored variables of all namespaces.
-pub(crate) fn with_params_and_variables(
-    of_all: quorate_model::Settings,
-    start: StartRun,
-    definition: &Definition,
-    given: &Map<String, Value>,
-) -> Result<StartRun, Vec<Diagnostic>> {
-    let facts = RunFacts {
-        id: start.run.to_string(),
-        trigger: start.trigger.to_string(),
-        logical_time_ms: start.logical_time.0,
-        data_since_ms: start.trigger.since(start.logical_time).0,
-        zone: definition.timezone.as_deref().and_then(Zone::named).unwrap_or_default(),
-    };
-    let vars = Variables::new(of_all, definition, &start.vars);
-    let ResolvedParams { params, concurrency_key } =
-        quorate_spec::given_to_run(start.source.name(), definition, given, &facts, vars)?;
-    Ok(StartRun { params, concurrency_key, ..start })
+    quorate_spec::resolve_start(of_all, start, definition, given)
 }
 
 /// Returns the position of a task that a run may start or end at.

@@ -5,21 +5,23 @@ use std::sync::Arc;
 
 use quorate_expression::ZONE_DEFAULT;
 use quorate_model::command::{StartRun, WorkflowSource};
-use quorate_model::plan::{self, RerunScope};
+use quorate_model::plan::{self, DateSource as _, Dates, RerunScope, Review};
 use quorate_model::workflow::Definition;
-use quorate_model::{ArchivedRun, Json, OUTPUT_BYTES_MAX, RunId, Task, TaskEnd, Trigger};
+use quorate_model::{
+    ArchivedRun, Json, OUTPUT_BYTES_MAX, ReusedTasks, RunId, Task, TaskEnd, Trigger,
+};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
-use quorate_wire::request::{Attribution, RetryRunRequest, RetryScope, RetryVersion};
+use quorate_wire::request::{Attribution, RetryOptions, RetryRunRequest, RetryScope, RetryVersion};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::consent::Consent;
 use super::issue::{refused, warning};
-use super::outdated::{Outdated, vars_of};
+use super::outdated::{Outdated, UNFIT, vars_of};
 use super::params::{self, read};
-use super::repeats::Repeats;
 use super::safeguard::{Marks, Safeguard};
-use super::{calls, flow_calls, latest};
+use super::{followers, latest};
 use crate::backend::StoreError;
 use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
@@ -27,20 +29,19 @@ use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::RequestContext;
 
-/// Plans a rerun, and checks it against the safeguards for the caller. Also returns warnings.
+/// Plans a rerun, and checks it against the safeguards and the caller's consent. Also returns warnings.
 pub(crate) fn checked_rerun(
     context: &RequestContext,
     body: RetryRunRequest,
-    (version, keeps_results): (Option<RetryVersion>, bool),
+    options: &RetryOptions,
     attribution: Attribution,
     original: &ArchivedRun,
 ) -> Result<(StartRun, Vec<ValidationIssue>), ApiError> {
-    let (app, safeguard) = (&*context.app, Safeguard::of(context));
+    let (app, safeguard, version) = (&*context.app, Safeguard::of(context), options.version);
+    let allows = options.repeat_successes || body.dry_run;
+    let consent = Consent { keeps: options.keep_results, allows };
     let is_moved = version == Some(RetryVersion::Latest) && original.run.has_ended();
     let earlier = &if is_moved { on_latest(app, original)? } else { original.clone() };
-    if keeps_results && matches!(body.scope, Some(RetryScope::All)) {
-        return Err(invalid("keep_results", "cannot be combined with scope all"));
-    }
     let marks = resolve_marks(&body, earlier)?;
     let mut start = plan_rerun(&body, &marks, app, earlier, attribution)?;
     let scope = resolve_scope(&body, &earlier.definition)?;
@@ -60,34 +61,27 @@ pub(crate) fn checked_rerun(
     }
     let mut outdated = Outdated::find(app, original, &start, &earlier.definition)?;
     marks.keys().for_each(|&marked| outdated.except(marked));
-    let repeats = Repeats { original, earlier, scope, outdated: &outdated };
-    if keeps_results {
-        repeats.keep(safeguard, &mut start.head_start);
-    } else if let changed @ [_, ..] = &outdated.tasks()[..]
+    if !consent.keeps
+        && let changed @ [_, ..] = &outdated.tasks()[..]
         && let Some(wider) = select(start.run, earlier, (scope, &marks), changed)
     {
         outdated.check_once_only(&start, &wider, earlier)?;
         start.head_start = wider.head_start;
     }
     start.marked.0 = followed(app, earlier, marks.keys().copied());
-    start.head_start.ended.retain(|it| it.journal.is_none() || keeps_results || !is_other);
-    warnings.extend(repeats.list(app, &start)?);
-    if scope == RerunScope::Failed {
-        warnings.extend(flow_calls::repeated(earlier, &start.head_start));
-    }
+    start.head_start.ended.retain(|it| it.journal.is_none() || !is_other);
+    (start.options.0.replaces, start.options.0.ignores_upstream) =
+        (options.replace, options.ignore_upstream);
+    let mut repeats =
+        review(safeguard, &mut start, (original, earlier), (scope, &outdated), consent.keeps)?;
+    repeats.extend(followers::repeats(context, &start, &earlier.definition)?);
     warnings.extend(outdated.explain_kept(&start, &earlier.definition));
     if is_other {
         start.source = source_of(app, earlier);
         warnings.extend(changed_tasks(earlier, &start)?);
-        let resumed = start.head_start.ended.iter().filter(|it| it.end == TaskEnd::Cancelled);
-        let changed =
-            latest::changed_work(original, &earlier.definition, resumed.map(|it| it.task));
-        let help = "to keep the old work, retry with the run's own version";
-        warnings.extend(
-            changed
-                .into_iter()
-                .map(|message| warning(Warning::ChangedPartialWork, message, help.to_owned())),
-        );
+        let help = "to keep the old date, retry with the run's own version".to_owned();
+        let moved = latest::changed_date(original, &earlier.definition);
+        warnings.extend(moved.map(|message| warning(Warning::ChangedPartialWork, message, help)));
         // Overrides that were accepted for the old version may have another effect in this one.
         safeguard.check_start(&start, &earlier.definition, None)?;
     } else if let Some(newer) = latest::newer_than(app, &original.run).filter(|_| version.is_none())
@@ -98,11 +92,65 @@ pub(crate) fn checked_rerun(
         warnings.push(warning(Warning::NewerVersion, message, help));
     }
     warnings.extend(repeated_lost_task(earlier, &start));
-    warnings.extend(calls::without_caller(app, original)?);
+    warnings.extend(without_caller(original));
     safeguard.check_marks(&marks, earlier, &start)?;
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
+    warnings.splice(..0, consent.check(repeats)?);
     plan::claim_date(&mut start, &earlier.definition);
     Ok((start, warnings))
+}
+
+/// Returns the unselected successes that a rerun repeats, after it has kept those that it `keeps`.
+/// `earlier` is the original with the tasks of the version that the rerun executes.
+fn review(
+    safeguard: Safeguard<'_>,
+    start: &mut StartRun,
+    (original, earlier): (&ArchivedRun, &ArchivedRun),
+    (scope, outdated): (RerunScope, &Outdated),
+    keeps: bool,
+) -> Result<Vec<String>, ApiError> {
+    let (source, ArchivedRun { id, run, definition }) =
+        (BackendDates(&*safeguard.app.backend), earlier);
+    let date = Dates::new(&source).get(&run.workflow, run.logical_time);
+    let date = date.map_err(StoreError)?.like(*id);
+    let mut review = Review::new(&source, definition);
+    match scope {
+        RerunScope::Failed => {}
+        RerunScope::All => review = Review::of_all(&source, definition),
+        RerunScope::From(at) | RerunScope::Only(at) => review.named = vec![at],
+    }
+    (review.date, review.original) = (Some(&date), Some(original));
+    let unfit = (0..).zip(&run.tasks).filter(|(_, task)| task.end().is_none());
+    review.causes = unfit.map(|(at, _)| (at, UNFIT.to_owned())).collect();
+    review.causes.extend(outdated.causes.clone());
+    if keeps {
+        let kept = &mut start.head_start;
+        let count = |kept: &ReusedTasks| kept.ended.iter().filter(|it| !it.resumes()).count();
+        let before = count(kept);
+        let more = review.keep(kept, &safeguard.gates(&run.workflow, definition));
+        let more = plan::kept_results(&more.map_err(StoreError)?, definition, &|id| source.run(id));
+        kept.replace(more.map_err(|detail| ApiError::new(Code::Conflict, detail))?);
+        kept.ended.retain(|it| {
+            !it.resumes() || *it.keeps_results || !outdated.causes.contains_key(&it.task)
+        });
+        let all = definition.tasks.iter().filter(|it| it.hook.is_none()).count();
+        if before < all && count(kept) == all {
+            let detail =
+                format!("all work of run {id} has succeeded since, so nothing is left to run");
+            return Err(ApiError::new(Code::AlreadyRerun, detail).of_run(*id));
+        }
+    }
+    Ok(review.repeats(Some(start)).map_err(StoreError)?)
+}
+
+/// Warns about the rerun of a failed sub-workflow run by itself, whose result reaches no caller.
+fn without_caller(child: &ArchivedRun) -> Option<ValidationIssue> {
+    let has_failed = child.run.tasks.iter().any(|it| it.end().is_some_and(TaskEnd::is_failure));
+    (has_failed && child.run.parent.as_ref().is_some_and(|parent| parent.is_awaited)).then(|| {
+        let message = "the caller of this run stays failed".to_owned();
+        let help = "retry the calling run instead, or afterwards with --keep-results".to_owned();
+        warning(Warning::RetryWithoutCaller, message, help)
+    })
 }
 
 /// Returns those of the marked tasks that a trigger follows.
@@ -280,7 +328,7 @@ fn select(
     changed: &[u32],
 ) -> Option<StartRun> {
     if marks.is_empty() {
-        plan::rerun_changed(new, earlier, scope, changed)
+        plan::rerun(new, earlier, scope, changed)
     } else {
         plan::rerun_marked(new, earlier, marks, changed)
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::workflow::{Action, Definition};
-use quorate_model::{ArchivedRun, Json, ManualAction, Task, TaskEnd, TaskId};
+use quorate_model::{ArchivedRun, Json, ManualAction, Name, Task, TaskEnd, TaskId};
 use quorate_spec::Diagnostic;
 use quorate_spec::safeguard::{
     Analysis, Sensitive, Surroundings as _, allowed, pasted_value, tasks_read_by,
@@ -40,6 +40,15 @@ impl<'a> Safeguard<'a> {
 
     pub(crate) fn guard(&self) -> Guard<'a> {
         Guard { cluster: Reader::Api(self.app), caller: self.caller, is_outsider: false }
+    }
+
+    /// Returns the tasks whose approval the caller may not give, and so may not reuse for other work.
+    pub(crate) fn gates(&self, workflow: &Name, of: &Definition) -> Vec<u32> {
+        if self.caller.is_admin_of(workflow) {
+            Vec::new()
+        } else {
+            Analysis::new(&self.guard()).gates(of)
+        }
     }
 
     /// Checks a new run. `earlier` is the run that it repeats, if any.

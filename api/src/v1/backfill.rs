@@ -6,16 +6,13 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use quorate_expression::RunFacts;
-use quorate_model::command::{
-    BackfillSegment, SetBackfillStatus, StartBackfill, StartRun, WorkflowSource,
-};
+use quorate_model::command::{BackfillSegment, SetBackfillStatus, StartBackfill};
 use quorate_model::format::Since;
-use quorate_model::plan::{Dates, DueSchedule, Variables, dependent_workflows, select_tasks};
+use quorate_model::plan::{Dates, DueSchedule, dependent_workflows, select_tasks};
 use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{
-    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, Name, Reply, RunId,
-    ScheduleId, SettingKind, State, UnixMs, Variant,
+    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, Name, Reply,
+    ScheduleId, State, UnixMs, Variant,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -28,17 +25,20 @@ use serde_json::{Map, Value};
 
 use crate::planning::backfill_dates::{Request, Scheduled, Selection, resolve_shared};
 use crate::planning::backfill_times::{TimeRange, at_most, selectable};
+use crate::planning::consent::Consent;
 use crate::planning::document::blocking;
 use crate::planning::followers::{self, Planned};
 use crate::planning::issue::drop_accepted;
 use crate::planning::issue::refused;
 use crate::planning::link::{Link, LinkKind};
+use crate::planning::params::with_params;
+use crate::planning::repair::backfill::{self, Repeats, Wanted};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::{backfill_check, date_check};
 use crate::resource::date::BackendDates;
 use crate::resource::run::check_priority;
-use crate::resource::schedule::{dates_zone, zone_named};
+use crate::resource::schedule::dates_zone;
 use crate::server::body::{invalid, read_three};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -88,20 +88,37 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     body.schedule = body.schedule.map(|id| write.context.caller.namespace().resolve_schedule(&id));
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
-    let has_dependents = body.dependents;
-    let context = write.context.clone();
-    let mut planned = blocking(move || plan(&context, body, &times, &settings)).await?;
+    let (has_dependents, context) = (body.dependents, write.context.clone());
+    let consent = Consent { keeps: times.keep_results, allows: times.repeat_successes || is_dry };
+    let wanted = match body.failed_of {
+        _ if consent.keeps => Wanted::Rest,
+        Some(_) => Wanted::Failures,
+        None => Wanted::All,
+    };
+    let (mut planned, repeats) = blocking(move || {
+        let mut planned = plan(&context, body, &times, &settings);
+        let repeats = planned.as_mut().ok().map(|it| backfill::review(&context, it, wanted));
+        match repeats.transpose() {
+            Ok(repeats) => (planned, repeats.unwrap_or_default()),
+            Err(failure) => (Err(failure), Repeats::new()),
+        }
+    })
+    .await?;
     if let Ok(start) = &planned
         && let Err(refusal) = backfill_check::interval(&write.context, &start.first).await
     {
         planned = Err(refusal);
     }
+    let repeated = consent.check(repeats.values().flatten().cloned().collect());
+    let planned = planned.and_then(|start| Ok((start, repeated?)));
     if is_dry {
-        return Ok(Json(Page::whole(scheduled_times(&write.context, &planned?))).into_response());
+        let times = scheduled_times(&write.context, &planned?.0, &repeats);
+        return Ok(Json(Page::whole(times)).into_response());
     }
     let warnings = match &planned {
-        Ok(start) => {
-            let mut all = backfill_check::warnings(&write.context, &start.first).await;
+        Ok((start, repeated)) => {
+            let mut all = repeated.clone();
+            all.extend(backfill_check::warnings(&write.context, &start.first).await);
             if has_dependents {
                 all.extend(backfill_check::behind_triggers(&write.context, start));
             }
@@ -115,7 +132,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         }
         Err(_) => Vec::new(),
     };
-    let command = planned.map(|start| Command::StartBackfill(Box::new(start)));
+    let command = planned.map(|(start, _)| Command::StartBackfill(Box::new(start)));
     let done = write.commit(command).await?;
     let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
     // A repeated request would be warned about its own runs.
@@ -124,7 +141,11 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
 }
 
 /// Lists a backfill's scheduled times. Each names its schedule if there are several schedules.
-fn scheduled_times(context: &RequestContext, start: &StartBackfill) -> Vec<ScheduledTimeView> {
+fn scheduled_times(
+    context: &RequestContext,
+    start: &StartBackfill,
+    repeats: &Repeats,
+) -> Vec<ScheduledTimeView> {
     let app = &context.app;
     let portions = std::iter::once(&start.first).chain(&start.dependents);
     let times = portions.flat_map(|portion| {
@@ -146,6 +167,7 @@ fn scheduled_times(context: &RequestContext, start: &StartBackfill) -> Vec<Sched
         let view = |&BackfillTime { at, since }: &BackfillTime| ScheduledTimeView {
             data_since: (since < at).then_some(Time(since)),
             triggers: triggers.clone(),
+            repeats: repeats.get(&(id.workflow.clone(), at)).cloned().unwrap_or_default(),
             ..ScheduledTimeView::of(at, &zone).of_schedule(schedule)
         };
         portion.instants.iter().map(view).collect::<Vec<_>>()
@@ -379,27 +401,16 @@ fn check(
         );
         return Err(invalid("order", why));
     }
-    let facts = RunFacts {
-        id: RunId::default().to_string(),
-        trigger: "backfill".to_owned(),
-        logical_time_ms: first.at.0,
-        data_since_ms: first.since.0,
-        zone: zone_named(segment.runs.timezone(first.at).or(definition.timezone.as_deref())),
-    };
     let given = params.value().as_object().cloned().unwrap_or_default();
-    let of_all = guard.app.with_state(|state| state.settings(SettingKind::Variable));
-    let vars = Variables::new(of_all, definition, &segment.vars);
-    let checked = quorate_spec::given_to_run(workflow, definition, &given, &facts, vars);
-    let (params, logical_time) = (checked.map_err(refused)?.params, first.at);
-    let (name, version) = (workflow.clone(), segment.version);
-    let source = match segment.runs.variant {
-        None => WorkflowSource::Stored { name, version },
-        Some(_) => WorkflowSource::Executed { name, version, definition: definition.clone() },
-    };
-    guard.check_scripts(&source)?;
-    let (vars, head_start) = (segment.vars.0.clone(), segment.runs.head_start());
-    let start = StartRun::new(RunId::default(), source);
-    let start = StartRun { params, vars, logical_time, head_start, ..start };
+    let in_zone = definition.in_zone(segment.runs.timezone(first.at));
+    let start = with_params(
+        guard.app,
+        segment.start_at(*first),
+        in_zone.as_ref().unwrap_or(definition),
+        &given,
+    );
+    let start = start.map_err(refused)?;
+    guard.check_scripts(&start.source)?;
     guard.check_start(&start, definition, None)
 }
 

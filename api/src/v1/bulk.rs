@@ -22,18 +22,18 @@ use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::request::{
     Attribution, BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions, CancelOptions,
-    Empty, RetryRunRequest, RetryScope,
+    Empty, RetryOptions, RetryRunRequest, RetryScope,
 };
 use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport, RunState};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::planning::date_check;
 use crate::planning::deletion::plan_delete;
 use crate::planning::issue::{drop_accepted, drop_accepted_from_plan};
 use crate::planning::latest::newer_than;
 use crate::planning::rerun::checked_rerun;
 use crate::planning::safeguard::Safeguard;
-use crate::planning::{date_check, repeats};
 use crate::resource::date;
 use crate::resource::listing::{self, FILTER_PARAMETERS, Filter};
 use crate::resource::run::{explain_not_found, grace_period};
@@ -96,7 +96,12 @@ impl Action {
     /// Hashes the action without its runs, so that one idempotency key can cover several requests.
     fn request_hash(&self) -> u64 {
         let options = match self {
-            Self::Retry(options) => json!(options),
+            Self::Retry(options) => {
+                // The runs that were refused may be sent again with consent.
+                let mut options = options.clone();
+                options.repeat_successes = false;
+                json!(options)
+            }
             Self::Cancel(attribution, grace) => json!([attribution, grace]),
             Self::Delete => json!(null),
         };
@@ -361,12 +366,9 @@ impl Batch {
         warnings: &mut Vec<ValidationIssue>,
     ) -> Result<Command, ApiError> {
         use Warning::{AddedVariable, OutdatedResult, RepeatedLostWork};
-        let command = self.command(found, warnings)?;
+        let command = self.command(found, is_dry, warnings)?;
         if let Command::StartRun(start) = &command {
             warnings.extend(date_check::check(&self.write.context, start).await?);
-        }
-        if matches!(self.action, Action::Retry(BulkRetryOptions { keep_results: true, .. })) {
-            repeats::check_none(warnings)?;
         }
         warnings.retain(|it| {
             it.repeats_success()
@@ -381,6 +383,7 @@ impl Batch {
     fn command(
         &self,
         found: &ArchivedRun,
+        is_dry: bool,
         warnings: &mut Vec<ValidationIssue>,
     ) -> Result<Command, ApiError> {
         let (run, has_ended) = (found.id, found.run.has_ended());
@@ -391,7 +394,7 @@ impl Batch {
             Action::Retry(_) | Action::Delete if !has_ended => {
                 Err(ApiError::new(Code::RunGoesOn, "not finished"))
             }
-            Action::Retry(options) => self.rerun(found, options, warnings),
+            Action::Retry(options) => self.rerun(found, (options, is_dry), warnings),
             Action::Cancel(attribution, grace) => {
                 let Attribution { by, reason } = attribution.clone();
                 let app = &self.write.context.app;
@@ -405,7 +408,7 @@ impl Batch {
     fn rerun(
         &self,
         found: &ArchivedRun,
-        options: &BulkRetryOptions,
+        (options, dry_run): (&BulkRetryOptions, bool),
         warnings: &mut Vec<ValidationIssue>,
     ) -> Result<Command, ApiError> {
         if let Some(rerun) = self.reruns.get(&found.id) {
@@ -423,10 +426,12 @@ impl Batch {
             return Err(ApiError::new(Code::AlreadyRerun, detail));
         }
         let BulkRetryOptions { scope, version, keep_results, by, reason, .. } = options.clone();
-        let (body, context) =
-            (RetryRunRequest { scope, ..RetryRunRequest::default() }, &self.write.context);
-        let (choice, words) = ((version, keep_results), Attribution { by, reason });
-        let (start, remarks) = checked_rerun(context, body, choice, words, found)?;
+        let body = RetryRunRequest { scope, dry_run, ..RetryRunRequest::default() };
+        let (context, mut one) = (&self.write.context, RetryOptions::default());
+        (one.version, one.keep_results) = (version, keep_results);
+        one.repeat_successes = options.repeat_successes;
+        let (start, remarks) =
+            checked_rerun(context, body, &one, Attribution { by, reason }, found)?;
         *warnings = remarks;
         Safeguard::of(context).check_scripts(&start.source)?;
         Ok(Command::StartRun(Box::new(StartRun { must_queue: Since(true), ..start })))

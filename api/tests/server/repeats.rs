@@ -1,10 +1,13 @@
 //! The successes that a rerun repeats, names and keeps.
 
 use axum::http::Method;
+use quorate_api::spec;
 use quorate_model::command::UpgradeCluster;
-use quorate_model::{Command, Feature, FormatVersion};
+use quorate_model::{Command, Feature, FormatVersion, RunId, Settings, plan};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
+use crate::repair::leader::Leader;
 use crate::retry_page::{confirmation, record_settings, work};
 use crate::site::Site;
 
@@ -37,8 +40,17 @@ async fn failed(format: FormatVersion, file: &str) -> (Site, String) {
 }
 
 /// Returns the tasks that a rerun executes, and the names of its warnings.
-async fn retry(site: &Site, run: &str, body: Value) -> String {
-    let started = site.post(&format!("/v1/runs/{run}/retry"), &body).await.is(201);
+async fn retry(site: &Site, run: &str, mut body: Value) -> String {
+    let path = format!("/v1/runs/{run}/retry");
+    let mut answer = site.post(&path, &body).await;
+    let needs_consent = answer.status == 409;
+    if needs_consent {
+        answer.refused(409, "repeats-success");
+        body["repeat_successes"] = true.into();
+        answer = site.post(&path, &body).await;
+    }
+    assert_eq!(answer.text.contains("repeated-success"), needs_consent, "{}", answer.text);
+    let started = answer.is(201);
     let warnings = started["warnings"].as_array().into_iter().flatten();
     let names: Vec<_> = warnings.map(|it| it["name"].as_str().unwrap()).collect();
     format!("{}; {}", work(site, "").join(" "), names.join(" "))
@@ -133,5 +145,80 @@ async fn console_offers_to_keep_results() {
         };
         site.submit_form(&path, &form).await;
         assert_eq!(work(&site, ""), ["archive"], "{path}");
+    }
+}
+
+#[tokio::test]
+async fn retry_of_a_sub_workflow_resumes_in_its_version_unless_its_author_or_its_age_forbids_it() {
+    let call =
+        "tasks: [{id: c, retry: 1, workflow: {name: child, params: {id: '${{ attempt }}'}}}]";
+    let restarting = call.replace("name: child", "name: child, resume: false");
+    for (format, file, expected) in [
+        (FormatVersion::LATEST, call, "send archive archive"),
+        (FormatVersion::LATEST, &restarting, "send archive send archive"),
+        (FormatVersion::V5, call, "send archive send archive"),
+    ] {
+        let site = Site::new();
+        upgrade(&site, format);
+        set(&site, &json!({})).await;
+        site.put_yaml("/v1/workflows/child", &[], &format!("params: {{id: a}}\n{MAIL}"))
+            .await
+            .is(201);
+        let file = file.replace("retry: 1", "retry: {limit: 1, delay: 0s}");
+        site.put_yaml("/v1/workflows/w", &[], &file).await.is(201);
+        upgrade(&site, FormatVersion::LATEST);
+        site.post("/v1/workflows/w/runs", &json!({})).await.is(201);
+        assert_eq!(work(&site, "archive").join(" "), expected, "{format} {file}");
+    }
+}
+
+#[tokio::test]
+async fn second_retry_waits_for_consent_while_the_first_is_working() {
+    let (site, run) = failed(FormatVersion::LATEST, MAIL).await;
+    let path = format!("/v1/runs/{run}/retry");
+    site.post(&path, &json!({})).await.is(201);
+    site.post(&path, &json!({})).await.refused(409, "repeats-success");
+    assert_eq!(work(&site, ""), ["archive"]);
+}
+
+#[tokio::test]
+async fn old_run_can_be_retried_again_while_no_later_run_got_further() {
+    let each = "tasks: [{id: e, for_each: [1], workflow: child}]";
+    for file in [MAIL, "tasks: [{id: c, workflow: child}]", each] {
+        let (site, run) = failed(FormatVersion::LATEST, file).await;
+        for failing in ["archive", "archive", ""] {
+            site.post(&format!("/v1/runs/{run}/retry"), &json!({})).await.is(201);
+            assert_eq!(work(&site, failing), ["archive"], "{file}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn copy_that_appends_needs_consent_in_a_backfill_and_behind_a_trigger() {
+    let copy = "{from: {connection: a, query: select 1}, to: {connection: b, table: t MODE}}";
+    for (mode, is_triggered) in [("", false), ("", true), (", replace: true", true)] {
+        let (site, copy) = (Site::new(), copy.replace(" MODE", mode));
+        upgrade(&site, FormatVersion::LATEST);
+        let own = if is_triggered { "run: x".to_owned() } else { format!("copy: {copy}") };
+        let file = format!("{{schedule: 0 0 * * *, tasks: [{{id: own, {own}}}]}}");
+        site.put_yaml("/v1/workflows/w", &[], &file).await.is(201);
+        if is_triggered {
+            let file =
+                format!("{{triggers: [{{workflow: w}}], tasks: [{{id: rows, copy: {copy}}}]}}");
+            site.put_yaml("/v1/workflows/reader", &[], &file).await.is(201);
+        }
+        let mut body = json!({"schedule": "w", "instants": ["2024-01-05"]});
+        site.post("/v1/backfills", &body).await.is(201);
+        work(&site, "");
+        let (leader, vars) = (Leader(&site.bare), Settings::default());
+        for due in leader.read(plan::due_triggers) {
+            site.bare.commit(spec::fire_trigger(&leader, due, RunId(Uuid::now_v7()), &vars));
+        }
+        assert_eq!(work(&site, "").len(), usize::from(is_triggered));
+        if mode.is_empty() {
+            site.post("/v1/backfills", &body).await.refused(409, "repeats-success");
+            body["repeat_successes"] = true.into();
+        }
+        site.post("/v1/backfills", &body).await.is(201);
     }
 }

@@ -32,23 +32,10 @@ async fn set_variable(site: &Site, value: &str) {
     assert!(set.status.is_success(), "{}", set.text);
 }
 
-/// Commits the leader's decisions, and lets a child run reuse the work of an earlier one.
-fn decide(leader: &Leader<'_>) {
-    while let Some(mut command) = leader.read(|it| plan::decisions(it, &BTreeSet::new())).pop() {
-        if let Command::StartChild(start) = &mut command
-            && let Some(begun) = leader.read(|state| plan::Resumption::find(state, start))
-        {
-            let earlier = leader.run(begun.run()).unwrap();
-            start.work = begun.apply(start.work.clone(), &earlier);
-        }
-        leader.0.commit(command);
-    }
-}
-
 /// Records the settings that the ready tasks receive, as the leader does when it assigns them.
 pub(crate) fn record_settings(site: &Site) {
     let (leader, workers) = (Leader(&site.bare), BTreeSet::from([site.bare.worker().0]));
-    decide(&leader);
+    leader.settle();
     let draft = leader.read(|state| plan::Draft::new(state, &workers));
     for (command, ()) in draft.evaluate(|_, command| (command, ())) {
         if matches!(command, Command::RecordSettings(_)) {
@@ -61,7 +48,6 @@ pub(crate) fn record_settings(site: &Site) {
 pub(crate) fn work(site: &Site, failing: &str) -> Vec<String> {
     let (leader, worker) = (Leader(&site.bare), site.bare.worker());
     let executed = std::iter::from_fn(|| {
-        decide(&leader);
         leader.settle();
         let task = *leader.ready().first()?;
         let id = leader.run(task.run)?.definition.tasks[task.position()].id.to_string();
@@ -116,7 +102,7 @@ async fn loop_resumes_from_its_header_and_its_pages_then_link_to_the_repair() {
     }
 
     let again = site.submit_form(&retry, &confirmation(&plan)).await.text;
-    for text in ["The plan has changed.", IN_FULL, "has been started for the same date"] {
+    for text in ["The plan has changed.", "has completed task each since"] {
         assert!(again.contains(text), "{text}: {again}");
     }
     assert_eq!(work(&site, ""), [""; 0]);
@@ -212,7 +198,7 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
     site.put_yaml("/v1/workflows/w", &[], &file.replace("[eu,", "[new, eu,")).await;
     for path in [REPAIR, &retry] {
         let page = site.page(path).await;
-        assert!(page.contains("each that has moved runs again"), "{page}");
+        assert!(page.contains("have moved, and run again"), "{page}");
     }
 
     let moved = format!("timezone: America/Lima\nshare_timezone: false\n{file}");
@@ -245,7 +231,7 @@ async fn start_form_warns_of_a_run_that_would_hide_a_failure() {
 const CHILD: &str = "tasks: [{id: a, run: x}, {id: b, needs: a, run: x}]";
 
 #[tokio::test]
-async fn retry_in_an_active_run_keeps_finished_work_while_its_values_hold() {
+async fn retry_in_an_active_run_keeps_finished_work() {
     let site = site(&LOOP.replace("x}]", "x}, {id: open, delay: 20d, run: x}]")).await;
     let started = site.post("/v1/workflows/w/runs", &json!({})).await.is(201);
     let id: RunId = started["id"].as_str().unwrap().parse().unwrap();
@@ -258,7 +244,7 @@ async fn retry_in_an_active_run_keeps_finished_work_while_its_values_hold() {
     };
     assert_eq!(retry(id, "each.1").await, ["each.1"]);
     set_variable(&site, "yes").await;
-    assert_eq!(retry(id, "").await, ["each.0", "each.1"]);
+    assert_eq!(retry(id, "").await, ["each.1"]);
 
     site.post(&format!("/v1/runs/{id}/cancel"), &json!({})).await;
     site.put_yaml("/v1/workflows/child", &[], CHILD).await.is(201);
@@ -267,7 +253,7 @@ async fn retry_in_an_active_run_keeps_finished_work_while_its_values_hold() {
     let id = run(&site, json!({}), "b").await;
     assert_eq!(retry(id, "b").await, ["b"]);
     site.put_yaml("/v1/workflows/child", &[], &CHILD.replace("id: b", "id: fixed")).await;
-    assert_eq!(retry(id, "").await, ["a", "fixed"]);
+    assert_eq!(retry(id, "").await, ["fixed"]);
 }
 
 #[tokio::test]
@@ -324,7 +310,13 @@ async fn plans_of_a_caller_and_of_its_sub_workflow_warn_about_each_other() {
     for path in [REPAIR, &format!("/runs/{parent}/retry")] {
         assert!(site.page(path).await.contains("child has already run again"), "{path}");
     }
-    assert!(site.page(&retry).await.contains("has already repeated this call"));
+    assert!(site.page(&retry).await.contains("has completed task b since"));
+    let retry = format!("/v1/runs/{parent}/retry");
+    site.post(&retry, &json!({})).await.refused(409, "repeats-success");
+    let kept = site.post(&retry, &json!({"keep_results": true})).await.is(201);
+    assert_eq!(work(&site, ""), [""; 0]);
+    let kept = site.get(&format!("/v1/runs/{}", kept["id"].as_str().unwrap())).await.is(200);
+    assert_eq!(kept["state"], "succeeded");
 }
 
 #[tokio::test]

@@ -116,6 +116,7 @@ codes! {
     NoSuchNamespace = "no-such-namespace" 404 false "Namespace not found",
     NoSuchPermission = "no-such-permission" 404 false "Namespace member or grant not found",
     NamespaceExists = "namespace-exists" 409 false "Namespace already exists",
+    RepeatsSuccess = "repeats-success" 409 false "The request would repeat work that has succeeded",
 }
 
 impl Code {
@@ -220,8 +221,7 @@ impl ValidationIssue {
     /// Whether the warning says that a rerun repeats work that has succeeded.
     #[must_use]
     pub fn repeats_success(&self) -> bool {
-        use Warning::{CompletedSince, RepeatedSuccess, SupersededResults};
-        matches!(self.warning(), Some(RepeatedSuccess | CompletedSince | SupersededResults))
+        self.warning() == Some(Warning::RepeatedSuccess)
     }
 
     /// The row of the catalog, unless this is an error or its name is unknown to this release.

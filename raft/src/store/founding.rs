@@ -60,7 +60,7 @@ impl Founding {
 
     /// The error for any other use of the folder.
     pub(crate) fn refusal(&self, dir: &Path) -> String {
-        let (dir, paused) = (dir.display(), if self.is_paused { " --paused" } else { "" });
+        let (dir, paused) = (dir.display(), if self.is_paused { "" } else { " --no-pause" });
         match self.aside {
             Some(_) => format!(
                 "a recovery of {dir} was interrupted; finish it with `quorate recover --data {dir} \

@@ -4,18 +4,17 @@
 //! adds defaults before they enter the log, by the same rules as the API uses for a submitted run.
 
 use quorate_api::spec;
-use quorate_expression::{RunFacts, Zone};
 use quorate_model::command::{
     ChildWork, FailTask, ResolvedParams, StartChild, StartRun, WorkflowSource,
 };
-use quorate_model::plan::{self, Resumption, Variables};
+use quorate_model::plan::{self, Resumption};
 use quorate_model::workflow::Action;
 use quorate_model::{Command, Json, SettingKind, State, Trigger};
 use quorate_raft::{Node, platform};
 use serde_json::{Map, Value};
 use tracing::warn;
 
-use super::find_run;
+use crate::dates::NodeDates;
 use crate::safeguard::check_foreign_call;
 
 /// Completes a command for proposal. Invalid sub-workflow parameters fail the parent task instead.
@@ -57,13 +56,12 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
         return planned;
     }
     let node = node.clone();
-    let skip_completed = move |(command, begun): (Command, Option<Resumption>)| {
-        let (Command::StartChild(mut start), Some(begun)) = (command.clone(), begun) else {
+    let skip_completed = move |(mut command, begun): (Command, Option<Resumption>)| {
+        let (Command::StartChild(start), Some(begun)) = (&mut command, begun) else {
             return Some(command);
         };
-        match node.history().decide(|| find_run(&node, begun.run()))? {
-            Ok(Some(earlier)) => start.work = begun.apply(start.work, &earlier),
-            Ok(None) => {}
+        match node.history().decide(|| begun.apply(&mut start.work, &NodeDates(&node)))? {
+            Ok(()) => {}
             // Its finished tasks run again only after an operator has accepted the loss.
             Err(_) if node.history().is_missing_runs() == Ok(true) => return None,
             Err(error) => {
@@ -73,7 +71,7 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
                 )
             }
         }
-        Some(Command::StartChild(start))
+        Some(command)
     };
     let done = platform::blocking(move || {
         planned.into_iter().zip(earlier).filter_map(skip_completed).collect()
@@ -97,35 +95,22 @@ fn resolve_params(
     spec::coerce_passed(definition, &mut given);
     let parent = state.runs().get(&start.task.run)?;
     let is_foreign = !parent.workflow.is_in(&definition.namespace);
-    let trigger = Trigger::Task { since: parent.data_since() };
-    let inherited = definition.zone_taken_from(state.definition(parent.definition));
-    let facts = RunFacts {
-        id: start.run.to_string(),
-        trigger: trigger.to_string(),
-        logical_time_ms: parent.logical_time.0,
-        data_since_ms: parent.data_since().0,
-        zone: inherited
-            .or(definition.timezone.as_deref())
-            .and_then(Zone::named)
-            .unwrap_or_default(),
-    };
-    let global_vars = state.settings(SettingKind::Variable);
     // Use the variables that the child's tasks will see.
-    let parent_vars = (call.is_awaited && !is_foreign).then(|| plan::run_overrides(state, parent));
-    let vars = Variables::new(global_vars, definition, &parent_vars.unwrap_or_default());
-    let resolved = spec::given_to_run(&call.workflow, definition, &given, &facts, vars);
-    let resolved = resolved.map_err(|found| {
-        let errors: Vec<String> = found.into_iter().map(|found| found.message).collect();
-        format!("workflow.params: {}", errors.join("; "))
-    });
-    Some(resolved.and_then(|resolved| {
+    let vars = (call.is_awaited && !is_foreign).then(|| plan::run_overrides(state, parent));
+    let run = StartRun {
+        trigger: Trigger::Task { since: parent.data_since() },
+        logical_time: parent.logical_time,
+        vars: vars.unwrap_or_default(),
+        ..StartRun::new(start.run, WorkflowSource::Stored { name: call.workflow.clone(), version })
+    };
+    let in_zone = definition.started_by(state.definition(parent.definition));
+    let stored = state.settings(SettingKind::Variable);
+    let run = spec::resolve_start(stored, run, in_zone.as_ref().unwrap_or(definition), &given);
+    let run = run.map_err(|found| format!("workflow.params: {}", spec::one_line(found)));
+    Some(run.and_then(|run| {
         if is_foreign {
-            let source = WorkflowSource::Stored { name: call.workflow.clone(), version };
-            let (params, logical_time) = (resolved.params.clone(), parent.logical_time);
-            let run =
-                StartRun { params, trigger, logical_time, ..StartRun::new(start.run, source) };
             check_foreign_call(state, &run, definition, &given)?;
         }
-        Ok(resolved)
+        Ok(ResolvedParams { params: run.params, concurrency_key: run.concurrency_key })
     }))
 }

@@ -187,7 +187,7 @@ impl Team {
         self.unselected("snapshot save ../backup").exits(8);
         self.site.admin("snapshot save ../backup").exits(0);
         self.site.server = None;
-        self.site.admin("snapshot restore ../backup --data ../second").exits(0);
+        self.site.admin("snapshot restore ../backup --data ../second --no-pause").exits(0);
         self.site.start("second");
         self.run(&format!("repair %orders {RANGE}")).exits(0).prints_stderr("nothing to repair");
         self.run("retry @last --all --wait").exits(0);

@@ -44,7 +44,7 @@ fn check_finished_task(is_saved: bool, downtime: Duration) {
     cluster.back_up();
     cluster.finish_undisturbed(&run);
 
-    cluster.restore("--paused", downtime);
+    cluster.restore("", downtime);
     assert_eq!(cluster.client.await_end(&cluster.client.submit(LONG)), "succeeded");
     assert_eq!(cluster.client.run(&run)["state"], "paused");
     assert_eq!(cluster.client.task(&run, "long")["attempts"][0]["state"], "lost");
@@ -82,7 +82,7 @@ fn lasting_task_continues_after_a_restore_only_if_the_backup_lists_it() {
     let unlisted = cluster.client.submit(&lasting);
     cluster.await_start(&unlisted, "long");
 
-    cluster.restore("", Duration::ZERO);
+    cluster.restore("--no-pause", Duration::ZERO);
     let beats = |run: &str| cluster.ledger.count(Mark::Beat, run, "long");
     let (of_listed, of_unlisted) = (beats(&listed), beats(&unlisted));
     until(SOON, "the listed task works on", || (beats(&listed) > of_listed + 20).then_some(()));

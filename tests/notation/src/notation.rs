@@ -64,7 +64,7 @@ pub fn workflow(line: &str) -> Result<Definition, String> {
                 ("result", _) => definition.result_from.0.push(at),
                 ("plain", _) => {
                     (task.on_lost, task.conduct.0.holds_by_default.0) = (OnLost::Hold, true);
-                    definition.checks_completion.0 = true;
+                    definition.has_safe_defaults.0 = true;
                 }
                 ("kind", kind) => {
                     task.action = Action::Work { kind: name(kind), params: Json::new(&json!({})) }
@@ -241,6 +241,7 @@ fn call(text: &str) -> Result<Call, String> {
     let (workflow, how) = text.split_once('/').unwrap_or((text, ""));
     let version = (!matches!(how, "" | "detached")).then(|| how.parse()).transpose();
     Ok(Call {
+        restarts: Since(false),
         workflow: name(workflow),
         version: version.map_err(|error| format!("{text}: {error}"))?,
         params: Json::new(&json!({})),

@@ -61,6 +61,8 @@ pub(super) async fn start(
         "direct_only": call.new_text("allLevelDependent").is_none_or(|it| !it.eq_ignore_ascii_case("true")),
         // DolphinScheduler reads only the crontab, and starts a dependent at its dependent task.
         "ignore_bounds": true, "from_waits": true,
+        // DolphinScheduler asks for no confirmation.
+        "repeat_successes": true,
         // Clients send MEDIUM by default, which should not displace current work.
         "priority": run_settings::priority(call)?.filter(|&it| it > 0),
         "order": if is_ascending { "ascending" } else { "descending" },

@@ -80,6 +80,8 @@ async fn has_newer_resources(call: &Call, found: &Instance<'_>) -> Result<bool> 
 /// Requests that arrive together have the same key, so they start one run.
 async fn rerun(call: &Call, found: &Instance<'_>, mut body: Value) -> Result<()> {
     found.workflow.check_online()?;
+    // DolphinScheduler asks for no confirmation.
+    body["repeat_successes"] = true.into();
     if has_newer_resources(call, found).await? {
         body["version"] = "latest".into();
     }

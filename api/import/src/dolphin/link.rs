@@ -92,10 +92,14 @@ pub(super) fn sub_workflow(
     context.pass_environment(task, child, &mut passed);
     report_run_settings(context, child);
     let name = context.reach(child, Access::Call);
-    if passed.is_empty() {
+    if passed.is_empty() && task.retries == 0 {
         return Ok(Body::of("workflow", name));
     }
-    Ok(Body::of("workflow", Map::new().with("name", name).with("params", passed)))
+    let mut call = Map::new().with("name", name);
+    call.set_nonempty("params", passed);
+    // DolphinScheduler retries a sub-workflow from its first task.
+    call.set_nonempty("resume", (task.retries > 0).then_some(false));
+    Ok(Body::of("workflow", call))
 }
 
 /// In DolphinScheduler, a sub-workflow runs with the settings of its parent. Here it has its own.

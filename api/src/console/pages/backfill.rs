@@ -9,7 +9,7 @@ use quorate_wire::time::Time;
 use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduleView, ScheduledTimeView};
 use serde_json::{Value, json};
 
-use crate::console::actions::Action;
+use crate::console::actions::{Action, KEEP_RESULTS, REPEAT_SUCCESSES};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
@@ -19,7 +19,10 @@ use crate::console::widgets;
 use crate::console::widgets::calendar::Calendar;
 
 /// The fields of the backfill form.
-const FIELDS: [&str; 4] = ["schedule", "from", "to", "parallel"];
+const FIELDS: [&str; 5] = ["schedule", "from", "to", "parallel", KEEP_RESULTS];
+
+/// The most repeated successes that a preview lists.
+const REPEATS_MAX: usize = 20;
 
 #[derive(Template)]
 #[template(path = "backfills.html")]
@@ -33,8 +36,12 @@ struct BackfillsPage<'a> {
 }
 
 impl BackfillsPage<'_> {
-    fn wishes() -> [&'static str; 4] {
+    fn wishes() -> [&'static str; 5] {
         FIELDS
+    }
+
+    fn repeats_success(&self) -> bool {
+        self.plan.as_ref().is_some_and(|plan| !plan.repeats.is_empty())
     }
 
     /// Returns the time zone of the previewed schedule.
@@ -60,6 +67,8 @@ impl BackfillsPage<'_> {
 struct Plan {
     runs: usize,
     calendar: Calendar,
+    /// The first of the successes that the backfill repeats.
+    repeats: Vec<String>,
 }
 
 /// `GET /backfills`. Also previews a backfill if the query describes one.
@@ -78,7 +87,9 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
         {
             Ok(instants) => {
                 let calendar = Calendar::of_planned(instants.items.iter().map(|one| &*one.local));
-                plan = Some(Plan { runs: instants.items.len(), calendar });
+                let repeats = instants.items.iter().flat_map(|one| one.repeats.clone());
+                let repeats = repeats.take(REPEATS_MAX).collect();
+                plan = Some(Plan { runs: instants.items.len(), calendar, repeats });
             }
             Err(PageError(found)) => problem = Some(found),
         }
@@ -89,6 +100,7 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
 /// `POST /backfills`: starts the previewed backfill.
 pub(crate) async fn start(context: PageContext, form: Form) -> PageResult {
     let mut body = request_body(|name| form.one(name));
+    body[REPEAT_SUCCESSES] = (!form.one(REPEAT_SUCCESSES).is_empty()).into();
     body["by"] = Value::from(context.by.as_str());
     let api = &context.console.api;
     api.send::<BackfillAccepted>(Method::POST, "/v1/backfills", &[], &body).await?;
@@ -100,7 +112,9 @@ fn request_body<'a>(field: impl Fn(&'static str) -> &'a str) -> Value {
     let mut body = json!({});
     for name in FIELDS {
         let text = field(name);
-        if !text.is_empty() {
+        if name == KEEP_RESULTS {
+            body[name] = (!text.is_empty()).into();
+        } else if !text.is_empty() {
             // An invalid number is passed on, so that the API reports the error.
             let number = text.parse::<u32>().ok().filter(|_| name == "parallel");
             body[name] = number.map_or_else(|| Value::from(text), Value::from);

@@ -11,7 +11,7 @@ use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::console::actions::KEEP_RESULTS;
+use crate::console::actions::{KEEP_RESULTS, REPEAT_SUCCESSES};
 use crate::console::context::{PageContext, set_cookie};
 use crate::console::form::{Form, back_to};
 use crate::console::render::{PageResult, render};
@@ -81,7 +81,7 @@ impl Verb {
         let scope = Some(context.param("scope")).filter(|scope| !scope.is_empty());
         let version = context.params("version").next();
         let again = context.param("again") == "true";
-        let keeps = scope != Some("all") && !context.param(KEEP_RESULTS).is_empty();
+        let keeps = !context.param(KEEP_RESULTS).is_empty();
         json!({ "scope": scope, "version": version, "again": again, KEEP_RESULTS: keeps })
     }
 }
@@ -235,6 +235,9 @@ pub(crate) async fn submit(context: PageContext, form: Form) -> PageResult {
     let verb = Verb::of(&context)?;
     let mut body = verb.body(&context);
     body["runs"] = runs_in(&form.0);
+    if !form.one(REPEAT_SUCCESSES).is_empty() {
+        body[REPEAT_SUCCESSES] = true.into();
+    }
     for field in ["by", "reason"].into_iter().filter(|field| !form.one(field).is_empty()) {
         body[field] = json!(form.one(field));
     }

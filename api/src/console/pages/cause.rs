@@ -133,7 +133,7 @@ impl Lineage {
                     &run.id,
                     task,
                     "Retry",
-                    "Retries all failures of the loop or sub-workflow in this run. Work that succeeded runs again only if its values or its version have changed.",
+                    "Retries all failures of the loop or sub-workflow in this run. Work that succeeded is kept.",
                 );
             }
             if !run.state.is_final() {

@@ -3,12 +3,13 @@
 use askama::Template;
 use axum::http::Method;
 use quorate_model::{Name, Role};
-use quorate_wire::error::Problem;
+use quorate_wire::error::{Problem, ValidationIssue};
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::view::{BackfillAccepted, RepairDateView, RepairPlan, WorkflowView};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::console::actions::KEEP_RESULTS;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
@@ -30,6 +31,10 @@ struct RepairPage<'a> {
 }
 
 impl RepairPage<'_> {
+    fn repeats_success(&self) -> bool {
+        self.plan.iter().flat_map(|plan| &plan.named_warnings).any(ValidationIssue::repeats_success)
+    }
+
     /// Formats a date of the plan. That of a downstream workflow has its own UTC offset.
     fn local(&self, date: &RepairDateView) -> String {
         if date.workflow != self.workflow.name {
@@ -106,5 +111,6 @@ fn selection(context: &PageContext) -> Value {
         "cells": context.params("cell").map(cell).collect::<Vec<_>>(),
         "tasks": context.params("task").collect::<Vec<_>>(),
         "downstream": context.param("downstream") == "true",
+        KEEP_RESULTS: !context.param(KEEP_RESULTS).is_empty(),
     })
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::later::LaterRun;
-use crate::console::actions::{KEEP_RESULTS, forward_form};
+use crate::console::actions::{KEEP_RESULTS, REPEAT_SUCCESSES, forward_form};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::Form;
@@ -124,6 +124,10 @@ pub(crate) async fn start(
         if page.digest() != form.one(DIGEST) {
             return render(&RetryPage { has_changed: page.plan.is_some(), ..page });
         }
+        // The user has confirmed this very plan.
+        form.0.extend(
+            page.repeats_success().then(|| (REPEAT_SUCCESSES.to_owned(), "true".to_owned())),
+        );
     }
     form.0.retain(|(name, _)| name != DIGEST);
     forward_form(&context, &form).await

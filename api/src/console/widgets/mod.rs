@@ -438,6 +438,7 @@ mod tests {
                 schedule: None,
                 data_since: None,
                 triggers: Vec::new(),
+                repeats: Vec::new(),
             };
             let shown = super::local(&instant).0;
             shown.split(['<', '>']).nth(2).unwrap_or_default().to_owned()

@@ -4,6 +4,7 @@
 //! chain of backfills, one for each stretch of dates of the same workflow.
 
 mod artifacts;
+pub(crate) mod backfill;
 mod planner;
 mod scope;
 mod tasks;
@@ -20,6 +21,7 @@ use quorate_wire::view::RepairPlan;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::consent::Consent;
 use crate::backend::StoreError;
 use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
@@ -45,7 +47,7 @@ pub(crate) fn plan(
     let source = BackendDates(&*context.app.backend);
     let dates = Dates::new(&source);
     let scope = Scope::select(context, &dates, name, request)?;
-    let mut planner = Planner::new(context, &dates);
+    let mut planner = Planner::new(context, &dates, request.keep_results);
     for (workflow, target) in scope.in_order() {
         let parts = target.per_schedule(&context.app, &dates, workflow)?;
         for part in parts.iter().chain(parts.is_empty().then_some(target)) {
@@ -62,13 +64,17 @@ pub(crate) fn plan(
     if let Some(root) = scope.workflow(name) {
         super::issue::drop_accepted(&mut named_warnings, &root.definition.source);
     }
-    let warnings = named_warnings.iter().map(|issue| issue.message.clone()).collect();
     let mut segments = segments(&planner.steps)?;
-    let digest = format!("{:016x}", xxh3_64(json!(segments).to_string().as_bytes()));
+    let digest =
+        format!("{:016x}", xxh3_64(json!([segments, planner.repeats]).to_string().as_bytes()));
     if request.digest.as_ref().is_some_and(|previewed| *previewed != digest) {
         let detail = "the plan has changed since its preview, so nothing started; review it again";
         return Err(ApiError::new(Code::Conflict, detail));
     }
+    let allows = request.repeat_successes || request.dry_run || request.digest.is_some();
+    let consent = Consent { keeps: request.keep_results, allows };
+    named_warnings.splice(..0, consent.check(planner.repeats)?);
+    let warnings = named_warnings.iter().map(|issue| issue.message.clone()).collect();
     let command = (!segments.is_empty()).then(|| {
         let (first, word) = (segments.remove(0), quorate_model::Attribution { by, reason });
         let start = StartBackfill { first, dependents: segments, parallel, word };

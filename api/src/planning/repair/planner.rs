@@ -4,28 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::format::Since;
-use quorate_model::plan::{Dates, kept_results};
+use quorate_model::plan::{DateSource as _, Dates, kept_results};
 use quorate_model::{
     ArchivedRun, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN, Name,
     RepairDate, RepairMode, RunEnd, RunId, RunRecord, RunValues, Trigger,
 };
 use quorate_spec::Warning;
-use quorate_spec::safeguard::Analysis;
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
 use quorate_wire::view::{RepairAction, RepairCause, RepairDateView};
 use serde_json::{Map, Value};
 
-use super::Remark;
 use super::artifacts::Artifacts;
 use super::scope::{Target, Workflow};
 use super::tasks::{Selection, reused_items};
 use super::upstream::{Release, Upstream};
-use crate::planning::calls::repeated_work;
+use super::{Remark, unreadable};
 use crate::planning::followers::{self, Planned};
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
-use crate::planning::{latest, params};
+use crate::planning::{consent, latest, params};
+use crate::resource::date::BackendDates;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
@@ -54,12 +53,16 @@ pub(super) struct Planner<'a> {
     artifacts: Artifacts<'a>,
     task_count: usize,
     warnings: BTreeSet<Remark>,
+    /// Whether the request keeps the successes that it has not selected.
+    keeps: bool,
+    /// The unselected successes that the plan repeats.
+    pub(super) repeats: Vec<String>,
     pub(super) steps: Vec<Step>,
     pub(super) views: Vec<RepairDateView>,
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(context: &'a RequestContext, dates: &'a Dates<'a>) -> Self {
+    pub(super) fn new(context: &'a RequestContext, dates: &'a Dates<'a>, keeps: bool) -> Self {
         Self {
             context,
             guard: Safeguard::of(context),
@@ -72,6 +75,8 @@ impl<'a> Planner<'a> {
             artifacts: Artifacts::new(&context.app),
             task_count: 0,
             warnings: BTreeSet::new(),
+            keeps,
+            repeats: Vec::new(),
             steps: Vec::new(),
             views: Vec::new(),
         }
@@ -188,11 +193,12 @@ impl<'a> Planner<'a> {
         let prepared = self.prepare(workflow, target, earlier.as_ref())?;
         let Some((values, start)) = prepared else { return Ok(()) };
         let mut selection = Selection::new(app, self.upstream.dates, definition, date, &start)?;
-        target.requested.iter().for_each(|&at| selection.add(at, RepairCause::Requested));
+        target.requested.iter().for_each(|&at| selection.select(at, RepairCause::Requested));
         for link in changed {
             if let LinkKind::Wait(at, _) = link.kind {
                 let is_new = date.state == DateState::Missing;
-                selection.add(at, if is_new { RepairCause::Missing } else { RepairCause::Stale });
+                selection
+                    .select(at, if is_new { RepairCause::Missing } else { RepairCause::Stale });
             }
         }
         if target.is_whole {
@@ -206,23 +212,23 @@ impl<'a> Planner<'a> {
             wait.into_iter().for_each(|at| selection.invalidate(at));
         }
         let instant = BackfillTime { at: date.at, since: start.trigger.since(date.at) };
-        let kept = self.checked(workflow, &mut selection, start, earlier.as_ref())?;
-        self.warn((workflow, date), &selection, &gaps, &kept)?;
-        if let Some(earlier) = &earlier {
-            let resumed = kept.resumed.values().flatten().copied();
-            self.remark(
-                Warning::ChangedPartialWork,
-                latest::changed_work(earlier, definition, resumed),
-            );
+        let kept = self.checked(&mut selection, start, earlier.as_ref())?;
+        let mut tasks = selection.tasks();
+        let reused = kept.reused.values().flatten();
+        let reused: Vec<_> = reused.map(|&at| definition.tasks[at as usize].id.clone()).collect();
+        tasks.retain(|task| !self.keeps || !reused.contains(&task.id));
+        if self.keeps && tasks.is_empty() {
+            return Ok(());
         }
-        let tasks = selection.tasks();
+        self.warn((workflow, date), &selection, &gaps, &kept)?;
+        let moved = earlier.as_ref().and_then(|it| latest::changed_date(it, definition));
+        self.remark(Warning::ChangedPartialWork, moved);
         let ids: BTreeSet<_> = tasks.iter().map(|task| task.id.clone()).collect();
         let (executes, has_overrides) = (|id: &Name| ids.contains(id), !values.vars.is_empty());
         let planned = Planned { workflow: &workflow.name, executes: &executes, has_overrides };
-        let reused = kept.reused.values().flatten();
         self.views.push(RepairDateView {
             tasks,
-            reused: reused.map(|&at| definition.tasks[at as usize].id.clone()).collect(),
+            reused,
             reused_items: reused_items(app, definition, &kept)?,
             triggers: followers::of(self.context, &planned),
             params: values.params.value().as_object().cloned().unwrap_or_default(),
@@ -323,34 +329,42 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Completes a selection and checks it against the safeguards. If they refuse it, the run asks
-    /// for its approvals again. If that is not enough, it runs all tasks.
-    fn checked(
-        &self,
-        Workflow { definition, .. }: &Workflow,
+    /// Completes a selection, notes its repeats, and checks it against the safeguards. If they refuse
+    /// it, the run asks for its approvals again. If that is not enough, it runs all tasks.
+    pub(super) fn checked(
+        &mut self,
         selection: &mut Selection<'_>,
         mut start: StartRun,
         earlier: Option<&ArchivedRun>,
     ) -> Result<KeptTasks, ApiError> {
-        let guard = &self.guard;
-        let is_admin = guard.caller.is_admin_of(start.source.name());
-        let gates =
-            if is_admin { Vec::new() } else { Analysis::new(&guard.guard()).gates(definition) };
-        let gates: Vec<usize> = gates.into_iter().map(|gate| gate as usize).collect();
+        let (guard, definition, name) =
+            (self.guard, selection.definition, start.source.name().clone());
+        let (source, positions) =
+            (BackendDates(&*guard.app.backend), guard.gates(&name, definition));
+        let gates: Vec<usize> = positions.iter().map(|&gate| gate as usize).collect();
         // Overrides that were accepted for another version may have another effect in this one.
         let earlier = earlier.filter(|earlier| definition.restates(&earlier.definition));
-        let find = |run| guard.app.run(run).map_err(|error| error.detail);
+        let results = |kept: &KeptTasks| {
+            let found = kept_results(kept, definition, &|run| source.run(run));
+            found.map_err(|detail| ApiError::new(Code::Conflict, detail))
+        };
         let mut fallbacks = [gates.clone(), (0..definition.tasks.len()).collect()].into_iter();
         loop {
             selection.complete(&self.artifacts)?;
             let more = gates.iter().copied().filter(|&gate| selection.repeats_work_behind(gate));
             let mut more: Vec<usize> = more.collect();
             if more.is_empty() {
-                let kept = selection.kept();
-                let results = kept_results(&kept, definition, &find);
-                start.head_start =
-                    results.map_err(|detail| ApiError::new(Code::Conflict, detail))?;
+                let (mut kept, mut review) = (selection.kept(), selection.review(&source));
+                review.workflow = Some(&name);
+                if self.keeps {
+                    let unusable = [&positions[..], &selection.without_artifacts()].concat();
+                    kept.replace(review.keep(&results(&kept)?, &unusable).map_err(unreadable)?);
+                }
+                start.head_start = results(&kept)?;
                 let Err(refusal) = guard.check_start(&start, definition, earlier) else {
+                    let mut repeats = review.repeats(Some(&start)).map_err(unreadable)?;
+                    repeats.extend(followers::repeats(self.context, &start, definition)?);
+                    self.repeats.extend(consent::dated(repeats, start.logical_time, definition));
                     return Ok(kept);
                 };
                 more = fallbacks.next().ok_or(refusal)?;
@@ -373,26 +387,6 @@ impl<'a> Planner<'a> {
                 "runs of {name} that override variables do not count; this repair uses the usual variables"
             );
             self.remark(Warning::OverridesLeftOut, [message]);
-        }
-        for (id, changed) in selection.restarted(kept) {
-            let message = match changed {
-                Some(value) => {
-                    format!("task {id} of {name} runs again in full, because {value} has changed")
-                }
-                None => {
-                    format!("task {id} of {name} runs again in full, including work that succeeded")
-                }
-            };
-            self.remark(Warning::RepeatedSuccess, [message]);
-        }
-        for (&run, tasks) in &kept.resumed {
-            let Some(old) = self.guard.app.run(run)? else { continue };
-            let child = |&at: &u32| {
-                let at = old.definition.position(definition.tasks[at as usize].id.as_str())?;
-                Some(old.run.tasks[at].children.last()?.run)
-            };
-            let calls = tasks.iter().filter_map(child).map(|run| (run, false));
-            self.remark(Warning::RepeatedSuccess, repeated_work(self.guard.app, calls)?);
         }
         for Gap { wait, workflow: upstream, local: at, state, .. } in gaps {
             let is_chosen = wait.is_some_and(|at| selection.chosen.contains_key(&(at as usize)));

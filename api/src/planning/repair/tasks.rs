@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Dates, NewValues, Reads, carry_over};
+use quorate_model::plan::{DateSource, Dates, NewValues, Reads, Review, carry_over, resumable};
 use quorate_model::workflow::{Action, Definition, Graph, TaskDefinition};
-use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, Name, RunId, TaskEnd};
+use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, RunId, TaskEnd};
 use quorate_wire::view::{RepairCause, RepairTask, ReusedItemsView};
 
 use super::artifacts::Artifacts;
 use super::unreadable;
+use crate::planning::outdated::UNFIT;
 use crate::resource::date::BackendDates;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -32,7 +33,7 @@ enum Prior {
 }
 
 pub(super) struct Selection<'a> {
-    definition: &'a Definition,
+    pub(super) definition: &'a Arc<Definition>,
     graph: Graph,
     date: &'a Date,
     /// The runs that hold the results, with the tasks of `definition`.
@@ -44,6 +45,12 @@ pub(super) struct Selection<'a> {
     changed: BTreeMap<usize, String>,
     /// The tasks that run, each with its own cause if it has one.
     pub(super) chosen: BTreeMap<usize, Option<RepairCause>>,
+    /// The tasks that the request names.
+    named: Vec<u32>,
+    /// The waits whose upstream dates this repair recomputes.
+    outdated: Vec<u32>,
+    /// The runs of the same version, whose flows can resume.
+    restated: BTreeSet<RunId>,
 }
 
 impl<'a> Selection<'a> {
@@ -58,7 +65,7 @@ impl<'a> Selection<'a> {
         let source = BackendDates(&*app.backend);
         let values = NewValues::of(start, definition, &source);
         let (mut runs, mut compared) = (BTreeMap::new(), BTreeMap::new());
-        let mut recorded = BTreeSet::new();
+        let (mut recorded, mut restated) = (BTreeSet::new(), BTreeSet::new());
         for id in date.tasks().filter_map(|(_, task)| task.run).collect::<BTreeSet<_>>() {
             let Some(found) = app.run(id)? else { continue };
             // An imported result has no outputs, like one whose run has expired.
@@ -66,6 +73,7 @@ impl<'a> Selection<'a> {
                 recorded.extend(found.run.imported_record().map(|_| id));
                 continue;
             }
+            restated.extend(definition.restates(&found.definition).then_some(id));
             runs.insert(id, carry_over(&found, definition));
             compared.insert(id, values.against(found));
         }
@@ -74,8 +82,12 @@ impl<'a> Selection<'a> {
             Some((at, compared.get(&(*holders.get(&spec.id)?)?)?.of_task(&spec.id)?))
         });
         let (graph, priors, chosen) = (Graph::new(&definition.tasks), Vec::new(), BTreeMap::new());
-        let changed = changed.collect();
-        let mut new = Self { definition, graph, date, runs, recorded, priors, changed, chosen };
+        let (changed, named, outdated) = (changed.collect(), Vec::new(), Vec::new());
+        #[rustfmt::skip]
+        let mut new = Self {
+            definition, graph, date, runs, recorded, priors, changed, chosen, named, outdated,
+            restated,
+        };
         new.priors = (0..definition.tasks.len()).map(|at| new.prior(at)).collect();
         if new.priors.iter().any(|prior| matches!(prior, Prior::Broken(_, Some(_)))) {
             // The finished items of a failed task may have read data that has changed since.
@@ -138,21 +150,45 @@ impl<'a> Selection<'a> {
         enabled.map(describe).collect()
     }
 
-    /// Returns the failed loops and sub-workflows that start over, each with the value that has
-    /// changed, if that is the reason.
-    pub(super) fn restarted(&self, kept: &KeptTasks) -> Vec<(&Name, Option<&String>)> {
-        let resumed: BTreeSet<usize> =
-            kept.resumed.values().flatten().map(|&at| at as usize).collect();
-        let restarts = |at: &usize| {
-            let spec = &self.definition.tasks[*at];
-            let has_failed = self.date.task(spec.id.as_str()).is_some_and(|cell| {
-                cell.state == DateState::Failed && cell.end != Some(TaskEnd::UpstreamFailed)
-            });
-            let has_parts = spec.for_each.is_some() || matches!(spec.action, Action::Workflow(_));
-            has_parts && has_failed && !spec.disabled && !resumed.contains(at)
-        };
-        let found = self.chosen.keys().copied().filter(restarts);
-        found.map(|at| (&self.definition.tasks[at].id, self.changed.get(&at))).collect()
+    /// Returns the review of the chosen tasks. A repair selects those that are stale.
+    pub(super) fn review<'r>(&'r self, source: &'r dyn DateSource) -> Review<'r> {
+        let mut review = Review::new(source, self.definition);
+        (review.date, review.named) = (Some(self.date), self.named.clone());
+        review.implied.clone_from(&self.outdated);
+        for (at, spec) in (0..).zip(&self.definition.tasks) {
+            let is_stale = self.date.task(spec.id.as_str()).is_some_and(|it| it.stale.is_some());
+            review.implied.extend(is_stale.then_some(at));
+            let own = self.chosen.get(&(at as usize)).copied().flatten();
+            let cause = match (self.changed.get(&(at as usize)), own) {
+                (Some(value), _) => &format!("{value} has changed"),
+                (None, Some(RepairCause::GraphChanged)) => UNFIT,
+                (None, Some(RepairCause::ResultExpired)) => "its result has expired",
+                (None, Some(RepairCause::ArtifactsGone)) => "its artifacts are gone",
+                (None, Some(RepairCause::Approval)) => "it needs a new approval",
+                (None, Some(RepairCause::Failed))
+                    if spec.for_each.is_some() || matches!(spec.action, Action::Workflow(_)) =>
+                {
+                    "its version or its input has changed"
+                }
+                (None, _) => continue,
+            };
+            review.causes.insert(at, cause.to_owned());
+        }
+        review
+    }
+
+    /// Returns the tasks that must run again because their artifacts are gone.
+    pub(super) fn without_artifacts(&self) -> Vec<u32> {
+        let gone = self.chosen.iter().filter(|(_, it)| **it == Some(RepairCause::ArtifactsGone));
+        gone.filter_map(|(&at, _)| u32::try_from(at).ok()).collect()
+    }
+
+    /// Runs a task that the request names, or a wait for a date that the repair recomputes.
+    pub(super) fn select(&mut self, at: usize, cause: RepairCause) {
+        let all =
+            if cause == RepairCause::Requested { &mut self.named } else { &mut self.outdated };
+        all.extend(u32::try_from(at));
+        self.add(at, cause);
     }
 
     /// Runs a task and its downstream tasks.
@@ -324,14 +360,15 @@ impl<'a> Selection<'a> {
         kept
     }
 
-    /// Whether a task left finished items in `run`, and nothing upstream has run since.
+    /// Whether a task left finished work in `run`, and nothing upstream has run since.
     fn can_resume(&self, at: usize, run: RunId) -> bool {
         let order = |run: RunId| self.date.runs.iter().position(|record| record.run == run);
         let is_older = |before: usize| {
             let task = self.date.task(self.definition.tasks[before].id.as_str());
             task.is_none_or(|task| task.stale.is_none() && task.run.and_then(order) <= order(run))
         };
-        !self.runs[&run].run.tasks[at].children.is_empty()
+        let begun = u32::try_from(at).ok().and_then(|at| resumable(&self.runs[&run], at));
+        begun.is_some_and(|it| it.journal.is_none() || self.restated.contains(&run))
             && !self.follows_chosen(at)
             && self.upstream_of([at].into_iter()).into_iter().all(is_older)
     }

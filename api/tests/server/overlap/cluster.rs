@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_model::command::{ChildWork, RegisterWorker, ResolvedParams};
+use quorate_model::command::{RegisterWorker, ResolvedParams};
 use quorate_model::plan::{self, DateSource, Dates};
 use quorate_model::workflow::{Definition, Resources};
 use quorate_model::{
@@ -116,10 +116,9 @@ impl Cluster {
             if let Command::BeginWait(begin) = command {
                 dates.complete_wait(begin).unwrap();
             } else if let Command::StartChild(start) = command
-                && let Some(begun) = leader.read(|state| plan::partial_run(state, start))
+                && let Some(begun) = leader.read(|state| plan::Resumption::find(state, start))
             {
-                let work = std::mem::replace(&mut start.work, ChildWork::Items(Vec::new()));
-                start.work = plan::reuse_results(work, &begun, &leader.run(begun.run).unwrap());
+                begun.apply(&mut start.work, leader).unwrap();
             }
         }
         commands.extend(dates.refresh_waits().unwrap());

@@ -141,7 +141,10 @@ impl World {
     }
 
     /// Sends a request, and returns whether it was accepted. It may conflict, or find no date.
-    async fn send(&self, request: &str, body: Value) -> bool {
+    async fn send(&self, request: &str, mut body: Value) -> bool {
+        if ["/retry", "/repairs", "/backfills"].iter().any(|it| request.ends_with(it)) {
+            body["repeat_successes"] = true.into();
+        }
         let (method, path) = request.split_once(' ').unwrap();
         let answer = self.site.with(OWN, method.parse::<Method>().unwrap(), path, &body).await;
         println!("@{} {request} {body}: {:.300}", self.site.bare.applied(), answer.text);

@@ -77,6 +77,10 @@ impl Leader<'_> {
         {
             if let Command::BeginWait(begin) = &mut command {
                 dates.complete_wait(begin).unwrap();
+            } else if let Command::StartChild(start) = &mut command
+                && let Some(begun) = self.read(|state| plan::Resumption::find(state, start))
+            {
+                begun.apply(&mut start.work, self).unwrap();
             }
             return Some(command);
         }

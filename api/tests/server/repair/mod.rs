@@ -1,6 +1,7 @@
 //! Plans of repairs, their limits, and the roles and safeguards that apply to them.
 
 pub(crate) mod leader;
+mod ledger;
 mod property;
 mod warehouse;
 

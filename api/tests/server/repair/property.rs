@@ -187,7 +187,10 @@ impl World {
     }
 
     /// Sends a request that may find nothing to do, or a run that has expired.
-    async fn request(&mut self, event: &'static str, path: &str, body: Value) -> Value {
+    async fn request(&mut self, event: &'static str, path: &str, mut body: Value) -> Value {
+        if !path.ends_with("cancel") {
+            body["repeat_successes"] = true.into();
+        }
         let answer = self.site.post(path, &body).await;
         println!("{path} {body}: {}", answer.text);
         assert!([200, 201, 404, 409].contains(&answer.status.as_u16()), "{}", answer.text);

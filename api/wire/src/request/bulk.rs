@@ -40,6 +40,10 @@ pub struct BulkRetryOptions {
     /// is refused if one cannot be kept.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_results: bool,
+    /// Allow successes to run again although they were not selected. Without it, such a request is
+    /// refused with `repeats-success`. A dry run lists them in its warnings.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeat_successes: bool,
     /// Name of the requester. It is not verified.
     #[serde(deserialize_with = "at_most::<BY_BYTES_MAX, _>")]
     pub by: String,

@@ -149,6 +149,14 @@ pub struct BackfillTimes {
     /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_upstream: bool,
+    /// Keep every success of the dates, and run only the rest. The request is refused if one cannot
+    /// be kept.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_results: bool,
+    /// Allow successes to run again although they were not selected. Without it, such a request is
+    /// refused with `repeats-success`. A dry run lists them in its warnings.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeat_successes: bool,
     /// Priority of the runs. By default, they yield to all other work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,

@@ -23,8 +23,17 @@ pub struct RepairRequest {
     pub parallel: Option<u32>,
     /// Return the plan without starting it.
     pub dry_run: bool,
-    /// The `digest` of a previewed plan. The request fails if the plan has changed.
+    /// The `digest` of a previewed plan. It confirms that plan, with the successes that it repeats.
+    /// The request fails if the plan has changed.
     pub digest: Option<String>,
+    /// Keep the successes that the repair would repeat although they were not selected. The request
+    /// is refused if one cannot be kept.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_results: bool,
+    /// Allow successes to run again although they were not selected. Without it, such a request is
+    /// refused with `repeats-success`. A dry run lists them in its warnings.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeat_successes: bool,
 }
 
 /// A date, or one task of a date.

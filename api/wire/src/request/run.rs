@@ -116,6 +116,10 @@ pub struct RetryOptions {
     /// is refused if one cannot be kept.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_results: bool,
+    /// Allow successes to run again although they were not selected. Without it, such a request is
+    /// refused with `repeats-success`. A dry run lists them in its warnings.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeat_successes: bool,
     /// Cancel the unfinished runs that have the same date and values, instead of waiting for them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace: bool,

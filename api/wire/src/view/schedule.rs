@@ -227,6 +227,9 @@ pub struct ScheduledTimeView {
     /// In the plan of a backfill, the workflows that the run triggers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub triggers: Vec<TriggeredView>,
+    /// In the plan of a backfill, the successes that the run repeats only with `repeat_successes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repeats: Vec<String>,
 }
 
 impl ScheduledTimeView {
@@ -238,6 +241,7 @@ impl ScheduledTimeView {
             schedule: None,
             data_since: None,
             triggers: Vec::new(),
+            repeats: Vec::new(),
         }
     }
 

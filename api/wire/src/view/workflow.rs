@@ -116,9 +116,9 @@ pub struct WorkflowView {
     /// Whether expressions keep their type in SQL parameters and template inputs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_types: bool,
-    /// Whether a task fails if its background jobs are killed, or its SQLite file is not kept.
+    /// Whether the workflow has the defaults of 0.6.0, which it gets at its next `apply`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub checks_completion: bool,
+    pub has_safe_defaults: bool,
     /// Whether scheduled, triggered, backfill and repeated runs work one at a time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_take_turns: bool,
@@ -213,7 +213,7 @@ impl WorkflowView {
             description, labels, params, vars, environment, env, timezone, timeout, deadline,
             on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
             source, bundle, retention, keeps_types, result_from, decides_early, origin, folder,
-            namespace: _, conventions: _, fresh_within, converted_from: _, checks_completion,
+            namespace: _, conventions: _, fresh_within, converted_from: _, has_safe_defaults,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -249,7 +249,7 @@ impl WorkflowView {
             folder: folder.0.clone(),
             commit: version.commit.as_ref().map(ToString::to_string),
             keeps_types: keeps_types.0,
-            checks_completion: checks_completion.0,
+            has_safe_defaults: has_safe_defaults.0,
             runs_take_turns: spec.takes_turns(),
             inherits_timezone: spec.takes_zone(),
             decide_early: decides_early.0,
@@ -519,12 +519,18 @@ fn params(action: &Action, workflow: &Definition) -> Value {
         Action::Work { params, .. } => params.value(),
         Action::Noop => json!({}),
         Action::Wait(wait) => super::wait::render(wait),
-        Action::Workflow(Call { workflow, version, params, is_awaited }) => json!({
-            "name": workflow,
-            "version": version.map_or_else(|| json!("latest"), Value::from),
-            "params": params.value(),
-            "wait": is_awaited,
-        }),
+        Action::Workflow(Call { workflow, version, params, is_awaited, restarts }) => {
+            let mut call = json!({
+                "name": workflow,
+                "version": version.map_or_else(|| json!("latest"), Value::from),
+                "params": params.value(),
+                "wait": is_awaited,
+            });
+            if **restarts {
+                call["resume"] = false.into();
+            }
+            call
+        }
         Action::Approval(approval) => {
             let inputs = approval.inputs.iter();
             let inputs: BTreeMap<&Name, ParamView> =

@@ -18,7 +18,7 @@ use crate::types::received::Received;
 use crate::types::run::{Run, RunEnd, RunStatus};
 use crate::types::task::{ForcedResult, OUTPUT_BYTES_MAX, Task, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
-use crate::types::workflow::{Definition, OnLost};
+use crate::types::workflow::Definition;
 
 /// Starts a child run as the next attempt of a task, which must already be dequeued.
 pub(crate) fn begin(state: &mut State, output: &mut Output, id: RunId, run: Run, of: Parent) {
@@ -97,6 +97,9 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
         RunEnd::Failed | RunEnd::TimedOut if once_only.is_some_and(|it| it.is_lost) => {
             fail_without_retry(state, output, task, end);
         }
+        RunEnd::Failed | RunEnd::TimedOut if once_only.is_some_and(|it| *it.is_spent) => {
+            propagate::end_task(state, output, task, failure_of(end));
+        }
         // Items have their own retries, and a cancelled run should not be retried.
         RunEnd::Failed if is_sub_workflow => {
             attempt::retry_or_fail(state, output, task, TaskEnd::Failed)
@@ -128,20 +131,31 @@ fn once_only(state: &State, run: &Run, end: RunEnd) -> Option<OnceOnly> {
         let has_begun = task.attempts_begun.0 > 0 || task.origin.is_some();
         // A reused loop or call may stand for such work in an earlier run.
         let may_hold = task.origin.is_some() && spec.can_reuse_results();
-        (has_begun && spec.on_lost != OnLost::Retry) || may_hold || task.once_only().is_some()
+        (has_begun && spec.declares_once()) || may_hold || task.once_only().is_some()
     });
     // The timeout came too late to stop any work.
     let is_complete = end == RunEnd::TimedOut
         && !tasks().any(|(task, _)| task.end().is_none_or(TaskEnd::is_failure));
-    (is_lost || has_any || is_complete).then_some(OnceOnly { version: run.version, is_lost })
+    let is_spent = tasks().any(|(task, spec)| {
+        let outcome = task.attempts.last().map(|last| &last.outcome);
+        let inner = task.children.last().and_then(|child| *child.once_only);
+        task.end().is_some_and(TaskEnd::is_failure)
+            && (spec.is_spent_by(outcome, state.cluster_version())
+                || inner.is_some_and(|it| *it.is_spent))
+    });
+    let found = OnceOnly { version: run.version, is_lost, is_spent: Since(is_spent) };
+    (is_lost || is_spent || has_any || is_complete).then_some(found)
 }
 
 fn fail_without_retry(state: &mut State, output: &mut Output, task: TaskId, end: RunEnd) {
     if state.task_definition(task).is_ok_and(|it| it.retry.limit > 0 && it.for_each.is_none()) {
         state.set_note(task, Some(&Reason::child_outcome_unknown()));
     }
-    let end = if end == RunEnd::TimedOut { TaskEnd::TimedOut } else { TaskEnd::Failed };
-    propagate::end_task(state, output, task, end);
+    propagate::end_task(state, output, task, failure_of(end));
+}
+
+fn failure_of(end: RunEnd) -> TaskEnd {
+    if end == RunEnd::TimedOut { TaskEnd::TimedOut } else { TaskEnd::Failed }
 }
 
 /// Returns the results of a loop's items, and how many items have outputs.

@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::types::id::{Attempt, TaskId};
 use crate::types::journal::{Call, Replay};
 use crate::types::reason::Reason;
-use crate::types::task::Task;
+use crate::types::task::{Outcome, Task};
 use crate::types::workflow::OnLost;
 
 /// How many functions a reason names.
@@ -75,9 +75,12 @@ pub(super) fn release(state: &mut State, task: TaskId) {
 }
 
 /// Drops the results that no later attempt may use: the errors after a failure, and all results
-/// after a success.
+/// after a success. If the attempt's background jobs were killed, any of its calls may lack its work.
 pub(super) fn settle(state: &mut State, task: TaskId, has_succeeded: bool) {
-    let Some(journal) = state.task_mut(task).journal.0.as_mut() else { return };
-    journal.drop_results(|call| has_succeeded || !call.has_succeeded());
+    let found = state.task_mut(task);
+    let Some(journal) = found.journal.0.as_mut() else { return };
+    let unfinished = found.attempts.last().filter(|last| last.outcome == Outcome::unfinished());
+    let is_unfinished = |call: &Call| unfinished.is_some_and(|last| last.attempt == call.attempt);
+    journal.drop_results(|call| has_succeeded || !call.has_succeeded() || is_unfinished(call));
     state.set_note(task, None);
 }

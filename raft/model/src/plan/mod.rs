@@ -2,14 +2,11 @@
 //! The API server also uses it to prepare reruns.
 
 mod active_room;
-mod additions;
 mod all_of;
 mod asset;
 mod backfill;
 mod bundle;
 mod candidate;
-mod carry_over;
-mod changes;
 mod child;
 mod connection;
 mod dates;
@@ -26,7 +23,6 @@ mod free_capacity;
 mod heads;
 mod interval;
 mod interval_reads;
-mod keep;
 mod pacing;
 mod parse_cache;
 mod placement;
@@ -35,24 +31,21 @@ mod pruning;
 mod reads;
 mod render_pass;
 mod repair;
-mod rerun;
 mod reservation;
 mod retention;
 mod retention_policy;
 mod schedule;
 mod secret;
+mod start;
 mod ticks;
 mod trigger;
 mod variable;
 mod wait;
 
-pub use additions::INHERITED_VARIABLES;
 pub use all_of::CompletedDate;
 pub use asset::{DueAssets, due_assets};
 pub use backfill::{DueBackfill, Step, dependent_workflows, due_backfills, steps};
 pub use bundle::unused_bundles;
-pub use carry_over::carry_over;
-pub use changes::{Changes, Difference, NewValues};
 pub use connection::{
     CONNECTION, ConnectionPlace, Service, connection_for, connection_names, connection_places,
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
@@ -77,22 +70,25 @@ pub use forecast::Forecast;
 pub use interval::{ScheduleChange, scheduled_interval_start};
 #[doc(hidden)]
 pub use interval_reads::{interval_reader, mentions_interval, needs_interval};
-pub use keep::{Resumption, keep_results, passes_run_id, resumed_results, unselected_work};
 pub use parse_cache::ParseCache;
 pub use placement::ASSIGNMENTS_MAX;
 pub use pruning::{Dependents, Headroom, HistoryEntry, Surplus};
 pub use reads::Reads;
-pub use repair::{FindRun, kept_results, repair_steps};
-pub use rerun::{
-    PartialRun, RerunScope, partial_run, rerun, rerun_changed, rerun_marked, reuse_results,
-    select_tasks,
-};
+pub use repair::{FindRun, repair_steps};
 pub use retention::{Finished, PRUNE_MAX, Retention, prunable};
 pub use retention_policy::{RetentionLimits, RetentionPolicy};
 pub use schedule::{DueSchedule, Fire, TICK_DECISIONS_MAX, due_schedules, tick_decisions};
 pub use secret::{
     SECRET_VARIABLE_PREFIX, check_secret, find_secret, secrets_named_by, sources_of, stored_secret,
 };
+pub use start::additions::INHERITED_VARIABLES;
+pub use start::carry_over::carry_over;
+pub use start::changes::{Changes, Difference, NewValues};
+pub use start::kept_results;
+pub use start::rerun::{RerunScope, rerun, rerun_marked, resumable, select_tasks};
+pub use start::resume::Resumption;
+pub use start::review::{Review, same_work};
+pub use start::successes::History;
 pub use ticks::Ticks;
 pub use trigger::{ResolvedTrigger, due_triggers, event_for, event_of_run, event_seen_from};
 pub use variable::{Variables, run_overrides};

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use super::backfill::{DueBackfill, Step};
-use super::carry_over::carry_over;
 use super::dates::{DateSource, Dates, window_ranges};
-use super::rerun::{excluded, resumable, reused};
+use super::start::{kept_results, output_bytes};
 use super::{BYTES_PER_PASS, Budget, take_up_to};
 use crate::apply::command::{AdvanceBackfill, Command, ResolvedParams};
 use crate::format::Since;
 use crate::types::backfill::{Backfill, BackfillTime};
 use crate::types::date::{Date, DateState};
 use crate::types::id::{Name, RunId, UnixMs};
-use crate::types::repair::{KeptTasks, RepairDate, RepairMode, RepairStep, RunValues};
+use crate::types::repair::{RepairDate, RepairMode, RepairStep, RunValues};
 use crate::types::reuse::ReusedTasks;
 use crate::types::run::ArchivedRun;
 use crate::types::task::TaskEnd;
@@ -21,9 +20,6 @@ use crate::types::workflow::{Definition, ExpectedResult};
 /// The most dates of one repair that a pass decides. Each reads the history.
 const STEPS_MAX: usize = 20;
 
-/// The most output bytes that one run reuses. They must fit in one log entry.
-const REUSED_BYTES_MAX: u64 = 8 << 20;
-
 const NOT_TRIGGERED: &str = "the workflow trigger started no run; check the upstream dates";
 
 /// Finds a run in the live state or in the history.
@@ -31,42 +27,6 @@ pub type FindRun<'a> = &'a dyn Fn(RunId) -> Result<Option<ArchivedRun>, String>;
 
 /// Resolves the parameters of a run, or returns why it cannot start.
 type Complete<'a> = &'a dyn Fn(&Step<'_>, &RunValues) -> Result<ResolvedParams, String>;
-
-/// Reads the results that a run of a repair starts with.
-///
-/// # Errors
-///
-/// If an earlier run cannot be read, or the outputs are too large.
-pub fn kept_results(
-    kept: &KeptTasks,
-    definition: &Arc<Definition>,
-    find: FindRun<'_>,
-) -> Result<ReusedTasks, String> {
-    let load = |run: RunId| {
-        let gone = || format!("run {run} is no longer in the history; repair the date again");
-        Ok::<_, String>(carry_over(&find(run)?.ok_or_else(gone)?, definition))
-    };
-    let mut ended: Vec<_> = kept.excluded.iter().copied().map(excluded).collect();
-    for (&run, tasks) in &kept.reused {
-        let earlier = load(run)?;
-        ended.extend(tasks.iter().map(|&at| reused(&earlier, at)));
-    }
-    for (&run, tasks) in &kept.resumed {
-        let earlier = load(run)?;
-        ended.extend(tasks.iter().filter_map(|&at| resumable(&earlier, at)));
-    }
-    let results = ReusedTasks { ended, first: None };
-    if output_bytes(&results) > REUSED_BYTES_MAX {
-        let limit = REUSED_BYTES_MAX >> 20;
-        return Err(format!("the reused outputs exceed {limit} MiB; backfill the date instead"));
-    }
-    Ok(results)
-}
-
-fn output_bytes(results: &ReusedTasks) -> u64 {
-    let outputs = results.ended.iter().filter_map(|task| task.outputs.as_ref());
-    outputs.map(|outputs| outputs.as_str().len() as u64).sum()
-}
 
 /// The commands that advance the repairs among `due`. Reads the history, so do not call it under
 /// the state's lock.
@@ -175,7 +135,9 @@ impl NextDate<'_> {
                 let outdated = Dates::new(self.source).outdated_reads(workflow, date)?;
                 let is_outdated =
                     |at: u32| outdated.contains_key(&definition.tasks[at as usize].id);
-                results.ended.retain(|it| it.end != TaskEnd::Cancelled || !is_outdated(it.task));
+                results
+                    .ended
+                    .retain(|it| !it.resumes() || *it.keeps_results || !is_outdated(it.task));
             }
             return Ok(RepairStep::Run(values.clone(), results));
         }

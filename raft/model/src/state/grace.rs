@@ -10,7 +10,7 @@ const GRACE_DEFAULT: DurationMs = DurationMs(5 * 60_000);
 impl Definition {
     /// Returns the grace of a task, if neither the task nor the cluster sets one.
     pub(crate) fn default_grace(&self, task: &TaskDefinition) -> Option<DurationMs> {
-        (*self.checks_completion && task.on_lost != OnLost::Retry).then_some(GRACE_DEFAULT)
+        (*self.has_safe_defaults && task.on_lost != OnLost::Retry).then_some(GRACE_DEFAULT)
     }
 }
 

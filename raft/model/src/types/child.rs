@@ -55,6 +55,9 @@ pub struct OnceOnly {
     pub version: u32,
     /// Whether the outcome of a task is unknown, so that only a user may start another attempt.
     pub is_lost: bool,
+    /// Whether a task has failed after its effect, so that only a user may start another attempt.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_spent: Since<6, bool>,
 }
 
 impl Task {

@@ -249,6 +249,16 @@ impl Date {
         (is_done && later.any(|found| found.run == newest)).then_some(newest)
     }
 
+    /// Returns the runs in which a task has succeeded, newest first.
+    pub(crate) fn successes(&self, id: &Name) -> Vec<RunId> {
+        let has_succeeded = |run: &&RunRecord| {
+            let mut tasks = run.named_tasks();
+            !run.is_ignored
+                && tasks.any(|(it, task)| it.id == *id && task.end == Some(TaskEnd::Succeeded))
+        };
+        self.runs.iter().rev().filter(has_succeeded).map(|run| run.run).collect()
+    }
+
     pub(crate) fn holder(&self, task: &DateTask) -> Option<&RunRecord> {
         self.runs.get(task.holder?)
     }

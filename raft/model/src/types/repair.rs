@@ -3,7 +3,7 @@
 //! The plan is fixed in the log, so the runs are those that the user confirmed and that the
 //! safeguards checked. It names the reused runs, and the leader reads their outputs at each step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -67,9 +67,24 @@ pub struct KeptTasks {
     pub resumed: BTreeMap<RunId, Vec<u32>>,
     /// The tasks that the run leaves out.
     pub excluded: Vec<u32>,
+    /// The tasks that resume and keep all their successes, whatever has changed.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub keeping: Since<6, Vec<u32>>,
 }
 
 impl KeptTasks {
+    /// Takes the results of `newer` in place of its own for the same tasks.
+    pub fn replace(&mut self, newer: Self) {
+        let tasks = newer.reused.values().chain(newer.resumed.values());
+        let tasks: BTreeSet<u32> = tasks.flatten().copied().collect();
+        for (own, more) in [(&mut self.reused, newer.reused), (&mut self.resumed, newer.resumed)] {
+            own.values_mut().for_each(|all| all.retain(|at| !tasks.contains(at)));
+            own.retain(|_, all| !all.is_empty());
+            more.into_iter().for_each(|(run, all)| own.entry(run).or_default().extend(all));
+        }
+        self.keeping = newer.keeping;
+    }
+
     /// Returns the earlier runs that must stay in the history.
     pub fn runs(&self) -> impl Iterator<Item = RunId> {
         self.reused.keys().chain(self.resumed.keys()).copied()

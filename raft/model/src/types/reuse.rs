@@ -1,5 +1,7 @@
 //! Tasks that are already finished when a run starts: reused results and excluded tasks.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::format::Since;
@@ -66,6 +68,14 @@ pub struct Origin {
 }
 
 impl ReusedTasks {
+    /// Takes the results of `newer` in place of its own for the same tasks.
+    pub fn replace(&mut self, newer: Self) {
+        let tasks: BTreeSet<u32> = newer.ended.iter().map(|it| it.task).collect();
+        self.ended.retain(|it| !tasks.contains(&it.task));
+        self.first.take_if(|at| newer.ended.iter().any(|it| it.task == *at && !it.resumes()));
+        self.ended.extend(newer.ended);
+    }
+
     /// Builds the initial tasks of a new run.
     ///
     /// # Errors
@@ -113,6 +123,12 @@ impl ReusedTask {
             keeps_results: Since(false),
             journal: Since(None),
         }
+    }
+
+    /// Whether the task runs, and reuses only the work that it has finished before.
+    #[must_use]
+    pub fn resumes(&self) -> bool {
+        self.end == TaskEnd::Cancelled
     }
 
     fn is_valid_for(&self, definition: &Definition) -> bool {

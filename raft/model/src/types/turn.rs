@@ -43,7 +43,7 @@ impl Definition {
     /// Whether the runs that Quorate starts take turns, because the workflow has no limit of its own.
     #[must_use]
     pub fn takes_turns(&self) -> bool {
-        *self.checks_completion && self.concurrency.is_none()
+        *self.has_safe_defaults && self.concurrency.is_none()
     }
 
     /// Whether Quorate starts such a run, and no request or file from outside.

@@ -208,7 +208,7 @@ fn run_and_rerun_match_the_reference_model() {
             definition: case.definition.clone(),
         };
         let first = check(StartRun::new(RunId(Uuid::from_u128(1)), source));
-        let again = plan::rerun(RunId(Uuid::from_u128(2)), &first, RerunScope::Failed);
+        let again = plan::rerun(RunId(Uuid::from_u128(2)), &first, RerunScope::Failed, &[]);
         assert_eq!(again.map(check).is_some(), fails);
         replicas.seen
     });

@@ -36,7 +36,7 @@ struct Cluster {
 }
 
 fn workflow(line: &str) -> Definition {
-    Definition { checks_completion: Since(true), ..notation::workflow(line).unwrap() }
+    Definition { has_safe_defaults: Since(true), ..notation::workflow(line).unwrap() }
 }
 
 impl Cluster {

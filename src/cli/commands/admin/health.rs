@@ -164,7 +164,7 @@ fn advice(found: &[Health], voters: usize) -> &'static str {
     let is_right = |node: &&Health| node.voter && node.clock_offset_ms.is_some() && !is_wrong(node);
     if found.iter().any(|node| node.has("rollback")) {
         "no task starts; put the latest data back, or stop the servers and run `quorate recover \
-         --force-new-cluster --paused` on one"
+         --force-new-cluster` on one"
     } else if found.iter().any(|node| node.has("disk_stalled")) {
         "check the disk; the node continues by itself when its write completes"
     } else if found.iter().any(|node| node.has("cut_off")) {

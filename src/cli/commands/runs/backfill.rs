@@ -5,6 +5,8 @@ use std::io::Write as _;
 
 use quorate_client::{CreateBackfillRequest, Order};
 use quorate_model::{BackfillId, Name, ScheduleId};
+use quorate_spec::Warning;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::BackfillTimes;
 use quorate_wire::view::{BackfillView, ScheduledTimeView, TriggeredView};
 use serde::Serialize;
@@ -13,10 +15,12 @@ use serde_json::Value;
 use super::backfill_wait::{report_failed_dates, wait, zone};
 use super::control::ReasonArgs;
 use super::date_args::DateArgs;
+use super::retry::ask_to_repeat;
 use crate::commands::workflows::schedule::widened;
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_id, print_list, print_one};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_line, eprint_unfiltered, stdout};
+use crate::session::confirm::is_attended;
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::{Global, key_value};
@@ -111,6 +115,9 @@ struct StartArgs {
     /// Then backfill the workflows that wait for this one, for the dates that read these dates
     #[arg(long)]
     dependents: bool,
+    /// Keep the results of successful tasks, and run only the rest of each date
+    #[arg(long)]
+    keep_results: bool,
     /// Run the latest logical date first
     #[arg(long)]
     descending: bool,
@@ -204,6 +211,7 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         None => BackfillTimes::dates(args.dates),
     };
     (times.replace, times.ignore_upstream) = (args.date.replace, args.date.ignore_upstream);
+    times.keep_results = args.keep_results;
     for (name, value) in args.vars {
         let invalid = |error| Failure::new(Exit::Usage, format!("invalid --var {name:?}: {error}"));
         times.vars.insert(name.parse::<Name>().map_err(invalid)?, Value::String(value));
@@ -224,9 +232,17 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
                 TriggeredView::describe(triggers, "maybe")
             ));
         }
+        repeats(&page.items).iter().for_each(eprint_unfiltered);
         return Ok(Exit::Done);
     }
-    let accepted = client.backfill(&request, &times).await?;
+    times.repeat_successes = global.yes
+        || is_attended()
+            && ask_to_repeat(
+                global,
+                &repeats(&client.plan_backfill(&request, &times).await?.items),
+            )?;
+    let mut accepted = client.backfill(&request, &times).await?;
+    accepted.warnings.retain(|it| global.yes || !it.repeats_success());
     super::submit::warn(&accepted.warnings);
     let mut out = stdout();
     print_id(&mut out, &args.output, "backfill", &accepted.id, &accepted)?;
@@ -243,6 +259,11 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         eprint_line(format_args!("backfilling {} for {count}: {dates}", view.schedule));
     }
     if args.wait { wait(global, &client, accepted.id).await } else { Ok(Exit::Done) }
+}
+
+fn repeats(dates: &[ScheduledTimeView]) -> Vec<ValidationIssue> {
+    let all = dates.iter().flat_map(|date| &date.repeats);
+    all.map(|repeat| ValidationIssue::remark(Warning::RepeatedSuccess, repeat)).collect()
 }
 
 /// A run that a backfill would start.

@@ -51,7 +51,7 @@ pub struct RetryArgs {
     #[arg(long)]
     all: bool,
     /// Keep the results of successful tasks, even if their values have changed
-    #[arg(long, conflicts_with = "all")]
+    #[arg(long)]
     keep_results: bool,
     /// Include runs that already have a rerun
     #[arg(long)]
@@ -172,6 +172,9 @@ pub(crate) async fn bulk(global: &Global, verb: BulkVerb) -> anyhow::Result<Exit
             runs => format!(", and repeat work that has succeeded in {}", counted(runs, "run")),
         };
         confirm_attended(global, &format!("{verb} {}{repeats}?", describe(&preview)))?;
+    }
+    if let BulkAction::Retry(options) = &mut bulk.action {
+        options.repeat_successes = global.yes || (preview.repeating() > 0 && is_attended());
     }
     items = preview.items;
     let applied = apply(&client, &bulk, &mut items).await;

@@ -50,8 +50,8 @@ pub struct PauseArgs {
 pub struct ResumeArgs {
     #[command(flatten)]
     paused: PauseArgs,
-    /// Resume what `snapshot restore --paused` or `recover --paused` paused, in all namespaces or in
-    /// that of --namespace
+    /// Resume what `snapshot restore` or `recover` paused, in all namespaces or in that
+    /// of --namespace
     #[arg(long, conflicts_with = "what")]
     restored: bool,
     /// Show what the workflow's schedules would catch up on, without resuming

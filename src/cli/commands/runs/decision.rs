@@ -146,7 +146,7 @@ pub(crate) async fn mark_success(global: &Global, args: MarkArgs) -> anyhow::Res
     let retry = Retry { part: Part::Failed, params: Map::new(), words, key: None };
     let (marks, mut options) = ([(task, as_json(outputs))].into(), RetryOptions::default());
     options.keep_results = keep_results;
-    let shown = confirm_repeats(global, &client, id, (&retry, &marks, &options)).await?;
+    let shown = confirm_repeats(global, &client, id, (&retry, &marks, &mut options)).await?;
     let started = client.retry(id, &retry, &marks, &options).await?;
     started.warnings.iter().filter(|it| !shown.contains(it)).for_each(eprint_issue);
     last_run::remember(&client, started.id).await;

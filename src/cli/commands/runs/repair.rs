@@ -4,13 +4,14 @@ use std::io::Write as _;
 
 use quorate_model::Name;
 use quorate_runtime::escape;
+use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan, TriggeredView};
 
 use super::backfill_wait;
 use super::control::ReasonArgs;
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_id, print_list};
-use crate::render::stdio::{eprint_issue, eprint_line, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_unfiltered, stdout};
 use crate::session::confirm::confirm;
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
@@ -31,6 +32,9 @@ pub struct RepairArgs {
     /// Rerun this task and its downstream tasks, even where they succeeded (repeatable)
     #[arg(long = "task", value_name = "TASK")]
     tasks: Vec<String>,
+    /// Keep the results of successful tasks, even if their values have changed
+    #[arg(long)]
+    keep_results: bool,
     /// Then repair the dates that read these dates through a wait or a trigger
     #[arg(long)]
     downstream: bool,
@@ -59,6 +63,7 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
     let mut request = RepairRequest::default();
     (request.from, request.to, request.tasks) = (Some(args.from), args.to, args.tasks);
     (request.downstream, request.parallel) = (args.downstream, Some(args.parallel));
+    request.keep_results = args.keep_results;
     let client = connect::client(global).await?;
     let plan = client.plan_repair(workflow, &request).await?;
     let (is_empty, count) = (plan.repairable() == 0, counted(plan.repairable(), "date"));
@@ -74,7 +79,9 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
     if is_empty {
         return check_blocked(&plan);
     }
-    confirm(global, &format!("repair {count}?"))?;
+    let has_repeats = plan.named_warnings.iter().any(ValidationIssue::repeats_success);
+    let repeats = if has_repeats { ", and repeat work that has succeeded" } else { "" };
+    confirm(global, &format!("repair {count}{repeats}?"))?;
     request.digest = Some(plan.digest.clone());
     let accepted = client.repair(workflow, &request, &args.why.words()).await?;
     let id = accepted.id;
@@ -100,7 +107,9 @@ fn show(plan: &RepairPlan, output: &OutputArgs, is_result: bool) -> anyhow::Resu
             eprint_line(escape::line(&format!("{}: {}", date.id(), work(date))));
         }
     }
-    plan.named_warnings.iter().for_each(eprint_issue);
+    for issue in &plan.named_warnings {
+        if issue.repeats_success() { eprint_unfiltered(issue) } else { eprint_issue(issue) }
+    }
     Ok(())
 }
 

@@ -34,7 +34,7 @@ pub struct RetryArgs {
     #[arg(long, value_enum)]
     version: Option<Version>,
     /// Keep the results of successful tasks, even if their values have changed
-    #[arg(long, conflicts_with_all = ["all", "only", "task"])]
+    #[arg(long, conflicts_with = "task")]
     keep_results: bool,
     /// Count this failed task as succeeded, and run its downstream tasks (repeatable)
     #[arg(long = "mark-success", value_name = "TASK", conflicts_with_all = ["all", "from", "only"])]
@@ -141,7 +141,7 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
     if how.dry_run {
         return show_preview(&output, &client.preview_retry(id, &retry, &marks, &options).await?);
     }
-    let shown = confirm_repeats(global, &client, id, (&retry, &marks, &options)).await?;
+    let shown = confirm_repeats(global, &client, id, (&retry, &marks, &mut options)).await?;
     let start = async {
         let mut started = client.retry(id, &retry, &marks, &options).await?;
         started.warnings.retain(|it| output.is_machine_readable() || !shown.contains(it));
@@ -153,14 +153,16 @@ pub(crate) async fn retry(global: &Global, args: RetryArgs) -> anyhow::Result<Ex
 /// The outputs of each task that counts as succeeded.
 type Marks = BTreeMap<String, Map<String, Value>>;
 
-/// In a terminal, asks before a rerun repeats a success. Returns the warnings that it has shown.
+/// In a terminal, asks before a rerun repeats a success, and notes the consent in its options.
+/// Returns the warnings that it has shown.
 pub(super) async fn confirm_repeats(
     global: &Global,
     client: &Client,
     id: RunId,
-    (retry, marks, options): (&Retry, &Marks, &RetryOptions),
+    (retry, marks, options): (&Retry, &Marks, &mut RetryOptions),
 ) -> anyhow::Result<Vec<ValidationIssue>> {
-    if global.yes || !is_attended() || matches!(retry.part, Part::All | Part::Only(_)) {
+    if global.yes || !is_attended() {
+        options.repeat_successes = global.yes;
         return Ok(Vec::new());
     }
     let unkeyed = Retry { key: None, ..retry.clone() };
@@ -171,11 +173,17 @@ pub(super) async fn confirm_repeats(
         Err(error) => return Err(error.into()),
     };
     repeats.retain(ValidationIssue::repeats_success);
+    options.repeat_successes = ask_to_repeat(global, &repeats)?;
+    Ok(repeats)
+}
+
+/// Shows the `repeats`, and fails unless the user confirms them. Returns whether there are any.
+pub(super) fn ask_to_repeat(global: &Global, repeats: &[ValidationIssue]) -> anyhow::Result<bool> {
     if !repeats.is_empty() {
         repeats.iter().for_each(eprint_unfiltered);
         confirm_attended(global, "repeat work that has already succeeded?")?;
     }
-    Ok(repeats)
+    Ok(!repeats.is_empty())
 }
 
 /// Returns a clearer error if a task retry was rejected because its run has finished.

@@ -212,7 +212,7 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     if let Some(zone) = workflow.timezone.clone().filter(|_| has_response) {
         env.insert(quorate_runtime::protocol::sql::ZONE_VARIABLE.to_owned(), zone);
     }
-    if *workflow.checks_completion && WorkKind::Http.is(kind.as_str()) && task.poll.is_none() {
+    if *workflow.has_safe_defaults && WorkKind::Http.is(kind.as_str()) && task.poll.is_none() {
         env.insert(SENDS_ONCE_VARIABLE.to_owned(), true.to_string());
     }
     let requires_jobs = workflow.requires_jobs_of(task);

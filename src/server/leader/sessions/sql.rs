@@ -13,7 +13,7 @@ pub(super) fn facts(state: &State, task: TaskId) -> Option<Facts> {
     let spec = state.task_definition(task).ok()?;
     Some(Facts {
         is_poll: spec.poll.is_some(),
-        refuses_scratch: *state.definition(owner.definition).checks_completion,
+        refuses_scratch: *state.definition(owner.definition).has_safe_defaults,
         keeps_types: *state.definition(owner.definition).keeps_types,
         has_strict_names: !state.definition(owner.definition).is_from_older_edition(),
         // The list adds a comma for each item, and its brackets.

@@ -34,7 +34,7 @@ use crate::types::date::Date;
 use crate::types::date_parts::originals;
 use crate::types::date_record::RunRecord;
 use crate::types::id::{Name, RunId, UnixMs};
-use crate::types::run::{ArchivedRun, Run, RunEnd};
+use crate::types::run::{ArchivedRun, Run};
 use crate::types::standing::Standing;
 use crate::types::workflow::{Definition, INTERVAL_WINDOWS};
 pub use baseline::Baselines;
@@ -279,7 +279,7 @@ impl<'a> Dates<'a> {
                 && run
                     .sibling_call
                     .is_none_or(|it| call.run.parent.iter().all(|own| own.task.run != it.run))
-                && run.ended.is_none_or(|(end, _)| end == RunEnd::Succeeded)
+                && !run.was_withdrawn
         });
         Ok(later.map(|(run, original)| (run.run, original.run == call.id)).collect())
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Param, SENSOR_KIND, Wait};
+use crate::format::Since;
 use crate::types::id::{DurationMs, Json, Name};
 
 /// The action of a task. Everything that a worker executes is [`Work`](Self::Work), so a new task
@@ -93,6 +94,9 @@ pub struct Call {
     pub params: Json,
     /// Whether the task waits for the run and takes its result.
     pub is_awaited: bool,
+    /// Whether another attempt starts the run from its first task, instead of resuming it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub restarts: Since<6, bool>,
 }
 
 /// An approval that the run waits for.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Definition, EventSource, OnLost, TaskDefinition, TriggerDefinition, WorkKind};
+use super::{Action, Definition, EventSource, OnLost, TaskDefinition, TriggerDefinition, WorkKind};
 use crate::format::Since;
 use crate::types::id::DurationMs;
 use crate::types::run::RunEnd;
@@ -47,7 +47,7 @@ impl Definition {
     pub fn restates(&self, earlier: &Self) -> bool {
         self == earlier
             || (earlier.is_from_older_edition()
-                || self.checks_completion > earlier.checks_completion)
+                || self.has_safe_defaults > earlier.has_safe_defaults)
                 && (&self.source, self.bundle) == (&earlier.source, earlier.bundle)
                 && self.tasks.iter().map(|it| &it.id).eq(earlier.tasks.iter().map(|it| &it.id))
     }
@@ -56,18 +56,21 @@ impl Definition {
     #[must_use]
     pub fn requires_jobs_of(&self, task: &TaskDefinition) -> bool {
         let scripts = [WorkKind::Run, WorkKind::Ssh, WorkKind::Docker, WorkKind::Kubernetes];
-        *self.checks_completion
+        *self.has_safe_defaults
             && !*task.conduct.allows_background
             && scripts.iter().any(|it| it.is(task.action.kind()))
     }
 
-    /// Removes the checks of completion, which a cluster of the previous version cannot store.
-    pub fn omit_completion_checks(&mut self) {
-        self.checks_completion.0 = false;
+    /// Removes the defaults of 0.6.0, which a cluster of the previous version cannot store.
+    pub fn omit_safe_defaults(&mut self) {
+        self.has_safe_defaults.0 = false;
         for task in &mut self.tasks {
             task.conduct.0.allows_background.0 = false;
             if std::mem::take(&mut task.conduct.0.holds_by_default.0) {
                 task.on_lost = OnLost::Retry;
+            }
+            if let Action::Workflow(call) = &mut task.action {
+                call.restarts.0 = false;
             }
         }
     }

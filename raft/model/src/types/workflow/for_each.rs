@@ -49,7 +49,7 @@ impl Definition {
             bundle: self.bundle,
             namespace: self.namespace.clone(),
             conventions: Since(Conventions { teardown_timeout: None, ..*self.conventions }),
-            checks_completion: self.checks_completion,
+            has_safe_defaults: self.has_safe_defaults,
             ..Self::default()
         }
     }

@@ -206,9 +206,9 @@ pub struct Definition {
     /// The edition from which the definition was converted. Its `source` still has that edition.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub converted_from: Since<6, Option<u8>>,
-    /// Whether a task fails if its background jobs are killed, or its SQLite file is not kept.
+    /// Whether the workflow has the defaults of 0.6.0, which it gets at its next `apply`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub checks_completion: Since<6, bool>,
+    pub has_safe_defaults: Since<6, bool>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.

@@ -305,7 +305,7 @@ impl Script {
             (None, None) if args.next_pos() == Some("all") => RerunScope::All,
             (None, None) => RerunScope::Failed,
         };
-        let start = plan::rerun(run, &earlier, scope).ok_or("nothing to do")?;
+        let start = plan::rerun(run, &earlier, scope, &[]).ok_or("nothing to do")?;
         self.names.add(run, definition.tasks.iter().map(|task| task.id.clone()).collect());
         Ok(start)
     }

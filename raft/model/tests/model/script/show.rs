@@ -2,17 +2,34 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::sync::Arc;
 
 use quorate_model::command::{BeginWait, ChildWork, StartChild, TakeOutputs};
 use quorate_model::{
-    AttemptRecord, Backfill, BackfillId, Child, Command, Containment, Decision, DependencyWindow,
-    Intervention, Json, Next, ObservedRun, Outcome as Ended, Pause, PauseScope, Progress, Run,
-    RunId, RunStatus, RunStop, ScheduleId, SkipReason, State, Task, TaskStatus, Tick, TickCounts,
-    TickEnd, Trigger, Upcoming, WorkerId, WorkerStatus, plan,
+    ArchivedRun, AttemptRecord, Backfill, BackfillId, Child, Command, Containment, Decision,
+    DependencyWindow, Intervention, Json, Name, Next, ObservedRun, Outcome as Ended, Pause,
+    PauseScope, Progress, Run, RunId, RunRecord, RunStatus, RunStop, ScheduleId, SkipReason, State,
+    Task, TaskStatus, Tick, TickCounts, TickEnd, Trigger, UnixMs, Upcoming, WorkerId, WorkerStatus,
+    plan,
 };
 
 use super::{Outcome, Script, names};
+
+/// Only the runs, without the records of their dates.
+impl plan::DateSource for Script {
+    fn with_state(&self, read: &mut dyn FnMut(&State)) {
+        read(self.state());
+    }
+
+    fn archived(&self, _: &Name, _: Range<UnixMs>, _: usize) -> Result<Vec<RunRecord>, String> {
+        Ok(Vec::new())
+    }
+
+    fn run(&self, id: RunId) -> Result<Option<ArchivedRun>, String> {
+        Ok(self.ended(id))
+    }
+}
 
 impl Script {
     fn state(&self) -> &State {
@@ -210,9 +227,8 @@ impl Script {
         let mut commands = plan::decisions(self.state(), connected);
         for command in &mut commands {
             if let Command::StartChild(start) = command {
-                if let Some(begun) = plan::partial_run(self.state(), start) {
-                    let earlier = self.ended(begun.run).expect("the earlier run exists");
-                    start.work = plan::reuse_results(start.work.clone(), &begun, &earlier);
+                if let Some(begun) = plan::Resumption::find(self.state(), start) {
+                    begun.apply(&mut start.work, self).expect("it reads no disk");
                 }
                 start.run = names::child(start.task, start.attempt.0);
             }

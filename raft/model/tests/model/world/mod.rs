@@ -207,7 +207,7 @@ impl World {
             }
             definition.concurrency = self.rng.percent(70).then(|| self.concurrency.clone());
             if self.replicas.state.cluster_version() >= FormatVersion::V6 && self.rng.percent(60) {
-                (definition.checks_completion.0, definition.concurrency) = (true, None);
+                (definition.has_safe_defaults.0, definition.concurrency) = (true, None);
             }
             let source = WorkflowSource::Inline { name: notation::name("w"), definition };
             let priority = self.rng.percent(20).then_some(-PRIORITY_MAX);

@@ -18,11 +18,10 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use quorate_client::{Client, Start};
-use quorate_expression::{RunFacts, Zone};
-use quorate_model::command::{PutWorkflow, ResolvedParams, StartRun, WorkflowSource};
+use quorate_expression::Zone;
+use quorate_model::command::{PutWorkflow, StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::plan::Reads;
-use quorate_model::plan::Variables;
 use quorate_model::workflow::{Action, Definition};
 use quorate_model::{BundleId, Command, Json, Name, RunId, Settings, Trigger};
 use quorate_runtime::output::saved::SavedArtifacts;
@@ -218,9 +217,19 @@ impl LocalRun {
             eprint_line(format_args!("using the logical date of the saved results, {date}"));
         }
         vars.extend(preview.vars.clone());
-        let ResolvedParams { params, concurrency_key } =
-            self.resolve(preview.id, start, &inputs, &vars)?;
-        inputs.add_values(Some(&params.value()), &vars);
+        let RunInputs { logical_time, data_since: since, .. } = inputs;
+        let trigger =
+            if since == logical_time { Trigger::Manual } else { Trigger::ManualAt { since } };
+        let new = StartRun::new(
+            preview.id,
+            WorkflowSource::Stored { name: self.name.clone(), version: 0 },
+        );
+        let new =
+            StartRun { logical_time, trigger, vars: as_json(&vars), labels: preview.labels, ..new };
+        // The defaults of the parameters depend on the final logical date.
+        let new = spec::resolve_start(Settings::default(), new, self.written(), &start.params);
+        let new = new.map_err(|found| anyhow!(spec::one_line(found)))?;
+        inputs.add_values(Some(&new.params.value()), &vars);
         self.inputs = inputs;
         let reuse = self.reuse(preview.id, &results)?;
         if self.cluster.is_some() {
@@ -228,24 +237,9 @@ impl LocalRun {
         }
         self.reused = reuse.origins;
         let definition = self.trimmed(self.executed(&self.main, bundle));
-        let RunInputs { logical_time, data_since: since, .. } = self.inputs;
-        commands.push(Command::StartRun(Box::new(StartRun {
-            params,
-            concurrency_key,
-            logical_time,
-            vars: as_json(&preview.vars),
-            labels: preview.labels,
-            trigger: if since == logical_time {
-                Trigger::Manual
-            } else {
-                Trigger::ManualAt { since }
-            },
-            head_start: reuse.tasks,
-            ..StartRun::new(
-                preview.id,
-                WorkflowSource::Inline { name: self.name.clone(), definition },
-            )
-        })));
+        let source = WorkflowSource::Inline { name: self.name.clone(), definition };
+        let (vars, head_start) = (as_json(&preview.vars), reuse.tasks);
+        commands.push(Command::StartRun(Box::new(StartRun { source, vars, head_start, ..new })));
         Ok(Launch { run: preview.id, commands, artifacts: reuse.artifacts })
     }
 
@@ -255,28 +249,6 @@ impl LocalRun {
 
     fn zone(&self) -> Zone {
         self.written().timezone.as_deref().and_then(Zone::named).unwrap_or_default()
-    }
-
-    /// Evaluates the defaults of the parameters for the run's final logical date.
-    fn resolve(
-        &self,
-        run: RunId,
-        start: &Start,
-        inputs: &RunInputs,
-        vars: &BTreeMap<Name, Value>,
-    ) -> anyhow::Result<ResolvedParams> {
-        let definition = self.written();
-        let facts = RunFacts {
-            id: run.to_string(),
-            trigger: Trigger::Manual.to_string(),
-            logical_time_ms: inputs.logical_time.0,
-            data_since_ms: inputs.data_since.0,
-            zone: self.zone(),
-        };
-        let vars = Variables::new(Settings::default(), definition, &as_json(vars));
-        spec::given_to_run(&self.name, definition, &start.params, &facts, vars).map_err(|found| {
-            anyhow!(found.into_iter().map(|error| error.message).collect::<Vec<_>>().join("; "))
-        })
     }
 
     fn executed(&self, workflow: &LocalWorkflow, bundle: Option<BundleId>) -> Definition {

@@ -9,9 +9,9 @@ use std::fmt;
 use serde_json::Value;
 
 use super::additions::{Added, added_since};
-use super::dates::DateSource;
-use super::reads::Reads;
 use crate::apply::command::StartRun;
+use crate::plan::dates::DateSource;
+use crate::plan::reads::Reads;
 use crate::state::State;
 use crate::types::environment_history::EnvironmentHistory;
 use crate::types::id::{Json, LogIndex, Name};

@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::additions::{Added, added_since};
-use super::expression::last_attempt;
-use crate::apply::command::{ChildWork, StartChild, StartRun, WorkflowSource};
+use crate::apply::command::{StartRun, WorkflowSource};
 use crate::format::Since;
-use crate::state::{State, trigger_rule};
-use crate::types::child::{COLLECTED_BYTES_MAX, Child};
-use crate::types::id::{Json, RunId, TaskId};
-use crate::types::received::{Received, digest};
+use crate::plan::expression::last_attempt;
+use crate::state::trigger_rule;
+use crate::types::id::{Json, RunId};
+use crate::types::received::Received;
 use crate::types::reuse::{Origin, ReusedTask, ReusedTasks};
 use crate::types::run::{ArchivedRun, RunEnd, Trigger};
-use crate::types::task::{ManualAction, TaskEnd, TaskStatus};
-use crate::types::workflow::{Action, Definition, DefinitionId, Graph};
+use crate::types::task::{TaskEnd, TaskStatus};
+use crate::types::workflow::{Definition, Graph};
 
 /// The part of a finished run to rerun. Tasks are identified by position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,16 +33,12 @@ pub enum RerunScope {
 /// of its parent.
 ///
 /// Outside the scope, tasks that ended well keep their results and outputs. The rest are excluded.
+///
+/// The `changed` tasks would get other values than before. They run again with their downstream
+/// tasks, unless the scope names tasks that do not need them. A task that was unfinished does not
+/// resume.
 #[must_use]
-pub fn rerun(run: RunId, earlier: &ArchivedRun, scope: RerunScope) -> Option<StartRun> {
-    rerun_changed(run, earlier, scope, &[])
-}
-
-/// Like [`rerun`], where the `changed` tasks would get other values than before. They run again
-/// with their downstream tasks, unless the scope names tasks that do not need them. A task that was
-/// unfinished does not resume.
-#[must_use]
-pub fn rerun_changed(
+pub fn rerun(
     run: RunId,
     earlier: &ArchivedRun,
     scope: RerunScope,
@@ -57,7 +51,7 @@ pub fn rerun_changed(
 /// outputs. They do not run, and everything downstream of them does. Returns `None` if `earlier` is
 /// a `for_each` run, or lacks a marked task.
 ///
-/// `changed` works as in [`rerun_changed`].
+/// `changed` works as in [`rerun`].
 #[must_use]
 pub fn rerun_marked(
     run: RunId,
@@ -120,12 +114,8 @@ fn start_with(run: RunId, earlier: &ArchivedRun, head_start: ReusedTasks) -> Opt
     })
 }
 
-/// The most output bytes that a child run reuses from an earlier one. They must fit in one log
-/// entry.
-const REUSED_BYTES_MAX: usize = 2 * COLLECTED_BYTES_MAX;
-
 /// The tasks that a child run can reuse from an earlier one, after that run or only its parent task
-/// failed. Reuses nothing if the outputs are too large.
+/// failed.
 pub(super) fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
     let all = || {
         let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
@@ -134,13 +124,7 @@ pub(super) fn reusable_in_child(earlier: &ArchivedRun) -> ReusedTasks {
             first: None,
         }
     };
-    if_small(reused_tasks(earlier, RerunScope::Failed, &[]).unwrap_or_else(all))
-}
-
-pub(super) fn if_small(found: ReusedTasks) -> ReusedTasks {
-    let outputs = found.ended.iter().filter_map(|done| done.outputs.as_ref());
-    let bytes: usize = outputs.map(|outputs| outputs.as_str().len()).sum();
-    if bytes <= REUSED_BYTES_MAX { found } else { ReusedTasks::default() }
+    reused_tasks(earlier, RerunScope::Failed, &[]).unwrap_or_else(all)
 }
 
 fn reused_tasks(earlier: &ArchivedRun, scope: RerunScope, changed: &[u32]) -> Option<ReusedTasks> {
@@ -168,113 +152,6 @@ fn reused_tasks(earlier: &ArchivedRun, scope: RerunScope, changed: &[u32]) -> Op
     let mut kept = past.head_start(&chosen, scope);
     kept.ended.retain(|task| task.end != TaskEnd::Cancelled || !changed.contains(&task.task));
     Some(kept)
-}
-
-/// An earlier child run whose results a task may reuse.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartialRun {
-    /// Its id.
-    pub run: RunId,
-    /// The definition that the sub-workflow would execute now, in the called version and in each that
-    /// it [restates](Definition::restates). Empty for a `for_each` run.
-    executes: Vec<(u32, DefinitionId)>,
-    /// Whether it is an earlier attempt of the same task, with work that must not repeat.
-    is_once_only: bool,
-}
-
-/// The earlier child run that completed some of a task's items or sub-workflow tasks.
-#[must_use]
-pub fn partial_run(state: &State, start: &StartChild) -> Option<PartialRun> {
-    let found = state.task(start.task).ok()?;
-    let attempt = found.children.last().filter(|_| found.once_only().is_some());
-    let is_once_only = attempt.is_some();
-    let attempt = attempt.or_else(|| retried_child(state, start.task));
-    let run = attempt.map(|child| child.run).or_else(|| found.origin.map(|origin| origin.run))?;
-    let ChildWork::Workflow { version, env, .. } = &start.work else {
-        return Some(PartialRun { run, executes: Vec::new(), is_once_only });
-    };
-    let task = state.task_definition(start.task).ok()?;
-    let Action::Workflow(call) = &task.action else { return None };
-    let versions = state.workflows().get(&call.workflow)?.versions.range(..=version).rev();
-    let caller = state.definition(state.runs().get(&start.task.run)?.definition);
-    let called = state.version_definition(&call.workflow, *version)?;
-    let executes = versions.map_while(|(&number, stored)| {
-        let same = state.version_definition(&call.workflow, number);
-        let effective = same.filter(|it| called.restates(it))?.called_by((caller, task), env);
-        Some((number, effective.ok()?.as_ref().map_or(stored.definition, Definition::id)))
-    });
-    Some(PartialRun { run, executes: executes.collect(), is_once_only })
-}
-
-/// Returns the child run after which a user has retried a task, if its values are still the same.
-fn retried_child(state: &State, id: TaskId) -> Option<&Child> {
-    let (task, spec) = (state.task(id).ok()?, state.task_definition(id).ok()?);
-    let (run, child) = (state.runs().get(&id.run)?, task.children.last()?);
-    let is_retried = task.decision.as_ref().is_some_and(|decision| {
-        decision.verdict == ManualAction::Retry && decision.mark.index > child.begun.index
-    });
-    let has_new_result = |&need: &u32| {
-        let ended = run.tasks.get(need as usize).and_then(|it| it.ended);
-        ended.is_some_and(|ended| ended.index > child.begun.index)
-    };
-    let definition = state.definition(run.definition);
-    let is_current = |received: &Received| {
-        !received.is_partial
-            && received.digests.iter().all(|(kind, name, then)| {
-                let all = state.settings(*kind);
-                let environment = name.as_str();
-                let setting = definition.namespace.setting(&all, environment).map(|it| it.1);
-                digest(setting) == *then
-                    || setting.and_then(|it| added_since(it, *then)).is_some_and(|names| {
-                        !Added { environment, names: &names }.overrides(state, definition, spec)
-                    })
-            })
-    };
-    let can_resume = is_retried
-        && !spec.needs.iter().any(has_new_result)
-        && child.received.as_deref().is_none_or(is_current);
-    can_resume.then_some(child)
-}
-
-/// Marks the successful work of an earlier child run as reused, provided that its inputs are
-/// unchanged. Work that must not repeat is reused in any case, and keeps its parameters.
-#[must_use]
-pub fn reuse_results(mut work: ChildWork, begun: &PartialRun, earlier: &ArchivedRun) -> ChildWork {
-    if let ChildWork::Workflow { version, params, head_start: reused, .. } = &mut work {
-        let id = earlier.definition.id();
-        let same = begun.executes.iter().find(|it| it.1 == id && *params == earlier.run.params);
-        if same.is_some() || (begun.is_once_only && *version == earlier.run.version) {
-            *version = same.map_or(*version, |it| it.0);
-            params.clone_from(&earlier.run.params);
-            *reused = reusable_in_child(earlier);
-        }
-        return work;
-    }
-    let (ChildWork::Items(items), Some(before)) = (&work, earlier.run.items()) else { return work };
-    let past = EarlierRun { earlier, graph: Graph::new(&earlier.definition.tasks) };
-    let same =
-        (0..).zip(items.iter().zip(before.values.iter())).filter(|(_, (new, old))| new == old);
-    let done = same.filter_map(|(at, _)| {
-        let done = past.reused(at);
-        let code = earlier.definition.tasks.get(at as usize)?.exit_codes.skip;
-        let skipped_itself = done.end == TaskEnd::Skipped
-            && code.is_some()
-            && done.origin.is_some_and(|origin| origin.exit_code == code);
-        if done.end == TaskEnd::Succeeded || skipped_itself {
-            Some(done)
-        } else {
-            resumable(earlier, at)
-        }
-    });
-    let mut bytes = 0;
-    // Results beyond the collected output limit need not pass through the log.
-    let ended = done.take_while(|done| {
-        bytes += done.outputs.as_ref().map_or(0, |outputs| outputs.as_str().len());
-        bytes <= COLLECTED_BYTES_MAX
-    });
-    let ended: Vec<ReusedTask> = ended.collect();
-    let ChildWork::Items(items) = work else { return work };
-    ChildWork::Rest { items, ended }
 }
 
 /// The tasks to exclude from a run that starts at `from` or stops at `until`. Returns `None` if no
@@ -419,7 +296,8 @@ impl EarlierRun<'_> {
 }
 
 /// The record for a task that runs again but can resume from its earlier child run or its journal.
-pub(super) fn resumable(earlier: &ArchivedRun, at: u32) -> Option<ReusedTask> {
+#[must_use]
+pub fn resumable(earlier: &ArchivedRun, at: u32) -> Option<ReusedTask> {
     let task = earlier.run.tasks.get(at as usize)?;
     let journal = Since(task.journal.as_ref().and_then(|it| it.for_rerun()).map(Box::new));
     let spec = earlier.definition.tasks.get(at as usize);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::reads::Reads;
+use crate::plan::reads::Reads;
 use crate::types::id::{Json, Name};
 use crate::types::run::{ArchivedRun, Run};
 use crate::types::task::{Task, TaskEnd, TaskStatus};
