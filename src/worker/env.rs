@@ -97,6 +97,8 @@ impl BaseEnv {
             ));
         }
         let Dispatch { task, attempt, token, .. } = dispatch;
+        let key = env.remove(quorate_runtime::protocol::sql::KEY_VARIABLE);
+        let key = key.unwrap_or_else(|| task.run.to_string());
         let own = [
             ("QUORATE_NAMESPACE", workflow.namespace_str().to_owned()),
             ("QUORATE_WORKFLOW", workflow.local_str().to_owned()),
@@ -104,7 +106,7 @@ impl BaseEnv {
             ("QUORATE_TASK", id.to_string()),
             ("QUORATE_ATTEMPT", attempt.0.to_string()),
             ("QUORATE_FENCING_TOKEN", token.0.to_string()),
-            ("QUORATE_IDEMPOTENCY_KEY", format!("{}/{id}", task.run)),
+            ("QUORATE_IDEMPOTENCY_KEY", format!("{key}/{id}")),
         ];
         env.extend(own.map(|(name, value)| (name.to_owned(), value)));
         Ok(Env(env))

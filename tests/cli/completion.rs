@@ -45,6 +45,7 @@ tasks:
   - {id: helpers, allow_background: true, for_each: [1], run: "tail -f /dev/null &"}
   - {id: skips, exit_codes: {skip: 9}, run: "tail -f /dev/null & exit 9"}
   - {id: beat, run: "(while true; do sleep 600; done) & sleep 0.5; kill $!"}
+  - {id: logged, run: "exec > >(tee /dev/null) 2>&1; sleep 600 &"}
   - {id: daemon, run: "setsid sh -c 'sleep 600; true' &"}
   - {id: warm, shell: python, preload: [json], run: "import subprocess; subprocess.Popen(['tail', '-f', '/dev/null'])"}
   - id: warm_daemon
@@ -57,7 +58,7 @@ tasks:
     assert_eq!(
         states(&user),
         "job=failed item=failed helper=succeeded helpers=succeeded skips=failed beat=succeeded \
-         daemon=succeeded warm=failed warm_daemon=succeeded"
+         logged=succeeded daemon=succeeded warm=failed warm_daemon=succeeded"
     );
     assert_eq!(lines(&ledger), ["item", "job"]);
     user.run("quorate describe run/@last").exits(0).prints("allow_background");
@@ -75,6 +76,8 @@ tasks:
   - {id: matched, sql: {connection: "sqlite:a.db", query: WRITE}, artifacts: ["*.db"]}
   - {id: absolute, sql: {connection: "sqlite:LEDGER.db", query: WRITE}}
   - {id: memory, sql: {connection: "sqlite::memory:", query: WRITE}}
+  - {id: attached, sql: {connection: "sqlite::memory:", query: "attach 'LEDGER.att' as a; create table a.t (n)"}}
+  - {id: reached, needs: attached, sql: {connection: "sqlite:LEDGER.att", query: select n from t}}
   - {id: read, sql: {connection: "sqlite:a.db", query: create temp table t (n); select * from t}}
   - {id: export, sql: {connection: "sqlite:a.db", transaction: false, query: "WRITE; vacuum into 'LEDGER.copy'"}}
   - {id: backup, sql: {connection: "sqlite:LEDGER.copy", query: "vacuum into 'b.db'"}, needs: export}
@@ -89,7 +92,8 @@ tasks:
     assert_eq!(
         states(&user),
         "lost=failed single=failed kept=succeeded other=failed matched=succeeded \
-         absolute=succeeded memory=succeeded read=succeeded export=succeeded backup=failed archive=failed intact=succeeded"
+         absolute=succeeded memory=succeeded attached=succeeded reached=succeeded \
+         read=succeeded export=succeeded backup=failed archive=failed intact=succeeded"
     );
     for task in ["lost", "other"] {
         let log = user.run(&format!("quorate logs @last {task}"));
@@ -152,4 +156,19 @@ tasks:
         user.run(&format!("quorate wait {run}")).exits(3);
         assert_eq!(lines(&ledger), expected, "{commands:?}");
     }
+}
+
+#[test]
+fn resumed_sub_workflow_keeps_its_idempotency_keys() {
+    let (user, _server, ledger) = start();
+    let script = format!("echo $QUORATE_IDEMPOTENCY_KEY >> {ledger}; false");
+    let child =
+        user.file("child.yaml", &format!("tasks: [{{id: a, for_each: [1], run: {script}}}]"));
+    user.run(&format!("quorate apply {child}")).exits(0);
+    let call = "{id: ID, workflow: child, retry: {limit: 1, delay: 0s}}";
+    let calls = ["one", "two"].map(|id| call.replace("ID", id)).join(", ");
+    let parent = user.file("parent.yaml", &format!("tasks: [{calls}]"));
+    user.run(&format!("quorate submit {parent} --wait")).exits(3);
+    let keys = lines(&ledger);
+    assert!(keys[0] == keys[1] && keys[1] != keys[2] && keys[2] == keys[3], "{keys:?}");
 }

@@ -247,7 +247,7 @@ fn marked_task_of_a_finished_run_lets_the_rest_run() {
     user.run("quorate describe @last").exits(0).prints("marked load as succeeded");
     assert_eq!(run(&user, &first)["state"], "failed");
 
-    user.run(&format!("quorate retry {first} --mark-success load --wait")).exits(0);
+    user.run(&format!("quorate retry {first} --mark-success load --wait --yes")).exits(0);
     user.run("quorate logs @last report").exits(0).prints("rows=none");
     // With nothing left to run, the new run succeeds at once.
     let file = user.file("single.yaml", "tasks: [{id: only, run: 'exit 1'}]\n");

@@ -38,7 +38,7 @@ impl Scene {
             "env": {"LEDGER": home.join(name), "GO": home.join("go")},
             "tasks": [
                 {"id": "pay", "runs_on": {"pay": "yes"}, "on_lost": on_lost, "run": pay,
-                 "artifacts": ["file"]},
+                 "disconnect_grace": "0s", "artifacts": ["file"]},
                 {"id": "book", "needs": "pay", "inputs": ["pay"],
                  "env": {"SUM": "${{ tasks.pay.outputs.sum }}"},
                  "run": "echo $SUM $(cat file) >> $LEDGER"},

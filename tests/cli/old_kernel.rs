@@ -34,7 +34,7 @@ fn task_ends_with_its_lease(containment: &str) {
         "trap '' TERM; exec 9>> {ledger}; flock 9; [ ! -s {ledger} ] || exec echo again >&9
          echo first >&9; sleep 150"
     );
-    let file = user.file("slow.yaml", &json!({"run": run}).to_string());
+    let file = user.file("slow.yaml", &json!({"run": run, "retry": 1}).to_string());
     user.run(&format!("quorate submit {file}")).exits(0);
     let holds = |text: &str| (fs::read_to_string(&ledger).unwrap() == text).then_some(());
     until("the task starts", || holds("first\n"));

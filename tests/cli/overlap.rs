@@ -237,7 +237,7 @@ fn result_is_reused_only_with_the_values_that_it_received() {
     plan("env (ran with other values: environment prod), ");
 
     team.user.file("log", "");
-    let retry = format!("retry {} --wait", team.newest("etl"));
+    let retry = format!("retry {} --wait --yes", team.newest("etl"));
     team.run(&retry).exits(3).prints_stderr("environment prod has changed");
     assert_eq!(team.read("log"), "env asia\n");
 }

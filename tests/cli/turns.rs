@@ -1,5 +1,6 @@
 //! The runs that Quorate starts take turns, judged by the lines that their tasks write.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use quorate_test_support::site::{Site, ok};
@@ -67,9 +68,28 @@ fn growing_queue_raises_one_alert() {
         bodies.map(|it| it.body.matches(&format!(r#""event":"{event}""#)).count()).sum::<usize>()
     };
     until("the alert arrives", || (count("condition") > 0).then_some(()));
-    user.run("quorate cluster health").prints("runs of workflow slow queue up for their turn");
+    user.run("quorate cluster health")
+        .prints_stderr("runs of workflow slow queue up for their turn");
     assert_eq!(notes(&ledger, 1), "in");
     user.run("quorate pause workflow/slow").exits(0);
     until("the end arrives", || (count("condition_ended") > 0).then_some(()));
     assert_eq!(count("condition"), 1);
+}
+
+#[test]
+fn catch_up_leaves_out_the_dates_that_a_backfill_has_done() {
+    let mut user = User::new();
+    let (_server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
+    let text = "schedule: {every: 1s, catchup: all}\nrun: echo $QUORATE_LOGICAL_TIME >> LEDGER";
+    apply(&user, "tick", text, &ledger);
+    user.run("quorate pause workflow/tick").exits(0);
+    let backlog = || user.run("quorate resume workflow/tick --dry-run").exits(0).err;
+    until("three times are missed", || backlog().contains(": 3 to start").then_some(()));
+    let missing = user.run("quorate dates tick --state missing -q").exits(0).out;
+    let date = missing.lines().nth(1).unwrap();
+    user.run(&format!("quorate backfill tick --at {date}")).exits(0);
+    user.run("quorate resume workflow/tick").exits(0);
+    let written = notes(&ledger, 8);
+    let dates: BTreeSet<_> = written.split(' ').collect();
+    assert_eq!(dates.len(), written.split(' ').count(), "{written}");
 }

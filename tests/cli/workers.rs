@@ -71,7 +71,7 @@ fn at_most_once_task_is_held_when_its_worker_is_lost() {
     let ledger = user.home.path().join("ledger");
     let text = format!(
         "tasks:\n  - id: pay\n    runs_on: {{gpu: yes}}\n    on_lost: hold\n    \
-         run: echo paid >> {}; sleep 60\n  - {{id: book, needs: pay, run: 'true'}}\n",
+         disconnect_grace: 0s\n    run: echo paid >> {}; sleep 60\n  - {{id: book, needs: pay, run: 'true'}}\n",
         ledger.display()
     );
     let file = user.file("pay.yaml", &text);

@@ -127,7 +127,7 @@ fn green_dates_have_the_current_rows_after_overlapping_starts_and_kills() {
     until(SOON * 2, "repairs complete every date", || {
         let is_done = count_open_dates(&cluster) == 0;
         for name in WORKFLOWS.iter().filter(|_| !is_done) {
-            let body = json!({"from": DAYS[0], "to": DAYS[1]});
+            let body = json!({"from": DAYS[0], "to": DAYS[1], "repeat_successes": true});
             cluster
                 .client
                 .request(&Request::post(format!("/v1/workflows/{name}/repairs")).json(&body));

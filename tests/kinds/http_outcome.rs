@@ -61,12 +61,13 @@ fn accepted_write_is_not_sent_again() {
     };
     let outputs = json!({"text": "${{ response.json.text }}"});
     let oversized = json!({"id": "large", "http": request("PUT", "/large"), "outputs": outputs});
-    let tasks = [unmet("POST", "/pay"), unmet("GET", "/read"), oversized];
+    let missing = json!({"id": "missing", "http": request("POST", "/missing"), "artifacts": ["a"]});
+    let tasks = [unmet("POST", "/pay"), unmet("GET", "/read"), oversized, missing];
     let workflow = json!({"defaults": {"retry": {"limit": 2, "delay": "0s"}}, "tasks": tasks});
     let file = user.file("w.json", &workflow.to_string());
     user.run(&format!("quorate submit {file} --wait")).exits(3);
-    let sent = [("POST", "/pay"), ("PUT", "/large"), ("GET", "/read")];
-    assert_eq!(sent.map(|(method, path)| site.count(method, path)), [1, 1, 3]);
+    let sent = [("POST", "/pay"), ("PUT", "/large"), ("GET", "/read"), ("POST", "/missing")];
+    assert_eq!(sent.map(|(method, path)| site.count(method, path)), [1, 1, 3, 1]);
     user.run("quorate logs @last pay").exits(0).prints("no retry follows");
 
     let child = json!({"name": "child", "tasks": [unmet("POST", "/inner")]});

@@ -17,6 +17,7 @@ const WORKFLOW: &str = r#"
 name: chain
 tasks:
   - id: long
+    retry: 1
     run: |
       echo "long $QUORATE_ATTEMPT" >> FOLDER/ledger
       while echo "$QUORATE_ATTEMPT" >> FOLDER/beats && [ -e FOLDER/hold ]; do sleep 0.1; done

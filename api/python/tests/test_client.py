@@ -233,6 +233,19 @@ def test_repair_fills_only_the_failed_and_missing_dates(node: Node, tmp_path: Pa
     assert ledger.read_text().split() == list(map(str, days))
 
 
+def test_repair_repeats_a_success_only_with_consent(node: Node, tmp_path: Path) -> None:
+    client, ledger, day = connect(node), tmp_path / "ledger", "2025-03-01"
+    report = f"{{id: report, needs: a, trigger_rule: all_done, run: echo x >> {ledger}}}"
+    client.put_workflow("mail", f"tasks: [{{id: a, run: 'false'}}, {report}]")
+    client.wait(client.submit("mail", logical_time=day), check=False)
+    with pytest.raises(ApiError, match="repeat_successes"):
+        client.repair("mail", day, day)
+    client.wait_repair(client.repair("mail", day, day, keep_results=True), check=False)
+    assert ledger.read_text().split() == ["x"]
+    client.wait_repair(client.repair("mail", day, day, repeat_successes=True), check=False)
+    assert ledger.read_text().split() == ["x", "x"]
+
+
 def test_repair_does_not_hide_a_blocked_date(node: Node) -> None:
     client = connect(node)
     client.put_workflow("child", "run: 'false'")

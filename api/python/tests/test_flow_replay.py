@@ -432,3 +432,15 @@ def test_another_worker_resumes_and_the_lost_one_starts_nothing(tmp_path: Path) 
         first.process.send_signal(signal.SIGCONT)
         assert [it["attempt"] for it in task_of(project, run)["calls"]["shown"]] == [1, 1, 2]
         assert project.notes() == ["'charge' 1", "'charge' 2", "'charge' 3"]
+
+
+def test_a_flow_waits_for_a_call_that_nobody_awaits(project: Project) -> None:
+    source = """
+        import asyncio
+        @task
+        async def slow(): await asyncio.sleep(0.5); note("slow")
+        @flow
+        async def main(): asyncio.create_task(slow())
+    """
+    assert outcome(project, submit(project, source)) == "succeeded"
+    assert len(project.notes()) == 1

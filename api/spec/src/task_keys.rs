@@ -250,7 +250,8 @@ pub(crate) static TASK: Schema = Schema {
         },
         /// How long the task keeps running while its worker cannot reach a leader, up to 24h. It
         /// starts nowhere else during that time. `0s` means only for the lease. The default is the
-        /// server setting of the same name, or else 5m for a task that a loss would hold or fail.
+        /// server setting of the same name, or else 5m for a flow and for a task that a loss would
+        /// hold or fail.
         "disconnect_grace" [Hook, Single, Defaults, Work, Optional, NoWait]: {
             "$ref": "#/$defs/duration", "examples": ["10m"],
         },

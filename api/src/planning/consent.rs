@@ -1,6 +1,6 @@
 //! Refuses a request that would repeat a success without the caller's consent.
 //!
-//! Retries, repairs and backfills all pass here, with the result of their
+//! Retries, repairs, backfills and manual runs of a date all pass here, with the result of their
 //! [`Review`](quorate_model::plan::Review).
 
 use quorate_model::UnixMs;
@@ -44,6 +44,21 @@ impl Consent {
         };
         Err(ApiError::new(Code::RepeatsSuccess, detail).with_errors(warnings))
     }
+}
+
+/// Like [`Consent::check`], for a manual run, which has no results to keep.
+pub(crate) fn check_manual(
+    allows: bool,
+    repeats: Vec<String>,
+) -> Result<Vec<ValidationIssue>, ApiError> {
+    let warnings = warnings(repeats);
+    let Some(first) = warnings.first().filter(|_| !allows) else { return Ok(warnings) };
+    let detail = format!(
+        "this would repeat work that has succeeded: {}; use `quorate repair` to run the rest, or \
+         pass --yes to repeat it (in the API, repeat_successes)",
+        first.message
+    );
+    Err(ApiError::new(Code::RepeatsSuccess, detail).with_errors(warnings))
 }
 
 fn warnings(repeats: Vec<String>) -> Vec<ValidationIssue> {

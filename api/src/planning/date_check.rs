@@ -225,7 +225,10 @@ fn has_reader(start: &StartRun, definition: &Definition, gap: &Gap) -> bool {
     readers.contains(&true)
 }
 
-fn own_definition(context: &RequestContext, start: &StartRun) -> Option<Arc<Definition>> {
+pub(super) fn own_definition(
+    context: &RequestContext,
+    start: &StartRun,
+) -> Option<Arc<Definition>> {
     match &start.source {
         WorkflowSource::Stored { name, version } => {
             context.app.with_state(|state| state.version_definition(name, *version))

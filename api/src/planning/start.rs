@@ -3,17 +3,56 @@
 use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_model::command::{StartRun, WorkflowSource};
+use quorate_model::plan::{Review, same_work};
 use quorate_model::{Command, Name, Reply};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::view::Started;
 
-use super::date_check;
 use super::issue::drop_accepted;
 use super::preview::preview;
 use super::safeguard::Safeguard;
+use super::{consent, date_check, followers};
+use crate::backend::StoreError;
+use crate::resource::date::BackendDates;
 use crate::server::error::ApiError;
 use crate::server::request::{RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
+
+/// Like [`begin`], for a run that a caller has submitted. It needs consent to append rows again.
+pub(crate) async fn begin_manual(
+    write: &WriteRequest,
+    start: Result<StartRun, ApiError>,
+    (is_dry, repeat_successes): (bool, bool),
+    workflow: Name,
+    mut warnings: Vec<ValidationIssue>,
+) -> ApiResult {
+    let start = start.and_then(|start| {
+        let repeats = repeats(&write.context, &start)?;
+        warnings.extend(consent::check_manual(is_dry || repeat_successes, repeats)?);
+        Ok(start)
+    });
+    begin(write, start, is_dry, workflow, warnings).await
+}
+
+/// Describes the rows that a manual run would append again to its date.
+fn repeats(context: &RequestContext, start: &StartRun) -> Result<Vec<String>, ApiError> {
+    let is_checked = start.options.is_dated
+        && !matches!(start.source, WorkflowSource::Unsaved { .. })
+        && context.caller.may_read(start.source.name());
+    let found = is_checked.then(|| date_check::own_definition(context, start)).flatten();
+    let Some(definition) = found else { return Ok(Vec::new()) };
+    let (source, mut found) = (BackendDates(&*context.app.backend), Vec::new());
+    let named = Vec::from_iter(start.head_start.first);
+    let review = Review { named, ..Review::of_all(&source, &definition) };
+    if review.guards_any() {
+        let date = same_work(&source, (start, &definition), &start.params).map_err(StoreError)?;
+        let review = Review { date: Some(&date), ..review };
+        found = review.repeats(Some(start)).map_err(StoreError)?;
+        found.extend(review.appends_for_other_values(start).map_err(StoreError)?);
+    }
+    found.extend(followers::repeats(context, start, &definition)?);
+    Ok(found)
+}
 
 /// Starts a run, or previews it if `is_dry` is set.
 pub(crate) async fn begin(

@@ -18,7 +18,7 @@ use crate::planning::issue::refused;
 use crate::planning::params::{position, with_params};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
-use crate::planning::start::begin;
+use crate::planning::start::begin_manual;
 use crate::planning::timeline::{Placed, place};
 use crate::planning::{date_check, references};
 use crate::resource::run::{check_labels, check_priority};
@@ -36,17 +36,21 @@ const INLINE_NAME: &str = "inline";
 
 pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (body, VersionSelector { version }, options, settings): (StartRunRequest, _, _, _) =
-        read_four(write.text()?.as_bytes())?;
+    let (body, VersionSelector { version }, options, settings): (
+        StartRunRequest,
+        _,
+        StartOptions,
+        _,
+    ) = read_four(write.text()?.as_bytes())?;
     check_request(&body)?;
     // The name must resolve to the current version, even if this node is behind.
     write.context.app.backend.catch_up().await?;
-    let is_dry = body.dry_run;
+    let asked = (body.dry_run, options.repeat_successes);
     let start = match find(&write, &name, version) {
         Ok(found) => plan_stored((body, options), &write, name.clone(), found, &settings).await,
         Err(failure) => Err(failure),
     };
-    begin(&write, start, is_dry, name, Vec::new()).await
+    begin_manual(&write, start, asked, name, Vec::new()).await
 }
 
 async fn plan_stored(
@@ -77,7 +81,7 @@ async fn plan_stored(
 
 pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let (mut body, options): (StartRunRequest, _) = write.fields()?;
+    let (mut body, options): (StartRunRequest, StartOptions) = write.fields()?;
     check_request(&body)?;
     write.context.app.backend.catch_up().await?;
     let id = write.context.app.with_state(|state| resolve(state, &id));
@@ -86,7 +90,7 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
         let spec = definition.schedules.iter().find(|spec| spec.name == id.name)?;
         spec.params.value().as_object().cloned()
     };
-    let is_dry = body.dry_run;
+    let asked = (body.dry_run, options.repeat_successes);
     let start = match find(&write, &name, None) {
         Ok((version, definition)) => match spec(&definition) {
             Some(mut params) => {
@@ -113,7 +117,7 @@ pub(super) async fn of_schedule(Path(id): Path<ScheduleId>, write: WriteRequest)
         },
         Err(failure) => Err(failure),
     };
-    begin(&write, start, is_dry, name, Vec::new()).await
+    begin_manual(&write, start, asked, name, Vec::new()).await
 }
 
 pub(super) async fn inline(write: WriteRequest) -> ApiResult {
@@ -146,7 +150,7 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
     };
     let Document { name, definition, warnings } = document;
     let definition = Arc::new(definition);
-    let is_dry = body.dry_run;
+    let asked = (body.dry_run, options.repeat_successes);
     let text = body.logical_time.as_deref();
     let start = match place(&write.context.app, (&name, &definition), None, text).await {
         Ok(at) => {
@@ -163,7 +167,7 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
         }
         Err(failure) => Err(failure),
     };
-    begin(&write, start, is_dry, name, warnings).await
+    begin_manual(&write, start, asked, name, warnings).await
 }
 
 fn or_inline(name: Option<String>) -> String {

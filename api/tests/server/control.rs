@@ -73,7 +73,7 @@ tasks:
     let tell = TaskId::new(run, 2);
     let attempt = site.bare.assign(worker, tell);
     site.bare.report(worker, tell, attempt, Outcome::Exited { code: 3 });
-    let body = json!({ "params": { "day": "tuesday" } });
+    let body = json!({ "params": { "day": "tuesday" }, "repeat_successes": true });
     let started = site.post(&format!("/v1/runs/{run}/retry"), &body).await.is(201);
     let warnings = started["warnings"].as_array().unwrap();
     assert_eq!(warnings.len(), 1, "{warnings:?}");

@@ -150,8 +150,7 @@ async fn console_offers_to_keep_results() {
 
 #[tokio::test]
 async fn retry_of_a_sub_workflow_resumes_in_its_version_unless_its_author_or_its_age_forbids_it() {
-    let call =
-        "tasks: [{id: c, retry: 1, workflow: {name: child, params: {id: '${{ attempt }}'}}}]";
+    let call = "tasks: [{id: c, retry: 1, workflow: {name: child, params: {id: '${{ run.id }}'}}}]";
     let restarting = call.replace("name: child", "name: child, resume: false");
     for (format, file, expected) in [
         (FormatVersion::LATEST, call, "send archive archive"),
@@ -221,4 +220,47 @@ async fn copy_that_appends_needs_consent_in_a_backfill_and_behind_a_trigger() {
         }
         site.post("/v1/backfills", &body).await.is(201);
     }
+}
+
+#[tokio::test]
+async fn backfill_appends_no_rows_that_another_run_has_appended_or_will() {
+    let site = Site::new();
+    upgrade(&site, FormatVersion::LATEST);
+    let copy = "copy: {from: {connection: a, query: select 1}, to: {connection: b, table: t}}";
+    let file =
+        |id| format!("{{schedule: 0 0 * * *, params: {{n: a}}, tasks: [{{id: {id}, {copy}}}]}}");
+    site.put_yaml("/v1/workflows/w", &[], &file("rows")).await.is(201);
+    let days = |days: &[&str]| json!({"schedule": "w", "instants": days});
+    site.post("/v1/backfills", &days(&["2024-01-05", "2024-01-06"])).await.is(201);
+    let mut second = days(&["2024-01-06"]);
+    site.post("/v1/backfills", &second).await.refused(409, "repeats-success");
+    let early = json!({"logical_time": "2024-01-06T00:00:00Z"});
+    site.post("/v1/workflows/w/runs", &early).await.is(201);
+    assert_eq!(work(&site, ""), ["rows", "rows"]);
+
+    second["params"] = json!({"n": "b"});
+    site.post("/v1/backfills", &second).await.refused(409, "repeats-success");
+    site.put_yaml("/v1/workflows/w", &[], &file("renamed")).await.is(200);
+    site.post("/v1/backfills", &days(&["2024-01-06"])).await.refused(409, "repeats-success");
+}
+
+#[tokio::test]
+async fn manual_run_of_a_date_needs_consent_to_append_again() {
+    let site = Site::new();
+    upgrade(&site, FormatVersion::LATEST);
+    let copy = "copy: {from: {connection: a, query: select 1}, to: {connection: b, table: t}}";
+    site.put_yaml("/v1/workflows/w", &[], &format!("tasks: [{{id: rows, {copy}}}]")).await.is(201);
+    let mut body = json!({"logical_time": "2024-01-06"});
+    site.post("/v1/workflows/w/runs", &body).await.is(201);
+    assert_eq!(work(&site, ""), ["rows"]);
+
+    site.post("/v1/workflows/w/runs", &body).await.refused(409, "repeats-success");
+    let asked = site.submit_form("/workflows/w/run", "logical_time=2024-01-06").await;
+    assert!(asked.text.contains("appends its rows again"), "{}", asked.text);
+    assert!(work(&site, "").is_empty());
+
+    site.submit_form("/workflows/w/run", "logical_time=2024-01-06&repeat_successes=true").await;
+    assert_eq!(work(&site, ""), ["rows"]);
+    body["repeat_successes"] = true.into();
+    site.post("/v1/workflows/w/runs", &body).await.is(201);
 }

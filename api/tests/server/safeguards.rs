@@ -60,7 +60,9 @@ impl Office {
         self.post(&self.bob, "/v1/workflows/w/runs", body).await
     }
 
-    async fn retry(&self, run: RunId, body: Value) -> Answer {
+    /// Consents to repeats, so that only a safeguard can refuse.
+    async fn retry(&self, run: RunId, mut body: Value) -> Answer {
+        body["repeat_successes"] = true.into();
         self.post(&self.bob, &format!("/v1/runs/{run}/retry"), body).await
     }
 

@@ -97,7 +97,7 @@ impl RequestOptions<'_> {
     }
 
     /// Like [`Self::ask_through`]. With `keeps_method`, a redirect that would change the method is
-    /// the response. Sets `is_accepted` as soon as a 2xx status arrives, before the body does.
+    /// the response. Sets `is_accepted` as soon as a 2xx status or a redirect to the result arrives.
     ///
     /// # Errors
     ///
@@ -163,6 +163,7 @@ impl RequestOptions<'_> {
                 Failure::permanent(format!("invalid redirect location {to:?}: {error}"))
             })?;
             redirect(&mut outgoing, response.status, to)?;
+            is_accepted.fetch_or(outgoing.method != method, Ordering::Relaxed);
         }
         Err(Failure::permanent(format!("more than {} redirects", self.redirects_max)))
     }
@@ -186,7 +187,8 @@ impl RequestOptions<'_> {
         {
             return Err(connection::refused(proxy, url, head.status));
         }
-        is_accepted.store(head.status.is_success(), Ordering::Relaxed);
+        let is_done = head.status.is_success() || head.status == StatusCode::SEE_OTHER;
+        is_accepted.fetch_or(is_done, Ordering::Relaxed);
         let body = read(body, peer, bytes_max).await?;
         Ok(Response::new(head.status, &head.headers, body, url.clone()))
     }

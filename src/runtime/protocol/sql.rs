@@ -17,6 +17,9 @@ pub const SESSION_ZONE_VARIABLE: &str = "RUN_SESSION_TIMEZONE";
 /// The variable that is set if an `http` task must not be retried after a 2xx answer to a write.
 pub const SENDS_ONCE_VARIABLE: &str = "RUN_SENDS_ONCE";
 
+/// The variable with the id that replaces the run's own in the idempotency key.
+pub const KEY_VARIABLE: &str = "RUN_KEY_ID";
+
 /// The variable with the `artifacts` of a task that has a database session, as JSON.
 pub const ARTIFACTS_VARIABLE: &str = "RUN_ARTIFACTS";
 

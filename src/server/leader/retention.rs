@@ -249,7 +249,7 @@ mod tests {
         }
         archive_all(&node).await;
         let reused = node.history().get(id(1)).unwrap().unwrap();
-        let retry = rerun(id(4), &reused, RerunScope::Only(1)).unwrap();
+        let retry = rerun(id(4), &reused, RerunScope::Only(1), &[]).unwrap();
         commit(&node, Command::StartRun(Box::new(retry))).await;
 
         let defaults = RetentionSpec { runs: Some(1), ..RetentionSpec::default() };

@@ -60,7 +60,7 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
             schedules.is_empty() && backfills.is_empty() && due.is_empty() && assets.is_empty();
         let planner = node.clone();
         let plan = move || {
-            schedules.retain_mut(|due| !due.is_paced() || skip_backfilled(&planner, due, now));
+            schedules.retain_mut(|due| !due.may_be_overtaken(now) || skip_done(&planner, due, now));
             schedules.retain_mut(|due| !due.follows_change() || follow_change(&planner, due));
             let mut commands = tick_decisions(&schedules, now, &|fire| match &refusal {
                 Some(reason) => Err(reason.clone()),
@@ -109,9 +109,9 @@ pub(super) async fn run(node: Node, caps: Arc<Caps>, term: u64, stop: Cancellati
 }
 
 /// Returns whether the history could be read.
-fn skip_backfilled(node: &Node, due: &mut DueSchedule, now: UnixMs) -> bool {
+fn skip_done(node: &Node, due: &mut DueSchedule, now: UnixMs) -> bool {
     let source = NodeDates(node);
-    let read = node.history().decide(|| due.skip_backfilled(&Dates::new(&source), now));
+    let read = node.history().decide(|| due.skip_done(&Dates::new(&source), now));
     matches!(read, Some(Ok(())))
 }
 

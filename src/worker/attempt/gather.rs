@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::Outcome;
+use quorate_model::workflow::ACCEPTED_EXIT;
 use quorate_raft::platform;
 
-use super::{Attempt, broken, hint};
+use super::{Attempt, BuiltIn, broken, hint};
 use crate::artifacts::{self, Origin};
 use crate::disk_fault::{PATIENCE, patiently};
 use crate::keeper::Status;
@@ -45,6 +46,17 @@ impl Attempt {
         self.save_artifacts(artifacts::keep).await?;
         self.rows = self.save_previews().await;
         Ok(Outcome::Succeeded { outputs })
+    }
+
+    /// Returns the outcome of a success whose result cannot be collected. A retry would send an
+    /// answered request again.
+    pub(super) fn without_result(&mut self, reason: &str) -> Outcome {
+        let reason = self.masks.text(reason);
+        if self.built_in != Some(BuiltIn::Http) || self.artifacts.is_empty() {
+            return broken(reason);
+        }
+        self.capture.note(&reason);
+        Outcome::Exited { code: ACCEPTED_EXIT.into() }
     }
 
     /// Saves the artifacts of a process that did not succeed, and interprets its status.

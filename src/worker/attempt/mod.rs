@@ -480,7 +480,7 @@ impl Attempt {
                     }
                     (Cause::Itself, Status::Code(0)) => {
                         let collected = self.collect().await;
-                        collected.unwrap_or_else(|reason| broken(self.masks.text(&reason)))
+                        collected.unwrap_or_else(|reason| self.without_result(&reason))
                     }
                     (Cause::Itself, failure) => self.fail(failure).await,
                 };

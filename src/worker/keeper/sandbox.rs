@@ -106,6 +106,8 @@ struct Task {
     /// When the remaining processes are killed. Set if the main process exits before a stop
     /// request. After such a request, the keeper enforces the deadline of the request.
     kill_at: Option<BootNs>,
+    /// Whether the leftovers have had their [`FLUSH_TIME`].
+    has_flushed: bool,
     killed: Killed,
 }
 
@@ -225,7 +227,16 @@ impl Sandbox {
             Err(error) => return Err(error),
         };
         let (left, kill_at, killed) = (None, None, Killed::default());
-        Ok(Task { pid, started, is_stopping: false, left, leftover_grace, kill_at, killed })
+        Ok(Task {
+            pid,
+            started,
+            is_stopping: false,
+            left,
+            leftover_grace,
+            kill_at,
+            has_flushed: false,
+            killed,
+        })
     }
 
     /// Reaps all exited children, and kills the others if their grace period is over.
@@ -257,6 +268,12 @@ impl Sandbox {
     /// Kills the processes that outlived the grace period, and records them for the report.
     fn kill_leftovers(&mut self) {
         let Killed { mut names, has_job } = descendants();
+        if let Some(task) = self.task.as_mut().filter(|task| has_job && !task.has_flushed)
+            && kill_lone_sleeps()
+        {
+            (task.has_flushed, task.kill_at) = (true, Some(sys::boottime().after(FLUSH_TIME)));
+            return;
+        }
         self.kill_all();
         let Some(Task { left: Some((_, usage)), killed, .. }) = &mut self.task else {
             return;
@@ -355,6 +372,20 @@ pub(super) struct Killed {
     /// Whether one was a job. A daemon has left the script's session, and a `sleep`, such as
     /// remains of a loop that the script has killed, does no work.
     pub(super) has_job: bool,
+}
+
+/// How long a reader such as `>(tee log)` may take to end, once no `sleep` holds its pipe open.
+const FLUSH_TIME: DurationMs = DurationMs(1_000);
+
+/// Kills each `sleep` for which no process waits. Returns whether there was one.
+fn kill_lone_sleeps() -> bool {
+    let own = std::process::id();
+    // The pids of another `/proc` would name other processes.
+    let is_own = fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*own.to_string());
+    let mut orphans = if is_own { children(own) } else { Vec::new() };
+    orphans.retain(|&pid| name_and_session(pid).is_some_and(|(name, _)| name == "sleep"));
+    orphans.iter().for_each(|&pid| drop(sys::signal_process(pid, libc::SIGKILL)));
+    !orphans.is_empty()
 }
 
 /// Describes the living descendants of this process.

@@ -77,12 +77,15 @@ async fn task_outlives_its_lease_and_is_reported_later() {
 /// A request under an earlier registration can only concern a `continue` task. Without a report,
 /// the leader would wait for that task forever.
 #[tokio::test]
-async fn unknown_attempt_of_an_earlier_registration_is_reported_lost() {
+async fn unknown_attempt_of_an_earlier_registration_is_reported() {
     let (mut harness, line) = Harness::registered(SHORT).await;
     drop(line);
     // The lease expires while no leader is reachable.
     let mut line = harness.registered_again(20).await;
     line.start(lasting(task(dispatch(0, 1, 11), "exit 9"))).await;
+    assert_eq!(line.outcome().await, Outcome::Returned);
+    // An earlier process may have begun this one.
+    line.start(lasting(task(Dispatch { epoch: Epoch(5), ..dispatch(4, 1, 6) }, "exit 9"))).await;
     assert_eq!(line.outcome().await, Outcome::Lost);
     line.stop(dispatch(1, 1, 12)).await;
     assert_eq!(line.outcome().await, Outcome::Lost);

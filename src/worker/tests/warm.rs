@@ -283,10 +283,9 @@ async fn settings_that_a_fork_cannot_follow_start_cold() {
     }
     let (_node, _harness, mut line) = Node::with_worker(LONG).await;
     let start = |index| preloading("csv", task(attempt(index), "import sys; sys.modules['csv']"));
-    let (mut lasting, mut with_setup) = (start(1), start(2));
-    lasting.on_master_loss = quorate_model::workflow::OnMasterLoss::Continue;
+    let mut with_setup = start(1);
     project(&mut with_setup).setup = Some("A=1".to_owned());
-    for (start, reason) in [(start(0), "pidns"), (lasting, "continue"), (with_setup, "setup")] {
+    for (start, reason) in [(start(0), "pidns"), (with_setup, "setup")] {
         let log = succeed(&mut line, start).await;
         assert!(log.contains(COLD) && log.contains(reason), "{log}");
     }

@@ -42,7 +42,8 @@ pub(super) async fn start(call: &Call) -> Answer {
         return Ok(receipt(call, code, &ids));
     }
     let given = start_params::read(call, &project, &workflow, Some(Time(now()))).await?;
-    let own = json!({"version": workflow.view.version, "priority": run_settings::priority(call)?});
+    let (version, priority) = (workflow.view.version, run_settings::priority(call)?);
+    let own = json!({"version": version, "priority": priority, "repeat_successes": true});
     let body = merged(merged(body, own), given);
     let uri = format!("/v1/workflows/{}/runs", workflow.listed.encoded());
     let started: Started =

@@ -37,7 +37,8 @@ def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], sh
         with runner.active():
             try:
                 value = flow.__wrapped__(*args, **_with_own_defaults(flow, kwargs))
-                value = __import__("asyncio").run(value) if inspect.iscoroutine(value) else value
+                if inspect.iscoroutine(value):
+                    value = __import__("asyncio").run(runner.to_the_end(value))
                 value = resolved(value)
             except SystemExit as stop:
                 if stop.code not in (0, None) or os.getpid() != pid:

@@ -59,6 +59,7 @@ class Runner:
         self.fallbacks = Fallbacks()
         # The calls of async tasks that nothing has awaited yet.
         self.unawaited: set[Call] = set()
+        self.awaiting: dict[Call, Any] = {}
 
     @contextlib.contextmanager
     def active(self) -> Iterator[None]:
@@ -157,8 +158,27 @@ class Runner:
                     return ending[0]
                 time.sleep(one.pause)
 
+    async def to_the_end(self, flow: Any) -> Any:
+        """Await a flow, and then its open calls, which `asyncio.run` would cancel."""
+        value = await flow
+        await _asyncio().sleep(0)
+        loop = _asyncio().get_running_loop()
+        while tasks := [it for it in list(self.awaiting.values()) if it.get_loop() is loop]:
+            done, _ = await _asyncio().wait(tasks)
+            for task in done:
+                if not task.cancelled():
+                    task.result()
+        return value
+
     async def execute_async(self, call: Call) -> Any:
         self.unawaited.discard(call)
+        self.awaiting[call] = _asyncio().current_task()
+        try:
+            return await self.begin_async(call)
+        finally:
+            del self.awaiting[call]
+
+    async def begin_async(self, call: Call) -> Any:
         asyncio = _asyncio()
         journal = await asyncio.to_thread(self.prepare, call) if self.has_futures else None
         journal = journal or self.prepare(call)

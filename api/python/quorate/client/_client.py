@@ -91,10 +91,12 @@ class Client:
         note: str | None = None,
         replace: bool = False,
         ignore_upstream: bool = False,
+        repeat_successes: bool = False,
         idempotency_key: str | None = None,
     ) -> str:
         """Start a stored workflow, and return the ID of the run.
 
+        A run that would append the rows of its date again needs `repeat_successes`.
         For 24 hours, a call with the same key and arguments returns the same run.
         """
         if params and None in params.values():
@@ -108,6 +110,7 @@ class Client:
         body: Json = {key: dict(sorted(value.items())) for key, value in maps.items() if value}
         body |= _given(logical_time=logical_time, priority=priority, version=version, note=note)
         body |= _given(replace=replace or None, ignore_upstream=ignore_upstream or None)
+        body |= _given(repeat_successes=repeat_successes or None)
         path = route("workflows", workflow, "runs")
         try:
             started = self.request("POST", path, body, idempotency_key=idempotency_key)
@@ -191,9 +194,11 @@ class Client:
         *,
         tasks: str | Sequence[str] = (),
         downstream: bool = False,
+        keep_results: bool = False,
     ) -> RepairPlan:
         """Return the work that `repair` would start."""
-        body = encode({**_repair_scope(start, end, tasks, downstream), "dry_run": True})
+        scope = _repair_scope(start, end, tasks, downstream, keep_results)
+        body = encode({**scope, "dry_run": True})
         request = Request("POST", route("workflows", workflow, "repairs"), body=body)
         plan = self._transport.call(request)
         return RepairPlan(plan["digest"], plan["dates"], plan["warnings"])
@@ -206,6 +211,8 @@ class Client:
         *,
         tasks: str | Sequence[str] = (),
         downstream: bool = False,
+        keep_results: bool = False,
+        repeat_successes: bool = False,
         parallel: int = 1,
         digest: str | None = None,
         idempotency_key: str | None = None,
@@ -213,11 +220,14 @@ class Client:
         """Rerun the failed, missing and stale tasks of a range of dates, or the named tasks.
 
         Return the ID for `wait_repair`, or `None` if no date needs work. With the `digest` of a
-        plan, the call fails if that plan has changed.
+        plan, the call fails if that plan has changed. If the repair would repeat another success,
+        pass `keep_results`, or consent with `repeat_successes` or the `digest`.
         """
-        body = _repair_scope(start, end, tasks, downstream)
-        body |= _given(parallel=parallel, digest=digest)
-        plan = self.plan_repair(workflow, start, end, tasks=tasks, downstream=downstream)
+        body = _repair_scope(start, end, tasks, downstream, keep_results)
+        body |= _given(parallel=parallel, digest=digest, repeat_successes=repeat_successes or None)
+        plan = self.plan_repair(
+            workflow, start, end, tasks=tasks, downstream=downstream, keep_results=keep_results
+        )
         blocked = [one for one in plan.dates if one["action"] == "blocked"]
         reasons = [f"{one['workflow']} {one['local']}: {one.get('detail')}" for one in blocked]
         if reasons and digest is None:
@@ -283,7 +293,12 @@ def _given(**fields: object) -> Json:
 
 
 def _repair_scope(
-    start: date | str, end: date | str | None, tasks: str | Sequence[str], downstream: bool
+    start: date | str,
+    end: date | str | None,
+    tasks: str | Sequence[str],
+    downstream: bool,
+    keep_results: bool,
 ) -> Json:
     names = [tasks] if isinstance(tasks, str) else list(tasks)
-    return {"from": start, "to": end, "tasks": names, "downstream": downstream}
+    scope = {"from": start, "to": end, "tasks": names, "downstream": downstream}
+    return {**scope, **_given(keep_results=keep_results or None)}

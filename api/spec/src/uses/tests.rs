@@ -267,7 +267,7 @@ fn email_is_repeated_only_by_the_choice_of_its_own_task() {
         let task = parse(&text, Some("w")).unwrap().definition.tasks.remove(0);
         (task.on_lost, task.retry.on.clone(), task.conduct.refuses_preemption)
     };
-    let careful = (OnLost::Fail, vec![RetryCause::ExitCode(75)], true);
+    let careful = (OnLost::Hold, vec![RetryCause::ExitCode(75)], true);
     assert_eq!((read(""), read("retry: 3")), (careful.clone(), careful));
     let chosen = read("on_lost: retry, preemptible: true, retry: {limit: 1, on: exit}");
     assert_eq!(chosen, (OnLost::Retry, vec![RetryCause::Exit], false));

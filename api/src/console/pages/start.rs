@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::later::local_date;
+use crate::console::actions::REPEAT_SUCCESSES;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::form::{Form, back_to};
@@ -60,6 +61,12 @@ struct VarField {
 }
 
 impl StartPage<'_> {
+    /// Returns the successes that the run was refused for repeating.
+    fn repeats(&self) -> Vec<&str> {
+        let found = self.problem.iter().flat_map(|it| &it.errors).filter(|it| it.repeats_success());
+        found.map(|it| it.message.as_str()).collect()
+    }
+
     fn has_options(&self) -> bool {
         let vars = self.vars.iter().map(|var| var.text.as_str());
         vars.chain([self.logical_time, self.labels]).any(|text| !text.is_empty())
@@ -169,6 +176,7 @@ pub(crate) async fn submit(Path(name): Path<Name>, context: PageContext, form: F
         if !form.one("logical_time").is_empty() {
             body["logical_time"] = form.one("logical_time").into();
         }
+        body[REPEAT_SUCCESSES] = (!form.one(REPEAT_SUCCESSES).is_empty()).into();
         let path = format!("/v1/workflows/{name}/runs");
         let key = [(IDEMPOTENCY_KEY, form.one("key"))];
         let key = if form.one("key").is_empty() { &key[..0] } else { &key[..] };

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use quorate_model::command::{BackfillSegment, StartBackfill, StartRun};
 use quorate_model::format::Since;
-use quorate_model::plan::{Dates, Review, same_work};
+use quorate_model::plan::{DateSource, Dates, Review, same_work};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    BackfillTime, Date, DateState, Name, RepairDate, RepairMode, RunValues, UnixMs, Variant,
+    BackfillId, BackfillStatus, BackfillTime, Date, DateState, KeptTasks, Name, RepairDate,
+    RepairMode, RunValues, State, UnixMs, Variant,
 };
 use quorate_wire::error::Code;
 
@@ -53,7 +54,9 @@ pub(crate) fn review(
         let stored = || context.app.with_state(|state| state.version_definition(&name, version));
         let definition = segment.changed.as_deref().cloned().map(Arc::new).or_else(stored);
         let definition = definition.ok_or_else(|| no_such_workflow(&name))?;
+        let pending = context.app.with_state(|state| pending(state, segment));
         if wanted == Wanted::Rest {
+            segment.instants.retain(|time| !pending.contains_key(&time.at));
             keep(context, segment, &definition, &mut repeats)?;
             continue;
         }
@@ -71,9 +74,22 @@ pub(crate) fn review(
             {
                 let review = Review { date: Some(&date), ..review() };
                 found.splice(..0, review.repeats(Some(&start)).map_err(unreadable)?);
+                found.extend(review.appends_for_other_values(&start).map_err(unreadable)?);
+                let other = pending.get(&time.at);
+                found
+                    .extend(other.map(|id| format!("backfill {id} is going to run this date too")));
             }
             let own = repeats.entry((name.clone(), time.at)).or_default();
             own.extend(dated(found, time.at, &definition));
+        }
+        // Another run may append the rows of a date before its turn comes.
+        let is_plain = segment.runs.variant.is_none()
+            && segment.runs.excluded.is_empty()
+            && !segment.options.replaces;
+        let is_clean = repeats.iter().all(|((of, _), found)| *of != name || found.is_empty());
+        if is_plain && is_clean && Review::of_all(&source, &definition).guards_any() {
+            let plans = segment.instants.iter().map(|time| plan(&source, segment, time.at));
+            segment.repair.0 = Some(plans.collect::<Result<_, _>>()?);
         }
     }
     backfill.dependents.retain(|segment| !segment.instants.is_empty());
@@ -119,8 +135,7 @@ fn keep(
     let dates = Dates::new(&source);
     let (mut planner, mut plans) = (Planner::new(context, &dates, true), Vec::new());
     for time in std::mem::take(&mut segment.instants) {
-        let timezone = segment.runs.timezone(time.at).map(str::to_owned);
-        let in_zone = stored.in_zone(timezone.as_deref()).map(Arc::new);
+        let in_zone = stored.in_zone(segment.runs.timezone(time.at)).map(Arc::new);
         let (definition, mut kept) = (in_zone.as_ref().unwrap_or(stored), Default::default());
         if let Some((start, date)) = earlier(context, segment, definition, time)? {
             if matches!(date.state, DateState::Succeeded | DateState::Running) {
@@ -128,21 +143,47 @@ fn keep(
             }
             let mut selection = Selection::new(&context.app, &dates, definition, &date, &start)?;
             selection.add_broken();
+            let review = Review { date: Some(&date), ..Review::of_all(&source, definition) };
+            let again = review.appends_for_other_values(&start).map_err(unreadable)?;
+            planner.repeats.extend(dated(again, time.at, definition));
             kept = planner.checked(&mut selection, start, None)?;
             repeats.entry((name.clone(), time.at)).or_default().append(&mut planner.repeats);
         }
-        let values = RunValues {
-            schedule: segment.schedule.name.clone(),
-            params: segment.params.clone(),
-            vars: segment.vars.0.clone(),
-            labels: BTreeMap::new(),
-            timezone: Since(timezone),
-        };
-        let newest = dates.get(&name, time.at).map_err(unreadable)?.runs.last().map(|it| it.run);
-        let mode = RepairMode::Requested;
-        plans.push(RepairDate { mode, newest, is_per_schedule: false, values, kept });
+        plans.push(RepairDate { kept, ..plan(&source, segment, time.at)? });
         segment.instants.push(time);
     }
-    segment.repair.0 = plans.iter().any(|it| it.kept.runs().next().is_some()).then(|| plans.into());
+    segment.repair.0 = Some(plans.into());
     Ok(())
+}
+
+/// Plans a full run of a date, which is left out if another run completes the date first.
+fn plan(
+    source: &dyn DateSource,
+    segment: &BackfillSegment,
+    at: UnixMs,
+) -> Result<RepairDate, ApiError> {
+    let values = RunValues {
+        schedule: segment.schedule.name.clone(),
+        params: segment.params.clone(),
+        vars: segment.vars.0.clone(),
+        labels: BTreeMap::new(),
+        timezone: Since(segment.runs.timezone(at).map(str::to_owned)),
+    };
+    let date = Dates::new(source).get(&segment.schedule.workflow, at).map_err(unreadable)?;
+    let newest = date.of_schedule(&values.schedule).runs.last().map(|it| it.run);
+    let (mode, kept) = (RepairMode::Needed, KeptTasks::default());
+    Ok(RepairDate { mode, newest, is_per_schedule: true, values, kept })
+}
+
+/// Returns the dates that other backfills have yet to run with the same values.
+fn pending(state: &State, segment: &BackfillSegment) -> BTreeMap<UnixMs, BackfillId> {
+    let same = state.backfills().iter().filter(|(_, it)| {
+        (&it.schedule, &it.params, &it.vars) == (&segment.schedule, &segment.params, &segment.vars)
+            && it.runs.variant != Some(Variant::Simulated)
+            && it.status != BackfillStatus::Cancelled
+    });
+    let dates = same.flat_map(|(&id, it)| {
+        it.instants.iter().skip(it.begun as usize).map(move |time| (time.at, id))
+    });
+    dates.collect()
 }

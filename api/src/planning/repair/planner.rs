@@ -201,6 +201,7 @@ impl<'a> Planner<'a> {
                     .select(at, if is_new { RepairCause::Missing } else { RepairCause::Stale });
             }
         }
+        selection.select_stale();
         if target.is_whole {
             selection.add_broken();
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_model::command::StartRun;
 use quorate_model::plan::{DateSource, Dates, NewValues, Reads, Review, carry_over, resumable};
 use quorate_model::workflow::{Action, Definition, Graph, TaskDefinition};
-use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, RunId, TaskEnd};
+use quorate_model::{ArchivedRun, Date, DateState, KeptTasks, Name, RunId, TaskEnd};
 use quorate_wire::view::{RepairCause, RepairTask, ReusedItemsView};
 
 use super::artifacts::Artifacts;
@@ -47,7 +47,7 @@ pub(super) struct Selection<'a> {
     pub(super) chosen: BTreeMap<usize, Option<RepairCause>>,
     /// The tasks that the request names.
     named: Vec<u32>,
-    /// The waits whose upstream dates this repair recomputes.
+    /// The stale tasks, and the waits whose upstream dates this repair recomputes.
     outdated: Vec<u32>,
     /// The runs of the same version, whose flows can resume.
     restated: BTreeSet<RunId>,
@@ -150,14 +150,12 @@ impl<'a> Selection<'a> {
         enabled.map(describe).collect()
     }
 
-    /// Returns the review of the chosen tasks. A repair selects those that are stale.
+    /// Returns the review of the chosen tasks.
     pub(super) fn review<'r>(&'r self, source: &'r dyn DateSource) -> Review<'r> {
         let mut review = Review::new(source, self.definition);
         (review.date, review.named) = (Some(self.date), self.named.clone());
         review.implied.clone_from(&self.outdated);
         for (at, spec) in (0..).zip(&self.definition.tasks) {
-            let is_stale = self.date.task(spec.id.as_str()).is_some_and(|it| it.stale.is_some());
-            review.implied.extend(is_stale.then_some(at));
             let own = self.chosen.get(&(at as usize)).copied().flatten();
             let cause = match (self.changed.get(&(at as usize)), own) {
                 (Some(value), _) => &format!("{value} has changed"),
@@ -181,6 +179,13 @@ impl<'a> Selection<'a> {
     pub(super) fn without_artifacts(&self) -> Vec<u32> {
         let gone = self.chosen.iter().filter(|(_, it)| **it == Some(RepairCause::ArtifactsGone));
         gone.filter_map(|(&at, _)| u32::try_from(at).ok()).collect()
+    }
+
+    /// Lets the stale tasks repeat without consent, because a repair asks for them.
+    pub(super) fn select_stale(&mut self) {
+        let is_stale = |id: &Name| self.date.task(id.as_str()).is_some_and(|it| it.stale.is_some());
+        let stale = (0..).zip(&self.definition.tasks).filter(|(_, spec)| is_stale(&spec.id));
+        self.outdated.extend(stale.map(|(at, _)| at));
     }
 
     /// Runs a task that the request names, or a wait for a date that the repair recomputes.

@@ -59,6 +59,8 @@ struct World {
     /// The successes that an accepted request has asked for again, without getting to them.
     owed: Work,
     seen: Work,
+    /// Whether a run had another region, whose successes are not those of a backfill.
+    has_other_region: bool,
 }
 
 impl World {
@@ -125,11 +127,13 @@ impl World {
         let (path, mut body, mut allowed, named) = self.draw();
         let keeps = self.below(3) == 0;
         body["keep_results"] = keeps.into();
-        if keeps && path.ends_with("backfills") && !self.date().is_stale() {
+        if keeps && path.ends_with("backfills") && !self.has_other_region {
             allowed.clear();
         }
         let mut answer = self.site.post(&path, &body).await;
         println!("{path} {body}: {} {}", answer.status, answer.text);
+        let names_region = body["params"].is_object();
+        self.has_other_region |= names_region && answer.status == 201;
         let is_refused = answer.json()["code"] == "repeats-success";
         let is_confirmed = is_refused && !keeps && self.below(3) == 0;
         if is_confirmed {
@@ -138,6 +142,7 @@ impl World {
             let is_overwrite = answer.is(201).to_string().contains("newer result");
             let repeated = self.execute("");
             assert!(is_overwrite || !repeated.is_empty(), "the refusal had no reason");
+            self.has_other_region |= names_region;
             self.seen.insert("consent");
             return;
         } else if answer.status != 201 {
@@ -170,7 +175,8 @@ async fn no_sequence_of_requests_repeats_an_unselected_success() {
         site.put_yaml("/v1/workflows/child", &[], CHILD).await.is(201);
         site.put_yaml("/v1/workflows/w", &[], WORKFLOW).await.is(201);
         let (succeeded, owed) = Default::default();
-        let mut world = World { site, random: seed, succeeded, owed, seen };
+        let mut world =
+            World { site, random: seed, succeeded, owed, seen, has_other_region: false };
         for step in 0..14 {
             world.step().await;
             if world.below(5) == 0 {

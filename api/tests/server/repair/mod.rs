@@ -172,7 +172,8 @@ async fn operator_cannot_reuse_an_approval_for_repeated_work_or_new_code() {
     assert_eq!(work(&ann, &[]).await, "mail (failed)");
     let retry = format!("/v1/runs/{run}/retry");
     team.post(&bob, &retry, &json!({"version": "latest"})).await.refused(403, "forbidden");
-    team.post(&bob, REPAIRS, &json!({"from": DAY, "to": DAY})).await.is(201);
+    let body = json!({"from": DAY, "to": DAY, "repeat_successes": true});
+    team.post(&bob, REPAIRS, &body).await.is(201);
     assert!(team.work("").is_empty());
     assert_eq!(team.site.bare.live_runs(), 2);
 }

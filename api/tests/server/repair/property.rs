@@ -188,7 +188,7 @@ impl World {
 
     /// Sends a request that may find nothing to do, or a run that has expired.
     async fn request(&mut self, event: &'static str, path: &str, mut body: Value) -> Value {
-        if !path.ends_with("cancel") {
+        if !path.ends_with("cancel") && !path.ends_with("/runs") {
             body["repeat_successes"] = true.into();
         }
         let answer = self.site.post(path, &body).await;

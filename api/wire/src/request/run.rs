@@ -140,6 +140,10 @@ pub struct StartOptions {
     /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_upstream: bool,
+    /// Lets a `copy` append its rows again to a date that already has them. Without it, such a
+    /// request is refused with `repeats-success`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeat_successes: bool,
 }
 
 /// The workflow version of a rerun.

@@ -33,6 +33,7 @@ mod machine;
 mod metrics;
 mod namespace;
 mod number;
+mod output;
 mod pool;
 mod preview;
 mod queued;
@@ -91,6 +92,7 @@ pub use machine::{DiskState, MachineView, NamespaceFiles, full_disk_limit, round
 pub use metrics::MetricsSampleView;
 pub use namespace::{GcView, NamespaceView, OwnedObject, ShareView};
 pub use number::{DateNumbersView, NumberView};
+pub use output::{ArtifactView, LogLine, LogStream};
 pub use pool::{HolderView, PoolAccepted, PoolView};
 pub use preview::{ColumnView, PreviewKind, PreviewView, PreviewsView};
 pub use queued::QueuedView;
@@ -112,9 +114,7 @@ pub use setting::{
     Variable,
 };
 pub use tally::TaskTally;
-pub use task::{
-    ArtifactView, DecisionView, LogLine, LogStream, TaskState, TaskStateError, TaskView,
-};
+pub use task::{DecisionView, TaskState, TaskStateError, TaskView};
 pub use timeline::{OverdueView, ReusedItemsView, TriggeredView};
 pub use token::{CallerView, NewToken, TokenView};
 pub use transition::{Transition, TransitionKey, TransitionView};

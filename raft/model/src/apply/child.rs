@@ -4,7 +4,7 @@
 //! and stopping or pausing the parent run propagates to the child.
 
 use crate::apply::output::Output;
-use crate::apply::{attempt, concurrency, gate, intervention, propagate};
+use crate::apply::{attempt, concurrency, gate, intervention, journal, propagate};
 use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, OnceOnly, Parent};
@@ -141,6 +141,7 @@ fn once_only(state: &State, run: &Run, end: RunEnd) -> Option<OnceOnly> {
         let inner = task.children.last().and_then(|child| *child.once_only);
         task.end().is_some_and(TaskEnd::is_failure)
             && (spec.is_spent_by(outcome, state.cluster_version())
+                || state.has(Feature::Completion) && journal::has_cut_guarded_call(task)
                 || inner.is_some_and(|it| *it.is_spent))
     });
     let found = OnceOnly { version: run.version, is_lost, is_spent: Since(is_spent) };

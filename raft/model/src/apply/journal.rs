@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::types::id::{Attempt, TaskId};
 use crate::types::journal::{Call, Replay};
 use crate::types::reason::Reason;
-use crate::types::task::{Outcome, Task};
+use crate::types::task::{Outcome, Task, TaskEnd};
 use crate::types::workflow::OnLost;
 
 /// How many functions a reason names.
@@ -52,6 +52,15 @@ pub(super) fn obstacle(state: &State, task: TaskId, attempt: Attempt) -> Option<
 pub(super) fn allows_restart(task: &Task) -> bool {
     let mut calls = task.journal.iter().flat_map(|journal| &journal.calls);
     calls.any(|call| call.spec.replay.is_some() || call.spec.on_lost == Some(OnLost::Retry))
+}
+
+/// Whether a stop has cut off a call whose author forbids its repeat.
+pub(super) fn has_cut_guarded_call(task: &Task) -> bool {
+    task.calls().iter().any(|call| {
+        !call.has_succeeded()
+            && task.end() == Some(TaskEnd::Cancelled)
+            && call.spec.on_lost.is_some_and(|it| it != OnLost::Retry)
+    })
 }
 
 /// Names the functions of some calls, if there are any.

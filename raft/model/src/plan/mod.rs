@@ -7,6 +7,7 @@ mod asset;
 mod backfill;
 mod bundle;
 mod candidate;
+mod catch_up;
 mod child;
 mod connection;
 mod dates;

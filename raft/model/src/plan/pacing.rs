@@ -1,47 +1,11 @@
 //! Plans paced schedules, whose times stay undecided until the concurrency limit has room.
 
-use std::sync::Arc;
-
-use super::{Dates, DueSchedule, Ticks};
+use super::{DueSchedule, Ticks};
 use crate::types::id::{DurationMs, UnixMs};
 use crate::types::schedule::ON_TIME_WITHIN;
 use crate::types::workflow::{CatchUpMode, ScheduleDefinition};
 
-/// The most dates of one schedule that are looked up in the history per pass.
-const LOOKUPS_MAX: usize = 200;
-
 impl DueSchedule {
-    /// Makes this copy of a paced schedule skip the next dates that a backfill has already run.
-    ///
-    /// # Errors
-    ///
-    /// If the history cannot be read.
-    pub fn skip_backfilled(&mut self, dates: &Dates<'_>, now: UnixMs) -> Result<(), String> {
-        let (Some(spec), Ok(ticks)) = (self.definition(), self.ticks()) else { return Ok(()) };
-        let mut first = ticks.next_included(self.schedule.cursor);
-        if spec.catch_up.mode == CatchUpMode::Last {
-            first = first.max(latest(&ticks, now));
-        }
-        let due = std::iter::successors(first, |at| ticks.next_included(*at));
-        let (mut done, mut open) = (Vec::new(), 0);
-        for at in due.take_while(|at| *at <= now).take(LOOKUPS_MAX) {
-            if open == self.room {
-                break;
-            }
-            let runs = dates.get(&self.id.workflow, at)?.runs;
-            if runs.iter().any(|run| run.schedule.as_ref() == Some(&self.id.name)) {
-                done.push(at);
-            } else {
-                open += 1;
-            }
-        }
-        if done.len() + open == LOOKUPS_MAX {
-            self.room = open;
-        }
-        Arc::make_mut(&mut self.schedule).not_owed.0.extend(done);
-        Ok(())
-    }
-
     /// Whether the schedule has `paced: true`.
     #[must_use]
     pub fn is_paced(&self) -> bool {

@@ -80,9 +80,7 @@ pub fn tick_decisions(
 ) -> Vec<Command> {
     let budget = Budget::new();
     let due = due.iter().take_while(|_| budget.has_fuel());
-    let turns =
-        due.flat_map(|one| one.tick_decisions(now, TICK_DECISIONS_MAX, SKIPPED_MAX, complete));
-    let turns = turns.take(TICK_DECISIONS_MAX);
+    let turns = due.flat_map(|one| one.next_decisions(now, complete)).take(TICK_DECISIONS_MAX);
     let turns = take_up_to(turns, BYTES_PER_PASS, |turn| match &turn.turn {
         TickDecision::Fire { given, .. } => given.bytes(),
         TickDecision::Pass { .. } | TickDecision::Wait => 0,
@@ -223,6 +221,15 @@ impl DueSchedule {
             .or_else(|| self.already_ran(timeline.ticks, at))
             .or_else(|| self.schedule.not_owed.contains(&at).then_some(SkipReason::HasRun(())))
             .or_else(|| (at < *self.schedule.resumes_from).then_some(SkipReason::Paused))
+    }
+
+    /// Decides as many scheduled times as fit in one pass.
+    pub(super) fn next_decisions(
+        &self,
+        now: UnixMs,
+        complete: &dyn Fn(&Fire<'_>) -> Result<ResolvedParams, String>,
+    ) -> Vec<AdvanceSchedule> {
+        self.tick_decisions(now, TICK_DECISIONS_MAX, SKIPPED_MAX, complete)
     }
 
     /// Decides the scheduled times up to `now`, in order. Stops after `turns_max` decisions or once

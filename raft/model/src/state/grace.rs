@@ -10,7 +10,9 @@ const GRACE_DEFAULT: DurationMs = DurationMs(5 * 60_000);
 impl Definition {
     /// Returns the grace of a task, if neither the task nor the cluster sets one.
     pub(crate) fn default_grace(&self, task: &TaskDefinition) -> Option<DurationMs> {
-        (*self.has_safe_defaults && task.on_lost != OnLost::Retry).then_some(GRACE_DEFAULT)
+        // A flow that starts again repeats the calls whose end it could not report.
+        let is_costly = task.on_lost != OnLost::Retry || task.conduct.has_journal;
+        (*self.has_safe_defaults && is_costly).then_some(GRACE_DEFAULT)
     }
 }
 

@@ -3,11 +3,14 @@
 use std::iter::successors;
 use std::sync::Arc;
 
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_128;
+
 use crate::state::State;
 use crate::types::id::{RunId, TaskId, UnixMs};
 use crate::types::run::{ArchivedRun, Run};
 use crate::types::timer::Timer;
-use crate::types::workflow::OnMasterLoss;
+use crate::types::workflow::{Action, OnMasterLoss};
 
 impl State {
     /// Returns a live run with its definition.
@@ -36,6 +39,26 @@ impl State {
             let parent = run.parent.as_ref().filter(|parent| parent.is_awaited)?;
             live(parent.task.run)
         })
+    }
+
+    /// Returns the id in the idempotency keys of a live run. All runs that resume one call have the
+    /// same, and so do their own child runs.
+    #[must_use]
+    pub fn key_of_run(&self, id: RunId) -> RunId {
+        let mut runs = self.self_and_ancestors(id);
+        let (Some((_, run)), Some((outer, caller))) = (runs.next(), runs.next()) else { return id };
+        let Some(task) = run.parent.as_ref().map(|parent| parent.task) else { return id };
+        let resumes = *self.definition(caller.definition).has_safe_defaults
+            && self.task_definition(task).is_ok_and(|spec| {
+                matches!(&spec.action, Action::Workflow(call) if !*call.restarts)
+                    && spec.retry.limit > 0
+            });
+        let base = self.key_of_run(outer);
+        if !resumes && base == outer {
+            return id;
+        }
+        let seed = [&base.0.as_bytes()[..], &task.index.to_le_bytes()].concat();
+        RunId(Uuid::from_u128(xxh3_128(&seed)))
     }
 
     /// Returns the child runs that a live run's tasks wait for.

@@ -290,7 +290,7 @@ fn schedules_with_other_parameters_work_side_by_side() {
         start(&mut cluster, id, day);
     }
     let earlier = cluster.state.live_run(earlier).unwrap();
-    cluster.start(plan::rerun(RunId::default(), &earlier, RerunScope::All).unwrap());
+    cluster.start(plan::rerun(RunId::default(), &earlier, RerunScope::All, &[]).unwrap());
     cluster.settle();
     assert_eq!(cluster.ledger, ["a1", "a2", "a3"]);
     cluster.succeed("a3");

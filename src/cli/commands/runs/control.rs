@@ -136,6 +136,7 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
         if !runs.is_empty() {
             count = format!("{count} and {}", counted(runs.len(), "run"));
         }
+        super::restored::confirm_catch_up(global, &client, &workflows, dry_run).await?;
         args.what = [workflows, runs].concat();
         let verb = if dry_run { "would resume" } else { "resuming" };
         eprint_line(format_args!("{verb} {count} that the restore paused"));
@@ -144,7 +145,9 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<
     for what in &args.what {
         match target::resolve_for_change(&client, what).await? {
             Target::Workflow(name) => {
-                report_backlogs(&client, name).await?;
+                if !restored {
+                    report_backlogs(&client, name).await?;
+                }
                 if dry_run {
                     continue;
                 }

@@ -1,9 +1,12 @@
 //! Finds the workflows and runs that a restore or a recovery has paused.
 
-use quorate_client::{AuditQuery, RunQuery};
-use quorate_model::{Namespace, PauseScope, Role};
+use quorate_client::{AuditQuery, Client, RunQuery};
+use quorate_model::{Name, Namespace, PauseScope, Role};
 use quorate_wire::view::{PauseView, RunState};
 
+use crate::commands::workflows::schedule::report_backlogs;
+use crate::render::stdio::eprint_line;
+use crate::session::confirm::{confirm_attended, is_attended};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
 use crate::session::{connect, namespace};
@@ -46,8 +49,7 @@ pub(super) async fn paused(global: &Global) -> anyhow::Result<Paused> {
         let page = client.workflows(token.as_deref(), PAGE_WORKFLOWS).await?;
         for workflow in page.items {
             if workflow.pause.as_ref().is_some_and(is_restored) {
-                let (owner, name) = (workflow.name.namespace_str(), workflow.name.local_str());
-                workflows.push(format!("workflow/{owner}::{name}"));
+                workflows.push(target(&workflow.name));
             }
         }
         token = page.next_page_token;
@@ -67,4 +69,38 @@ pub(super) async fn paused(global: &Global) -> anyhow::Result<Paused> {
             return Ok(Paused { workflows, runs });
         }
     }
+}
+
+/// Lists the dates that the `workflows` start by themselves once they resume, and asks. The backup
+/// cannot know whether the old cluster went on to run them.
+pub(super) async fn confirm_catch_up(
+    global: &Global,
+    client: &Client,
+    workflows: &[String],
+    is_dry: bool,
+) -> anyhow::Result<()> {
+    let mut dates = 0;
+    for name in workflows.iter().filter_map(|it| it.strip_prefix("workflow/")) {
+        dates += report_backlogs(client, name).await?;
+    }
+    for backfill in client.clone().with_all_namespaces().backfills().await?.items {
+        let left = (backfill.instants as u64).saturating_sub(backfill.begun.into());
+        let is_active = matches!(backfill.state.as_str(), "waiting" | "running");
+        if is_active && left > 0 && workflows.contains(&target(&backfill.schedule.workflow)) {
+            eprint_line(format_args!("backfill {} on resume: {left} to start", backfill.id));
+            dates += left;
+        }
+    }
+    let risk = "the old cluster may have run these dates after the backup";
+    if dates == 0 || is_dry || global.yes {
+        Ok(())
+    } else if is_attended() {
+        confirm_attended(global, &format!("{risk}; run them?"))
+    } else {
+        Err(Failure::new(Exit::Usage, risk).hint("pass --yes to run them").into())
+    }
+}
+
+fn target(workflow: &Name) -> String {
+    format!("workflow/{}::{}", workflow.namespace_str(), workflow.local_str())
 }

@@ -21,7 +21,7 @@ use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::session::accepted;
 use crate::session::archive::{self, Upload};
-use crate::session::confirm::{confirm, has_terminal};
+use crate::session::confirm::{confirm, has_terminal, is_attended};
 use crate::session::connect::{self, now_ms};
 use crate::session::destination::{self, Destination, TargetArgs};
 use crate::session::exit::{Exit, ExitCodeOf, Failure};
@@ -136,6 +136,12 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
             notices::report(&client, &[(parsed, before.as_ref())], &calendars, true).await?;
         }
         return show_preview(&args.output, &preview);
+    }
+    start.options.repeat_successes = global.yes;
+    if !global.yes && start.logical_time.is_some() && is_attended() {
+        let mut repeats = client.preview(&Start { key: None, ..start.clone() }).await?.warnings;
+        repeats.retain(ValidationIssue::repeats_success);
+        start.options.repeat_successes = super::retry::ask_to_repeat(global, &repeats)?;
     }
     let on_started = async |started: &Started| {
         if let Some(parsed) = saved.filter(|_| is_new(started.version)) {

@@ -219,15 +219,17 @@ async fn resume(global: &Global, args: ResumeArgs) -> anyhow::Result<Exit> {
     answer(&output, "schedule", &schedule, &accepted)
 }
 
-/// Reports the catch-up runs that resuming a workflow starts.
-pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<(), Error> {
+/// Reports the catch-up runs that resuming a workflow starts, and returns their number.
+pub(crate) async fn report_backlogs(client: &Client, workflow: &str) -> Result<u64, Error> {
+    let mut starts = 0;
     for found in client.schedules(Some(workflow)).await? {
         let view = namespace::owner(client, &found.workflow).schedule(&found.id).await?;
         let own = view.pause.as_ref().filter(|pause| pause.scope == PauseScope::Schedule);
         let first = own.map(|_| format!("quorate schedule resume {}", view.id));
         print_backlog(&view, first.as_deref());
+        starts += view.backlog.filter(|_| own.is_none()).map_or(0, |it| it.starts);
     }
-    Ok(())
+    Ok(starts)
 }
 
 /// Returns the command that undoes a pause of this scope.

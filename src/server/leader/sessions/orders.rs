@@ -16,7 +16,7 @@ use quorate_runtime::protocol::job::{JobOrder, Tracking};
 use quorate_runtime::protocol::messages::{StartTask, ToWorker};
 use quorate_runtime::protocol::project::{Preload, Project, RESUME_VARIABLE, Script};
 use quorate_runtime::protocol::secret::Secrets;
-use quorate_runtime::protocol::sql::{Facts, SENDS_ONCE_VARIABLE};
+use quorate_runtime::protocol::sql::{Facts, KEY_VARIABLE, SENDS_ONCE_VARIABLE};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -212,6 +212,8 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     if let Some(zone) = workflow.timezone.clone().filter(|_| has_response) {
         env.insert(quorate_runtime::protocol::sql::ZONE_VARIABLE.to_owned(), zone);
     }
+    let key = Some(state.key_of_run(dispatch.task.run)).filter(|it| *it != dispatch.task.run);
+    env.extend(key.map(|key| (KEY_VARIABLE.to_owned(), key.to_string())));
     if *workflow.has_safe_defaults && WorkKind::Http.is(kind.as_str()) && task.poll.is_none() {
         env.insert(SENDS_ONCE_VARIABLE.to_owned(), true.to_string());
     }

@@ -46,10 +46,13 @@ pub(super) async fn start_and_wait(
 ) -> Result<Response, Failure> {
     let poll = poll(job, &start)?;
     let mut latest = steadily(requester, &poll, job).await?;
+    let mut pause = job.pause(Some(&latest));
     if latest.status == StatusCode::NOT_FOUND {
         latest = requester.ask_patiently(&start, expected).await?;
         judge(&latest, expected, &in_run_zone(latest.known()))?;
         log_line(format_args!("started job {}", poll.url));
+        // Until a poll has seen the job, a stop of this attempt is final.
+        pause = latest.retry_after().unwrap_or_default().min(RETRY_AFTER_MAX);
     } else {
         log_line(format_args!("job {} already exists; waiting for it to finish", poll.url));
         if has_ended(&latest, expected)? {
@@ -57,8 +60,9 @@ pub(super) async fn start_and_wait(
         }
     }
     loop {
-        tokio::time::sleep(job.pause(Some(&latest))).await;
+        tokio::time::sleep(pause).await;
         latest = steadily(requester, &poll, job).await?;
+        pause = job.pause(Some(&latest));
         if latest.status != StatusCode::NOT_FOUND && has_ended(&latest, expected)? {
             return Ok(latest);
         }

@@ -13,8 +13,9 @@ use tokio::time::timeout;
 
 use super::super::child::{Failure, Outputs, log_line, stop_signal};
 
-/// How long a stopped task waits for the response to a request that changes something.
-const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a stopped task waits for the response to a request that changes something. The task
+/// must exit before it is killed, because only its exit code says that the request was accepted.
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// Follows the requests of one attempt that can change something.
 #[derive(Debug, Default)]
@@ -56,6 +57,7 @@ impl Tracker {
     /// Notes that the job's status URL knows the job.
     pub(super) fn find_job(&self) {
         self.is_found.set(true);
+        self.is_accepted.store(true, Ordering::Relaxed);
     }
 
     /// Runs the task until it ends or is stopped, and logs what a failure leaves behind.
@@ -84,10 +86,11 @@ impl Tracker {
             }
             return done;
         }
-        let is_final = !self.is_found.get() && std::env::var_os(SENDS_ONCE_VARIABLE).is_some();
+        let sends_once = std::env::var_os(SENDS_ONCE_VARIABLE).is_some();
         done.and_then(within_limit).map_err(|failure| {
             log_line("note: the server accepted the request, and its effect is not undone");
-            if !is_final {
+            // A retry goes on polling, but a server may forget a job that has ended.
+            if !sends_once || self.is_found.get() && failure.is_transient() {
                 return failure;
             }
             log_line("note: no retry follows, because it would send the request again");

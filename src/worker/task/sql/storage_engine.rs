@@ -16,8 +16,13 @@ const MODIFIERS: [&str; 7] =
 const LOOKUP: &str = "SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e \
      ON e.engine = t.engine WHERE e.transactions = 'NO' AND t.table_name = ";
 
-/// Checks the tables that the statements name as their targets. Returns whether one of them has no
-/// transactions.
+/// Finds a trigger on a table, if its schema has a table without transactions.
+const TRIGGER_LOOKUP: &str = "SELECT 1 FROM information_schema.triggers t WHERE EXISTS (SELECT 1 \
+     FROM information_schema.tables o JOIN information_schema.engines e ON e.engine = o.engine \
+     WHERE e.transactions = 'NO' AND o.table_schema = t.trigger_schema) AND t.event_object_table = ";
+
+/// Checks the tables that the statements name as their targets. Returns whether a write may reach a
+/// table without transactions.
 pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Result<bool, Failure> {
     let expects_rollback = task.guard().is_some()
         || task.abilities.has_transactions && task.params.transaction != Some(false);
@@ -41,14 +46,17 @@ pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Resul
         }
     }
     for (schema, table) in tables {
-        let lookup = match schema {
-            Some(_) => Statement::of(&[LOOKUP, "table", " AND t.table_schema = ", "schema", ""]),
-            None => Statement::of(&[LOOKUP, "table", " AND t.table_schema = DATABASE()"]),
+        let in_schema = |query: &str, column: &str| match schema {
+            Some(_) => Statement::of(&[query, "table", &format!(" AND {column} = "), "schema", ""]),
+            None => Statement::of(&[query, "table", &format!(" AND {column} = DATABASE()")]),
         };
+        let lookup = in_schema(LOOKUP, "t.table_schema");
+        let triggers = in_schema(TRIGGER_LOOKUP, "t.event_object_schema");
         let mut values = task.params.params.clone();
         values.insert("table".to_owned(), json!(table));
         values.insert("schema".to_owned(), json!(schema));
         // A compatible server may lack this catalog.
+        has_any |= session.run(&triggers, &values, false).await.is_ok_and(|it| it.count() > 0);
         if session.run(&lookup, &values, false).await.is_ok_and(|found| found.count() > 0) {
             let Some(guard) = task.guard() else {
                 log_line(format_args!(

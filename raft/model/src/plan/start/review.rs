@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::carry_over::carry_over;
+use super::changes::NewValues;
 use super::rerun::{reachable, resumable, reused};
 use super::resume::{generated_params, latest_repeat, passes_run_id, resumed_results};
 use super::successes::{History, appends, calls_any, functions, has_effects};
@@ -19,7 +20,7 @@ use crate::types::date_record::hash_vars;
 use crate::types::id::{Json, Name, RunId};
 use crate::types::repair::KeptTasks;
 use crate::types::reuse::{ReusedTask, ReusedTasks};
-use crate::types::run::ArchivedRun;
+use crate::types::run::{ArchivedRun, Trigger};
 use crate::types::task::TaskEnd;
 use crate::types::workflow::{Action, Definition, Graph, TaskDefinition};
 
@@ -93,6 +94,35 @@ impl<'a> Review<'a> {
         let kept = start.map_or(&none, |it| &it.head_start);
         let (mut found, mut seen) = (self.list(kept, start)?, BTreeSet::new());
         found.retain(|message| seen.insert(message.clone()));
+        Ok(found)
+    }
+
+    /// Describes the copies that have succeeded for the date in a run with other parameters or
+    /// variables, which they do not read. Another schedule does other work.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn appends_for_other_values(&self, start: &StartRun) -> Result<Vec<String>, String> {
+        let (source, mut found) = (self.history.source, Vec::new());
+        let mut date = Dates::new(source).get(start.source.name(), start.logical_time)?;
+        if let Trigger::Backfill { schedule, .. } = &start.trigger {
+            date = date.of_schedule(schedule);
+        }
+        let values = NewValues::of(start, self.definition, source);
+        let is_other =
+            |id: &RunId| !self.date.is_some_and(|it| it.runs.iter().any(|r| r.run == *id));
+        for (_, spec) in self.tasks().filter(|(_, spec)| appends(spec)) {
+            let has_inputs = spec.workspace.as_ref().is_some_and(|it| !it.inputs.is_empty());
+            for id in date.successes(&spec.id).into_iter().filter(|id| !has_inputs && is_other(id))
+            {
+                let Some(run) = self.history.run(id)? else { continue };
+                if values.against(run).of_task(&spec.id).is_none() {
+                    found.push(format!("{} appends its rows again", self.label(spec)));
+                    break;
+                }
+            }
+        }
         Ok(found)
     }
 
@@ -197,6 +227,9 @@ impl<'a> Review<'a> {
 
     fn has_appended(&self, spec: &TaskDefinition) -> Result<bool, String> {
         if self.date.is_some_and(|date| !date.successes(&spec.id).is_empty()) {
+            return Ok(true);
+        }
+        if self.history.has_appended_as_other_task(self.date, self.definition, spec)? {
             return Ok(true);
         }
         for holder in self.holders(spec)? {
@@ -337,7 +370,8 @@ impl<'a> Review<'a> {
         let task = self.label(spec);
         let Some(child) = entry.origin.map(|it| self.history.run(it.run)).transpose()?.flatten()
         else {
-            return Ok(vec![format!("{task} runs again in full, because its child run is gone")]);
+            let cause = "its result has expired";
+            return Ok(vec![format!("{task} runs again in full, because {cause}")]);
         };
         if child.run.items().is_none() {
             return self.in_call(child, spec, *entry.keeps_results, reads_date);

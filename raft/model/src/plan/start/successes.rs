@@ -11,6 +11,7 @@ use crate::apply::command::StartRun;
 use crate::plan::dates::DateSource;
 use crate::plan::{Variables, with_start_types_of};
 use crate::state::State;
+use crate::types::date::Date;
 use crate::types::id::{Name, RunId};
 use crate::types::journal::{Call, Replay};
 use crate::types::run::ArchivedRun;
@@ -162,6 +163,30 @@ pub(super) fn appends(spec: &TaskDefinition) -> bool {
     WorkKind::Copy.is(kind.as_str()) && {
         let to = &params.value()["to"];
         !to["table"].is_null() && to["replace"].is_null() && to["upsert"].is_null()
+    }
+}
+
+impl History<'_> {
+    /// Whether a task that `definition` no longer has did the same copy for the date.
+    pub(super) fn has_appended_as_other_task(
+        &self,
+        date: Option<&Date>,
+        definition: &Definition,
+        spec: &TaskDefinition,
+    ) -> Result<bool, String> {
+        for record in date.iter().flat_map(|it| &it.runs).filter(|it| !it.is_ignored) {
+            for (task, _) in record.named_tasks().filter(|(task, cell)| {
+                cell.end == Some(TaskEnd::Succeeded)
+                    && definition.position(task.id.as_str()).is_none()
+            }) {
+                let Some(run) = self.run(record.run)? else { continue };
+                let mut old = run.definition.tasks.iter().filter(|it| it.id == task.id);
+                if appends(spec) && old.any(|it| it.action == spec.action) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -75,7 +75,7 @@ impl<'p> Driver<'p> {
         let earlier = ArchivedRun { id: self.run, run, definition };
         self.run = RunId(Uuid::from_u128(2));
         self.started.fill(0);
-        let start = rerun(self.run, &earlier, scope).expect("there is something to do");
+        let start = rerun(self.run, &earlier, scope, &[]).expect("there is something to do");
         self.propose(Command::StartRun(Box::new(start))).expect("it is accepted");
     }
 

@@ -122,7 +122,7 @@ pub(crate) fn again(rng: &mut Rng, state: &State, run: RunId) -> Option<StartRun
     let task = u32::try_from(rng.index(dag)).expect("the value fits");
     let scopes =
         [RerunScope::Failed, RerunScope::All, RerunScope::From(task), RerunScope::Only(task)];
-    rerun(run, earlier, *rng.pick(&scopes))
+    rerun(run, earlier, *rng.pick(&scopes), &[])
 }
 
 /// Builds the sub-workflow that others call. It has an output and may fail. It may call the outer

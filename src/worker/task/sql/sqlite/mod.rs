@@ -55,6 +55,10 @@ impl Session for Sqlite {
         if !target.url.contains("mode=") {
             options = options.create_if_missing(true);
         }
+        // The driver's flag for memory would also keep attached files and exports in memory.
+        if options.get_filename().to_string_lossy().starts_with("file:sqlx-in-memory-") {
+            options = options.in_memory(false).shared_cache(false).filename(":memory:");
+        }
         let options = options.busy_timeout(BUSY_MAX).disable_statement_logging();
         let mut connection = options.connect().await?;
         let may_continue = || !IS_INTERRUPTED.load(Ordering::Relaxed);
