@@ -46,6 +46,7 @@ Call = TypedDict("Call", {
     "version": Literal['latest'] | int,
     "params": Mapping[str, Any],
     "wait": bool,
+    "resume": bool,
 }, total=False)
 
 Catchup = TypedDict("Catchup", {

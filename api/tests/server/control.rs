@@ -84,10 +84,10 @@ tasks:
     let rerun = Leader(&site.bare).run(started["id"].as_str().unwrap().parse().unwrap()).unwrap();
     let ends = [0, 1].map(|at| rerun.run.tasks[at].end());
     assert_eq!(ends, [None, Some(quorate_model::TaskEnd::Succeeded)]);
-    let body = json!({ "params": { "day": "tuesday" }, "only": "tell" });
+    let body = json!({ "params": { "day": "tuesday" }, "only": "tell", "repeat_successes": true });
     let started = site.post(&format!("/v1/runs/{run}/retry"), &body).await.is(201);
     let message = "task load is not rerun, although params.day has changed";
-    assert_eq!(started["warnings"][0]["message"], message);
+    assert_eq!(started["warnings"].as_array().unwrap().last().unwrap()["message"], message);
 }
 
 #[tokio::test]

@@ -275,6 +275,7 @@ impl World {
         let path = "/v1/workflows/hourly/repairs";
         let mut body =
             json!({"from": time(0), "to": END, "downstream": true, "tasks": tasks, "parallel": 2});
+        body["repeat_successes"] = true.into();
         self.site.post(path, &body).await.is(201);
         self.drain();
         let rebuilt = self.warehouse.rebuilt(self.eu_code).rows;
