@@ -80,7 +80,7 @@ fn growing_queue_raises_one_alert() {
 fn catch_up_leaves_out_the_dates_that_a_backfill_has_done() {
     let mut user = User::new();
     let (_server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
-    let text = "schedule: {every: 1s, catchup: all}\nrun: echo $QUORATE_LOGICAL_TIME >> LEDGER";
+    let text = "schedule: {every: 1s}\ncatchup: all\nrun: echo $QUORATE_LOGICAL_TIME >> LEDGER";
     apply(&user, "tick", text, &ledger);
     user.run("quorate pause workflow/tick").exits(0);
     let backlog = || user.run("quorate resume workflow/tick --dry-run").exits(0).err;

@@ -221,7 +221,9 @@ fn late_result_collected_without_an_agent_has_checksums() {
         Cluster::start(1, &Options { workers: false, lease: "8s", ..Options::default() });
     cluster.start_worker("far", &[]);
     let script = "touch $PROOF/begun; until [ -e $PROOF/go ]; do sleep 0.05; done; echo right";
-    let run = cluster.client.submit(&format!("  - {{id: make, on_lost: fail, run: '{script}'}}\n"));
+    let run = cluster.client.submit(&format!(
+        "  - {{id: make, on_lost: fail, disconnect_grace: 0s, run: '{script}'}}\n"
+    ));
     until(SOON, "the task runs", || cluster.ledger.folder().join("begun").exists().then_some(()));
     cluster.workers[0].kill();
     cluster.ledger.release("go");

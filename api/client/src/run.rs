@@ -9,7 +9,8 @@ use quorate_model::{BundleId, ManualAction, RunId};
 use quorate_wire::page::{PAGE_LIMIT_DEFAULT, Page};
 use quorate_wire::request::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, Attribution, Empty, InlineWorkflow,
-    StartOptions, StartRunRequest, TaskActionRequest, TaskOutputs, VersionSelector, WAIT_DEFAULT,
+    StartOptions, StartRunRequest, TaskActionRequest, TaskOutputs, TaskRetryOptions,
+    VersionSelector, WAIT_DEFAULT,
 };
 use quorate_wire::time::{Span, Time};
 use quorate_wire::view::{
@@ -121,6 +122,8 @@ pub struct TaskDecision {
     pub comment: String,
     /// Outputs to record for the task. Only valid with [`ManualAction::Succeeded`].
     pub outputs: Option<Map<String, Value>>,
+    /// Whether a [`ManualAction::Retry`] may repeat the successes that it cannot keep.
+    pub repeat_successes: bool,
 }
 
 /// A response to an approval request.
@@ -306,7 +309,7 @@ impl Client {
         task: &str,
         decision: &TaskDecision,
     ) -> Result<Accepted, Error> {
-        let TaskDecision { verdict, only_held, by, comment, outputs } = decision;
+        let TaskDecision { verdict, only_held, by, comment, outputs, repeat_successes } = decision;
         let verb = match verdict {
             ManualAction::Retry => "retry",
             ManualAction::Succeeded => "mark-success",
@@ -318,7 +321,9 @@ impl Client {
             TaskActionRequest { by: by.clone(), comment: comment.clone(), only_held: *only_held };
         let outputs = TaskOutputs { outputs: outputs.clone() };
         let path = format!("{}/{verb}", path_of_task(id, task));
-        self.view(Request::write(Method::POST, path).fields(&body, &outputs)).await
+        let retry = TaskRetryOptions { repeat_successes: *repeat_successes };
+        let extras = merge([serde_json::to_value(outputs), serde_json::to_value(retry)]);
+        self.view(Request::write(Method::POST, path).fields(&body, &extras)).await
     }
 
     /// Stops waiting for a task's remote job, which may still be running.

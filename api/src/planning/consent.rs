@@ -46,16 +46,16 @@ impl Consent {
     }
 }
 
-/// Like [`Consent::check`], for a manual run, which has no results to keep.
-pub(crate) fn check_manual(
+/// Like [`Consent::check`], for a request that has no way to keep the results.
+pub(crate) fn check_without_results(
     allows: bool,
     repeats: Vec<String>,
 ) -> Result<Vec<ValidationIssue>, ApiError> {
     let warnings = warnings(repeats);
     let Some(first) = warnings.first().filter(|_| !allows) else { return Ok(warnings) };
     let detail = format!(
-        "this would repeat work that has succeeded: {}; use `quorate repair` to run the rest, or \
-         pass --yes to repeat it (in the API, repeat_successes)",
+        "this would repeat work that has succeeded: {}; pass --yes to repeat it (in the API, \
+         repeat_successes)",
         first.message
     );
     Err(ApiError::new(Code::RepeatsSuccess, detail).with_errors(warnings))

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Dates, Review};
-use quorate_model::workflow::{Definition, EventSource, ExpectedResult};
+use quorate_model::plan::{Dates, Review, visit_calls};
+use quorate_model::workflow::{Definition, EventSource, ExpectedResult, TaskDefinition};
 use quorate_model::{Name, State};
 use quorate_wire::view::TriggeredView;
 
@@ -43,10 +43,14 @@ pub(crate) fn repeats(
     let (executes, has_overrides) = (|id: &Name| !kept.contains(id), !start.vars.is_empty());
     let run = Planned { workflow: start.source.name(), executes: &executes, has_overrides };
     let (source, mut found) = (BackendDates(&*context.app.backend), Vec::new());
-    for TriggeredView { workflow, .. } in of(context, &run) {
-        let Some((_, own)) = context.app.with_state(|it| latest::find(it, &workflow)) else {
-            continue;
-        };
+    let mut open = of(context, &run);
+    let running = definition.tasks.iter().filter(|it| executes(&it.id));
+    open.extend(running.flat_map(|spec| of_sub_workflows(context, spec, has_overrides)));
+    let mut seen = BTreeSet::new();
+    while let Some(TriggeredView { workflow, .. }) = open.pop() {
+        let own = context.app.with_state(|it| latest::find(it, &workflow));
+        let Some((_, own)) = own.filter(|_| seen.insert(workflow.clone())) else { continue };
+        open.extend(own.tasks.iter().flat_map(|spec| of_sub_workflows(context, spec, false)));
         let review = Review { workflow: Some(&workflow), ..Review::of_all(&source, &own) };
         let Some(link) = Link::all(&own).into_iter().find(Link::is_trigger) else { continue };
         if review.guards_any() {
@@ -56,6 +60,21 @@ pub(crate) fn repeats(
         }
     }
     Ok(found)
+}
+
+/// Returns the workflows that the sub-workflows of a task trigger.
+fn of_sub_workflows(
+    context: &RequestContext,
+    spec: &TaskDefinition,
+    has_overrides: bool,
+) -> Vec<TriggeredView> {
+    let mut called = BTreeSet::new();
+    context.app.with_state(|state| {
+        visit_calls(state, spec, &mut |call| called.extend([call.workflow.clone()]));
+    });
+    let triggered =
+        |workflow| of(context, &Planned { workflow, executes: &|_| true, has_overrides });
+    called.iter().flat_map(triggered).collect()
 }
 
 fn walk(state: &State, run: &Planned<'_>, may_read: impl Fn(&Name) -> bool) -> Vec<TriggeredView> {

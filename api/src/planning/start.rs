@@ -3,9 +3,10 @@
 use axum::Json as Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use quorate_model::command::{StartRun, WorkflowSource};
-use quorate_model::plan::{Review, same_work};
-use quorate_model::{Command, Name, Reply};
+use quorate_model::plan::{Dates, Review, same_work};
+use quorate_model::{Command, DurationMs, Name, Reply};
 use quorate_wire::error::ValidationIssue;
+use quorate_wire::time::now;
 use quorate_wire::view::Started;
 
 use super::issue::drop_accepted;
@@ -28,7 +29,7 @@ pub(crate) async fn begin_manual(
 ) -> ApiResult {
     let start = start.and_then(|start| {
         let repeats = repeats(&write.context, &start)?;
-        warnings.extend(consent::check_manual(is_dry || repeat_successes, repeats)?);
+        warnings.extend(consent::check_without_results(is_dry || repeat_successes, repeats)?);
         Ok(start)
     });
     begin(write, start, is_dry, workflow, warnings).await
@@ -36,9 +37,8 @@ pub(crate) async fn begin_manual(
 
 /// Describes the rows that a manual run would append again to its date.
 fn repeats(context: &RequestContext, start: &StartRun) -> Result<Vec<String>, ApiError> {
-    let is_checked = start.options.is_dated
-        && !matches!(start.source, WorkflowSource::Unsaved { .. })
-        && context.caller.may_read(start.source.name());
+    let (name, at) = (start.source.name(), start.logical_time);
+    let is_checked = start.options.is_dated && context.caller.may_read(name);
     let found = is_checked.then(|| date_check::own_definition(context, start)).flatten();
     let Some(definition) = found else { return Ok(Vec::new()) };
     let (source, mut found) = (BackendDates(&*context.app.backend), Vec::new());
@@ -49,8 +49,15 @@ fn repeats(context: &RequestContext, start: &StartRun) -> Result<Vec<String>, Ap
         let review = Review { date: Some(&date), ..review };
         found = review.repeats(Some(start)).map_err(StoreError)?;
         found.extend(review.appends_for_other_values(start).map_err(StoreError)?);
+        let is_coming = at > now() && {
+            let times = Dates::new(&source).due(name, at..at.after(DurationMs(1)), 1);
+            !times.map_err(StoreError)?.is_empty()
+        };
+        found.extend(is_coming.then(|| "the schedule is going to run this date too".to_owned()));
     }
-    found.extend(followers::repeats(context, start, &definition)?);
+    if !matches!(start.source, WorkflowSource::Unsaved { .. }) {
+        found.extend(followers::repeats(context, start, &definition)?);
+    }
     Ok(found)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_expression::Zone;
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Dates, MovedDay, Ticks, interval_reader, needs_interval};
+use quorate_model::plan::{Dates, MovedDay, Ticks, interval_reader, needs_interval, window_ranges};
 use quorate_model::workflow::{Definition, Timing};
 use quorate_model::{DurationMs, Name, UnixMs, calendar};
 use quorate_spec::Warning;
@@ -39,17 +39,25 @@ pub(crate) async fn place(
 ) -> Result<Placed, ApiError> {
     let usual = app.with_state(|state| state.zone_of(definition).map(str::to_owned));
     let usual = usual.filter(|_| definition.takes_zone());
+    let is_plain = definition.schedules.is_empty() && definition.triggers.is_empty();
     let at = match text {
         None => {
             let at = now();
             return Ok(Placed { at, since: at, timezone: usual });
         }
-        Some(LAST) => last(app, (name, definition), schedule).await?.ok_or_else(|| {
+        Some(LAST) => last(app, (name, definition), schedule, now()).await?.ok_or_else(|| {
             invalid("logical_time", format!("{name} has no past scheduled time; give a date"))
         })?,
-        Some(text) => point("logical_time", text, dates_zone(app, definition).unix_ms(text))?,
+        Some(text) => {
+            let at = point("logical_time", text, dates_zone(app, definition).unix_ms(text))?;
+            let is_day = text.parse::<jiff::civil::Date>().is_ok_and(|day| day.to_string() == text);
+            if is_day && !is_plain {
+                of_day(app, (name, definition), schedule, at).await?
+            } else {
+                at
+            }
+        }
     };
-    let is_plain = definition.schedules.is_empty() && definition.triggers.is_empty();
     let (name, definition, schedule) = (name.clone(), Arc::clone(definition), schedule.cloned());
     match date::read(app, move |it| it.frame((&name, &definition), at, schedule.as_ref())).await {
         Ok(frame) => Ok(Placed { at, since: frame.since, timezone: frame.timezone }),
@@ -59,13 +67,34 @@ pub(crate) async fn place(
     }
 }
 
-/// Returns the newest time at which a workflow was due, or one of its schedules.
+/// Returns the scheduled time of the day that begins at `start`, if it has exactly one.
+async fn of_day(
+    app: &Arc<AppState>,
+    workflow: (&Name, &Arc<Definition>),
+    schedule: Option<&Name>,
+    start: UnixMs,
+) -> Result<UnixMs, ApiError> {
+    let zone = app.with_state(|state| state.zone_of(workflow.1).map(str::to_owned));
+    let day =
+        window_ranges("same_day", start, start, zone.as_deref()).pop().unwrap_or(start..start);
+    let within = async |end: UnixMs| {
+        let found = last(app, workflow, schedule, UnixMs(end.0.saturating_sub(1))).await;
+        found.map(|at| at.filter(|at| *at >= start))
+    };
+    Ok(match within(day.end).await? {
+        Some(at) if within(at).await?.is_none() => at,
+        Some(_) | None => start,
+    })
+}
+
+/// Returns the newest time up to `until` at which a workflow was due, or one of its schedules.
 async fn last(
     app: &Arc<AppState>,
     (name, definition): (&Name, &Arc<Definition>),
     schedule: Option<&Name>,
+    until: UnixMs,
 ) -> Result<Option<UnixMs>, ApiError> {
-    let end = now().after(DurationMs(1));
+    let end = until.after(DurationMs(1));
     let is_stored = app.with_state(|state| {
         state.latest_definition(name).is_some_and(|it| it.schedules == definition.schedules)
     });
@@ -117,7 +146,7 @@ pub(crate) async fn check_interval(
     }
     let Some(reader) = reader(app, start, definition) else { return Ok(()) };
     let (name, zone) = (start.source.name(), dates_zone(app, definition));
-    let help = match last(app, (name, definition), None).await.ok().flatten() {
+    let help = match last(app, (name, definition), None, now()).await.ok().flatten() {
         Some(at) if option == "--at" => {
             format!("give scheduled times, such as --at {}", zone.date_time(at.0))
         }

@@ -2,16 +2,22 @@
 //! overriding the result of a task.
 
 use quorate_model::command::{AbandonJob, DecideTask};
+use quorate_model::plan::Review;
 use quorate_model::workflow::Action;
 use quorate_model::{Command, JobError, Json, ManualAction, Rejection, RunId, TaskId};
-use quorate_wire::request::{AbandonJobRequest, Empty, TaskActionRequest, TaskOutputs};
+use quorate_wire::request::{
+    AbandonJobRequest, Empty, TaskActionRequest, TaskOutputs, TaskRetryOptions,
+};
 use quorate_wire::view::Accepted;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::planning::approver;
+use crate::backend::StoreError;
 use crate::planning::safeguard::Safeguard;
+use crate::planning::{approver, consent};
+use crate::resource::date::BackendDates;
 use crate::resource::{run, task};
+use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
@@ -19,7 +25,7 @@ use crate::server::response::ApiResult;
 type TaskPath = Path<(RunId, String)>;
 
 pub(super) async fn retry(place: TaskPath, write: WriteRequest) -> ApiResult {
-    decide::<Empty>(place, write, ManualAction::Retry).await
+    decide::<TaskRetryOptions>(place, write, ManualAction::Retry).await
 }
 
 pub(super) async fn mark_success(place: TaskPath, write: WriteRequest) -> ApiResult {
@@ -55,14 +61,49 @@ pub(super) async fn abandon(Path((id, name)): TaskPath, write: WriteRequest) -> 
     commit(&write, (id, &name), task, command).await
 }
 
-async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
+/// The fields of a request that only some actions take.
+#[derive(Default)]
+struct Extras {
+    outputs: TaskOutputs,
+    retry: TaskRetryOptions,
+}
+
+impl From<Empty> for Extras {
+    fn from(Empty {}: Empty) -> Self {
+        Self::default()
+    }
+}
+
+impl From<TaskOutputs> for Extras {
+    fn from(outputs: TaskOutputs) -> Self {
+        Self { outputs, ..Self::default() }
+    }
+}
+
+impl From<TaskRetryOptions> for Extras {
+    fn from(retry: TaskRetryOptions) -> Self {
+        Self { retry, ..Self::default() }
+    }
+}
+
+/// Refuses the retry of a failed call or loop that would repeat a success.
+fn check_repeats(app: &AppState, task: TaskId) -> Result<(), ApiError> {
+    let (found, source) = (run::find(app, task.run)?, BackendDates(&*app.backend));
+    if found.run.has_ended() || found.run.tasks[task.position()].end().is_none() {
+        return Ok(());
+    }
+    let repeats = Review::new(&source, &found.definition).repeats_in_task(&found, task.index);
+    consent::check_without_results(false, repeats.map_err(StoreError)?).map(drop)
+}
+
+async fn decide<T: DeserializeOwned + Into<Extras>>(
     Path((id, name)): TaskPath,
     write: WriteRequest,
     verdict: ManualAction,
 ) -> ApiResult {
     write.context.query(&[])?;
-    let (TaskActionRequest { by, comment, only_held }, outputs): (_, T) = write.fields()?;
-    let TaskOutputs { outputs } = outputs.into();
+    let (TaskActionRequest { by, comment, only_held }, extras): (_, T) = write.fields()?;
+    let Extras { outputs: TaskOutputs { outputs }, retry } = extras.into();
     let has_outputs = outputs.as_ref().is_some_and(|outputs| !outputs.is_empty());
     let outputs = outputs.map(|outputs| Json::new(&Value::Object(outputs)));
     let app = &write.context.app;
@@ -77,6 +118,9 @@ async fn decide<T: DeserializeOwned + Into<TaskOutputs>>(
             approver::check_approver(approval, &write.context.caller, &found.run.workflow)?;
         }
         Safeguard::of(&write.context).check_action(task, verdict, has_outputs)?;
+        if verdict == ManualAction::Retry && !retry.repeat_successes {
+            check_repeats(app, task)?;
+        }
         Ok(task)
     });
     let decide = |task| DecideTask { task, verdict, only_held, outputs, by, comment };

@@ -262,12 +262,14 @@ routes! {
         patch_bundle: post AUTHOR [Filtered] bundle_patch::put(BundlePatch) => 200 BundleView;
     "/v1/bundles/{bundle}/archive" Namespace:
         /// Download a bundle
-        get_bundle_archive: get VIEWER [Bundle] bundle::archive => 200 Archive;
+        get_bundle_archive: get AUTHOR [Bundle] bundle::archive => 200 Archive;
     "/v1/bundles/{bundle}/files" Namespace:
         /// List the files of a bundle, sorted by path
         list_bundle_files: get VIEWER [Bundle] bundle::files => 200 Page<BundleFileView>;
     "/v1/bundles/{bundle}/files/{*path}" Namespace:
         /// Download a file of a bundle
+        ///
+        /// Only the Python source of a workflow is open to callers below `author`.
         get_bundle_file: get VIEWER [Bundle] bundle::file => 200 Attachment;
     "/v1/runs" Namespace lookups(id, parent, retry_of, workflow):
         /// List runs, newest first by default
@@ -326,7 +328,8 @@ routes! {
         /// Retry a task in an active run
         ///
         /// If the task is waiting for an automatic retry, it is retried immediately.
-        retry_run_task: post OPERATOR [Run] decision::retry(TaskActionRequest) => 200 Accepted;
+        retry_run_task: post OPERATOR [Run] decision::retry(TaskActionRequest, TaskRetryOptions)
+            => 200 Accepted;
     "/v1/runs/{run}/tasks/{task}/approve" Namespace:
         /// Approve a task
         approve_run_task: post OPERATOR [Run] approval::approve(ApprovalResponse, ApprovalInputs)

@@ -264,3 +264,82 @@ async fn manual_run_of_a_date_needs_consent_to_append_again() {
     body["repeat_successes"] = true.into();
     site.post("/v1/workflows/w/runs", &body).await.is(201);
 }
+
+const COPY: &str = "copy: {from: {connection: a, query: select 1}, to: {connection: b, table: t}}";
+
+async fn with_workflows(files: &[(&str, &str)]) -> Site {
+    let site = Site::new();
+    upgrade(&site, FormatVersion::LATEST);
+    for (name, file) in files {
+        let file = file.replace("COPY", COPY);
+        site.put_yaml(&format!("/v1/workflows/{name}"), &[], &file).await.is(201);
+    }
+    site
+}
+
+#[tokio::test]
+async fn day_means_its_scheduled_date_whose_rows_are_appended_once() {
+    let site = with_workflows(&[("w", "{schedule: 0 2 * * *, tasks: [{id: rows, COPY}]}")]).await;
+    site.post("/v1/backfills", &json!({"schedule": "w", "instants": ["2024-01-05T02:00:00Z"]}))
+        .await
+        .is(201);
+    assert_eq!(work(&site, ""), ["rows"]);
+    for day in ["2024-01-05", "2999-01-05"] {
+        let body = json!({"logical_time": day});
+        site.post("/v1/workflows/w/runs", &body).await.refused(409, "repeats-success");
+    }
+    site.post("/v1/workflows/w/runs", &json!({"logical_time": "2024-01-06"})).await.is(201);
+}
+
+#[tokio::test]
+async fn caller_needs_consent_to_repeat_a_sub_workflow_that_ran_by_hand() {
+    let parent = "tasks: [{id: first, run: x}, {id: call, needs: first, workflow: child}]";
+    for child in ["tasks: [{id: rows, COPY}]", "tasks: [{id: rows, run: x}]"] {
+        let site = with_workflows(&[("child", child), ("w", parent)]).await;
+        let day = json!({"logical_time": "2024-01-05"});
+        let run = site.post("/v1/workflows/w/runs", &day).await.is(201)["id"].clone();
+        work(&site, "first");
+        site.post("/v1/workflows/child/runs", &day).await.is(201);
+        assert_eq!(work(&site, ""), ["rows"]);
+        let retry = format!("/v1/runs/{}/retry", run.as_str().unwrap());
+        site.post(&retry, &json!({})).await.refused(409, "repeats-success");
+        let all = site.post("/v1/workflows/w/runs", &day).await;
+        assert_eq!(all.status == 409, child.contains("COPY"), "{}", all.text);
+    }
+}
+
+#[tokio::test]
+async fn copy_behind_the_trigger_of_a_sub_workflow_needs_consent() {
+    let site = with_workflows(&[
+        ("child", "run: x"),
+        ("reader", "{triggers: {workflow: child}, tasks: [{id: rows, COPY}]}"),
+        ("w", "tasks: [{id: call, workflow: child}]"),
+    ])
+    .await;
+    let day = json!({"logical_time": "2024-01-05", "ignore_upstream": true});
+    site.post("/v1/workflows/reader/runs", &day).await.is(201);
+    assert_eq!(work(&site, ""), ["rows"]);
+    site.post("/v1/workflows/w/runs", &day).await.refused(409, "repeats-success");
+}
+
+#[tokio::test]
+async fn repair_leaves_out_the_dates_that_a_backfill_has_yet_to_run() {
+    let site = with_workflows(&[("w", "{schedule: 0 0 * * *, tasks: [{id: load, run: x}]}")]).await;
+    let days = json!({"schedule": "w", "instants": ["2024-01-05", "2024-01-06"]});
+    site.post("/v1/backfills", &days).await.is(201);
+    let range = json!({"from": "2024-01-05", "to": "2024-01-07"});
+    site.post("/v1/workflows/w/repairs", &range).await.is(201);
+    assert_eq!(work(&site, ""), ["load"; 3]);
+}
+
+#[tokio::test]
+async fn retry_in_the_latest_version_needs_consent_to_append_under_a_new_name() {
+    let file =
+        |id: &str| format!("tasks: [{{id: {id}, {COPY}}}, {{id: last, needs: {id}, run: x}}]");
+    let site = with_workflows(&[("w", &file("rows"))]).await;
+    let run = site.post("/v1/workflows/w/runs", &json!({})).await.is(201)["id"].clone();
+    work(&site, "last");
+    site.put_yaml("/v1/workflows/w", &[], &file("renamed")).await.is(200);
+    let retry = format!("/v1/runs/{}/retry", run.as_str().unwrap());
+    site.post(&retry, &json!({"version": "latest"})).await.refused(409, "repeats-success");
+}

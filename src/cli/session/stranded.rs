@@ -91,6 +91,13 @@ async fn abandon(client: &Client, run: RunId, task: &TaskView, job: &JobView) ->
 async fn fail(client: &Client, run: RunId, task: &TaskView) -> Result<(), Error> {
     let (by, comment) = ("quorate run".to_owned(), "the outcome is unknown".to_owned());
     let verdict = ManualAction::Failed;
-    let decision = TaskDecision { verdict, only_held: true, by, comment, outputs: None };
+    let decision = TaskDecision {
+        verdict,
+        only_held: true,
+        by,
+        comment,
+        outputs: None,
+        repeat_successes: false,
+    };
     client.decide(run, task.id.as_str(), &decision).await.map(drop)
 }

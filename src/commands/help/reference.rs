@@ -181,7 +181,7 @@ mod tests {
         assert!(text.contains("\nWORKFLOW\n") && text.contains("\nTASK\n"), "{text}");
         assert!(text.contains("\n  on_lost "), "{text}");
         let unwrapped = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(unwrapped.contains("Type: one of `stop`, `continue`. Default: stop."));
+        assert!(unwrapped.contains("Type: one of `continue`, `stop`. Default: continue."));
         assert!(unwrapped.contains("Type: list of TASK.") && unwrapped.contains("Type: duration."));
         assert!(text.lines().all(|line| line.chars().count() <= WIDTH + MARGIN), "{text}");
         for line in text.lines().filter(|line| line.starts_with("  ") && !line.starts_with("   ")) {

@@ -61,7 +61,11 @@ pub(super) async fn reuse_finished_tasks(node: &Node, planned: Vec<Command>) -> 
             return Some(command);
         };
         match node.history().decide(|| begun.apply(&mut start.work, &NodeDates(&node)))? {
-            Ok(()) => {}
+            Ok(None) => {}
+            Ok(Some(reason)) => {
+                let reason = reason.to_owned();
+                return Some(Command::FailTask(FailTask { task: start.task, reason }));
+            }
             // Its finished tasks run again only after an operator has accepted the loss.
             Err(_) if node.history().is_missing_runs() == Ok(true) => return None,
             Err(error) => {

@@ -8,8 +8,8 @@ use quorate_model::format::Since;
 use quorate_model::plan::{DateSource, Dates, Review, same_work};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    BackfillId, BackfillStatus, BackfillTime, Date, DateState, KeptTasks, Name, RepairDate,
-    RepairMode, RunValues, State, UnixMs, Variant,
+    Backfill, BackfillId, BackfillStatus, BackfillTime, Date, DateState, KeptTasks, Name,
+    RepairDate, RepairMode, RunValues, State, UnixMs, Variant,
 };
 use quorate_wire::error::Code;
 
@@ -54,7 +54,9 @@ pub(crate) fn review(
         let stored = || context.app.with_state(|state| state.version_definition(&name, version));
         let definition = segment.changed.as_deref().cloned().map(Arc::new).or_else(stored);
         let definition = definition.ok_or_else(|| no_such_workflow(&name))?;
-        let pending = context.app.with_state(|state| pending(state, segment));
+        let values = (&segment.schedule, &segment.params, &segment.vars);
+        let is_same = |it: &Backfill| (&it.schedule, &it.params, &it.vars) == values;
+        let pending = context.app.with_state(|state| pending(state, is_same));
         if wanted == Wanted::Rest {
             segment.instants.retain(|time| !pending.contains_key(&time.at));
             keep(context, segment, &definition, &mut repeats)?;
@@ -147,6 +149,10 @@ fn keep(
             let again = review.appends_for_other_values(&start).map_err(unreadable)?;
             planner.repeats.extend(dated(again, time.at, definition));
             kept = planner.checked(&mut selection, start, None)?;
+            let lost = selection.tasks().into_iter().filter(|task| task.lost);
+            let lost = lost
+                .map(|it| format!("the outcome of task {} is unknown, and it runs again", it.id));
+            planner.repeats.extend(dated(lost.collect(), time.at, definition));
             repeats.entry((name.clone(), time.at)).or_default().append(&mut planner.repeats);
         }
         plans.push(RepairDate { kept, ..plan(&source, segment, time.at)? });
@@ -175,10 +181,13 @@ fn plan(
     Ok(RepairDate { mode, newest, is_per_schedule: true, values, kept })
 }
 
-/// Returns the dates that other backfills have yet to run with the same values.
-fn pending(state: &State, segment: &BackfillSegment) -> BTreeMap<UnixMs, BackfillId> {
+/// Returns the dates that the backfills which do the same work have yet to run.
+pub(super) fn pending(
+    state: &State,
+    is_same: impl Fn(&Backfill) -> bool,
+) -> BTreeMap<UnixMs, BackfillId> {
     let same = state.backfills().iter().filter(|(_, it)| {
-        (&it.schedule, &it.params, &it.vars) == (&segment.schedule, &segment.params, &segment.vars)
+        is_same(it)
             && it.runs.variant != Some(Variant::Simulated)
             && it.status != BackfillStatus::Cancelled
     });

@@ -6,8 +6,8 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::format::Since;
 use quorate_model::plan::{DateSource as _, Dates, kept_results};
 use quorate_model::{
-    ArchivedRun, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN, Name,
-    RepairDate, RepairMode, RunEnd, RunId, RunRecord, RunValues, Trigger,
+    ArchivedRun, Backfill, BackfillId, BackfillTime, Date, DateState, Gap, Json, KeptTasks, MAIN,
+    Name, RepairDate, RepairMode, RunEnd, RunId, RunRecord, RunValues, Trigger, UnixMs,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::Code;
@@ -51,6 +51,8 @@ pub(super) struct Planner<'a> {
     guard: Safeguard<'a>,
     pub(super) upstream: Upstream<'a>,
     artifacts: Artifacts<'a>,
+    /// The dates that backfills have yet to run, for the workflows that were looked up.
+    pending: BTreeMap<Name, BTreeMap<UnixMs, BackfillId>>,
     task_count: usize,
     warnings: BTreeSet<Remark>,
     /// Whether the request keeps the successes that it has not selected.
@@ -73,6 +75,7 @@ impl<'a> Planner<'a> {
                 planned: BTreeMap::new(),
             },
             artifacts: Artifacts::new(&context.app),
+            pending: BTreeMap::new(),
             task_count: 0,
             warnings: BTreeSet::new(),
             keeps,
@@ -129,6 +132,13 @@ impl<'a> Planner<'a> {
                     "wait for the active run".to_owned(),
                 );
             }
+        } else if !is_requested
+            && changed.is_empty()
+            && let Some(id) = self.backfill_of(&workflow.name, date.at)
+        {
+            let message =
+                format!("{} is part of backfill {id} and is left out", label(workflow, date));
+            self.remark(Warning::RunningDateLeftOut, [message]);
         } else if is_requested
             || !changed.is_empty()
             || date.is_stale()
@@ -144,6 +154,15 @@ impl<'a> Planner<'a> {
             return Err(invalid("to", why));
         }
         Ok(())
+    }
+
+    /// Returns the backfill that has yet to run all tasks of a date.
+    fn backfill_of(&mut self, workflow: &Name, at: UnixMs) -> Option<BackfillId> {
+        let is_same = |it: &Backfill| {
+            it.schedule.workflow == *workflow && it.vars.is_empty() && it.runs.excluded.is_empty()
+        };
+        let read = || self.context.app.with_state(|state| super::backfill::pending(state, is_same));
+        self.pending.entry(workflow.clone()).or_insert_with(read).get(&at).copied()
     }
 
     fn block(&mut self, workflow: &Workflow, date: &Date, reason: &str) {

@@ -57,6 +57,7 @@ use serde::de::Error as _;
 pub use settings::{DatedParams, DependentValues, RunSettings, TaskSetting};
 pub use task::{
     AbandonJobRequest, ApprovalInputs, ApprovalResponse, TaskActionRequest, TaskOutputs,
+    TaskRetryOptions,
 };
 pub use worker_credential::{CreateWorkerCredentialRequest, WorkerReservation};
 

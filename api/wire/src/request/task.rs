@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{BY_BYTES_MAX, Empty, REASON_BYTES_MAX, at_most};
+use super::{BY_BYTES_MAX, REASON_BYTES_MAX, at_most};
 
 /// A response to an approval request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,6 +42,16 @@ pub struct TaskActionRequest {
     pub only_held: bool,
 }
 
+/// The consent of a task's retry.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TaskRetryOptions {
+    /// Lets a sub-workflow or a loop repeat the successes that it cannot keep.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repeat_successes: bool,
+}
+
 /// A request to stop waiting for a task's remote job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -66,10 +76,4 @@ pub struct TaskOutputs {
     /// Output values by name, for use by downstream tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outputs: Option<Map<String, Value>>,
-}
-
-impl From<Empty> for TaskOutputs {
-    fn from(Empty {}: Empty) -> Self {
-        Self::default()
-    }
 }

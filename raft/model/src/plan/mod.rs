@@ -89,7 +89,7 @@ pub use start::kept_results;
 pub use start::rerun::{RerunScope, rerun, rerun_marked, resumable, select_tasks};
 pub use start::resume::Resumption;
 pub use start::review::{Review, same_work};
-pub use start::successes::History;
+pub use start::successes::{History, visit_calls};
 pub use ticks::Ticks;
 pub use trigger::{ResolvedTrigger, due_triggers, event_for, event_of_run, event_seen_from};
 pub use variable::{Variables, run_overrides};

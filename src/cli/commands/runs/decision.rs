@@ -171,7 +171,9 @@ async fn send_decision(
     let client = connect::client(global).await?;
     let id = connect::find_run(&client, &run).await?;
     let outputs = (!outputs.is_empty()).then(|| as_json(outputs));
-    let decided = TaskDecision { verdict, only_held, by: user(), comment, outputs };
+    let repeat_successes = global.yes && verdict == ManualAction::Retry;
+    let decided =
+        TaskDecision { verdict, only_held, by: user(), comment, outputs, repeat_successes };
     let accepted = client.decide(id, &task, &decided).await?;
     let mut out = stdout();
     print_id(&mut out, &output, "run", &id, &accepted)?;

@@ -23,6 +23,9 @@ use crate::types::workflow::{Action, Definition, DefinitionId, Param, TaskDefini
 /// entry.
 const REUSED_BYTES_MAX: u64 = 2 * COLLECTED_BYTES_MAX as u64;
 
+const MOVED: &str = "successful items have moved in the list, so their results cannot be kept; \
+                     retry the run with --from this task";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// Resume if the version and the parameters are the same, and otherwise start over.
@@ -97,25 +100,32 @@ impl Resumption {
     }
 
     /// Marks the work that the new run takes from the earlier one as reused. Marks nothing if that
-    /// run is no longer stored.
+    /// run is no longer stored. Returns why the task must fail instead, if it cannot keep its results.
     ///
     /// # Errors
     ///
     /// If the history cannot be read.
-    pub fn apply(&self, work: &mut ChildWork, source: &dyn DateSource) -> Result<(), String> {
-        let Some(earlier) = source.run(self.run)? else { return Ok(()) };
+    pub fn apply(
+        &self,
+        work: &mut ChildWork,
+        source: &dyn DateSource,
+    ) -> Result<Option<&'static str>, String> {
+        let Some(earlier) = source.run(self.run)? else { return Ok(None) };
         let keeps = self.mode != Mode::IfSame && self.may_keep;
         let (version, params, key, kept) = match work {
             ChildWork::Workflow { version, params, concurrency_key, head_start, .. } => {
                 (version, params, concurrency_key, head_start)
             }
+            ChildWork::Items(items) if self.mode == Mode::Keep && has_moved(items, &earlier) => {
+                return Ok(Some(MOVED));
+            }
             ChildWork::Items(items) => {
                 let mut ended = finished_items(items, &earlier);
                 pass_on(&mut ended, keeps);
                 *work = ChildWork::Rest { items: std::mem::take(items), ended };
-                return Ok(());
+                return Ok(None);
             }
-            ChildWork::Rest { .. } => return Ok(()),
+            ChildWork::Rest { .. } => return Ok(None),
         };
         let (past, id) = (&earlier.run, earlier.definition.id());
         let same = self.executes.iter().find(|it| it.1 == id && *params == past.params);
@@ -134,8 +144,19 @@ impl Resumption {
             *kept = resumed_results(source, &earlier, &earlier.definition, false)?;
             pass_on(&mut kept.ended, keeps && self.callee.is_some());
         }
-        Ok(())
+        Ok(None)
     }
+}
+
+/// Whether an item that has succeeded is now at another position, where it would run again.
+fn has_moved(items: &[Json], earlier: &ArchivedRun) -> bool {
+    let before = earlier.run.items().into_iter().flat_map(|it| it.values.iter());
+    let done = before.zip(&earlier.run.tasks).enumerate();
+    let done = done.filter(|(_, (_, task))| task.end() == Some(TaskEnd::Succeeded));
+    let left: BTreeSet<_> =
+        done.filter(|(at, (item, _))| items.get(*at) != Some(item)).map(|it| it.1.0).collect();
+    let old = earlier.run.items().map_or(&[][..], |it| &it.values);
+    items.iter().enumerate().any(|(at, item)| left.contains(item) && old.get(at) != Some(item))
 }
 
 fn pass_on(tasks: &mut [ReusedTask], keeps: bool) {

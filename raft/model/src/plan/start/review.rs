@@ -17,7 +17,7 @@ use crate::plan::dates::{DateSource, Dates};
 use crate::plan::event_params;
 use crate::types::date::Date;
 use crate::types::date_record::hash_vars;
-use crate::types::id::{Json, Name, RunId};
+use crate::types::id::{Json, Name, RunId, UnixMs};
 use crate::types::repair::KeptTasks;
 use crate::types::reuse::{ReusedTask, ReusedTasks};
 use crate::types::run::{ArchivedRun, Trigger};
@@ -278,6 +278,13 @@ impl<'a> Review<'a> {
             // The start cancels the runs that it replaces.
             let is_replacing = start.is_some_and(|it| it.options.replaces);
             let newest = self.newest(spec).filter(|(_, end)| end.is_some() || !is_replacing);
+            if let (None, Some(start)) = (entry, start) {
+                found.extend(self.done_elsewhere(
+                    spec,
+                    guarded[at as usize],
+                    start.logical_time,
+                )?);
+            }
             match (entry.filter(|it| !it.resumes()), guarded[at as usize], newest) {
                 (Some(entry), _, Some(_)) if is_read[at as usize] => {
                     found.extend(self.replaced_by(entry, spec)?.map(|run| {
@@ -310,6 +317,37 @@ impl<'a> Review<'a> {
             }
         }
         Ok(found)
+    }
+
+    /// Describes the work of a task that the date has under another name, or in another workflow.
+    fn done_elsewhere(
+        &self,
+        spec: &TaskDefinition,
+        guarded: Guarded,
+        at: UnixMs,
+    ) -> Result<Option<String>, String> {
+        if !matches!(guarded, Guarded::Copies | Guarded::All) || self.is_foreign(spec) {
+            return Ok(None);
+        }
+        if self.history.has_appended_as_other_task(self.date, self.definition, spec)? {
+            return Ok(Some(format!("{} appends its rows again", self.label(spec))));
+        }
+        let counts = |it: &TaskDefinition| guarded == Guarded::All || self.may_append(it);
+        Ok(self.history.run_without_caller(spec, at, &counts)?.map(|name| already_run(&name)))
+    }
+
+    /// Describes the successes that a call or a loop repeats if it is retried within its run.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn repeats_in_task(&self, run: &ArchivedRun, at: u32) -> Result<Vec<String>, String> {
+        let spec = &self.definition.tasks[at as usize];
+        let Some(mut entry) = resumable(run, at).filter(|it| it.journal.is_none()) else {
+            return Ok(Vec::new());
+        };
+        entry.keeps_results.0 = true;
+        self.in_parts(&entry, spec, None, false)
     }
 
     /// Describes the successes of a task that starts over. `is_done` holds even if its run is gone.
@@ -413,10 +451,7 @@ impl<'a> Review<'a> {
             let Some(later) = self.history.run(id)? else { continue };
             let since = child.run.tasks.iter().filter_map(|it| it.ended).max_by_key(|it| it.index);
             if !later.run.has_ended() || self.history.has_any_success(&later, since, &|_| true)? {
-                return Ok(vec![format!(
-                    "sub-workflow {name} has already run again for this date, and this run repeats \
-                     that work"
-                )]);
+                return Ok(vec![already_run(name)]);
             }
         }
         let called = self.history.read(|state| {
@@ -459,6 +494,10 @@ impl<'a> Review<'a> {
         }
         causes
     }
+}
+
+fn already_run(name: &Name) -> String {
+    format!("sub-workflow {name} has already run for this date, and this run repeats that work")
 }
 
 fn by_task(kept: &ReusedTasks) -> BTreeMap<u32, &ReusedTask> {

@@ -8,16 +8,16 @@ use quorate_expression::{Context, evaluate, is_template, parse_json, with_task_f
 use serde_json::Value;
 
 use crate::apply::command::StartRun;
-use crate::plan::dates::DateSource;
+use crate::plan::dates::{DateSource, Dates};
 use crate::plan::{Variables, with_start_types_of};
 use crate::state::State;
 use crate::types::date::Date;
-use crate::types::id::{Name, RunId};
+use crate::types::id::{Name, RunId, UnixMs};
 use crate::types::journal::{Call, Replay};
 use crate::types::run::ArchivedRun;
 use crate::types::setting::SettingKind;
 use crate::types::task::{LogStamp, TaskEnd};
-use crate::types::workflow::{Action, Definition, TaskDefinition, WorkKind};
+use crate::types::workflow::{self, Action, Definition, TaskDefinition, WorkKind};
 
 /// How many functions a message names.
 const NAMED_MAX: usize = 8;
@@ -167,6 +167,38 @@ pub(super) fn appends(spec: &TaskDefinition) -> bool {
 }
 
 impl History<'_> {
+    /// Returns a sub-workflow of a task, at any depth, that has done work for a date in a run that
+    /// somebody started by hand. A parameter that a template sets counts as equal.
+    pub(super) fn run_without_caller(
+        &self,
+        spec: &TaskDefinition,
+        at: UnixMs,
+        counts: Filter<'_>,
+    ) -> Result<Option<Name>, String> {
+        let calls = RefCell::new(Vec::new());
+        self.read(|state| {
+            visit_calls(state, spec, &mut |call| calls.borrow_mut().push(call.clone()))
+        });
+        for call in calls.take() {
+            let given = call.params.value();
+            let mut fixed = given.as_object().cloned().unwrap_or_default();
+            fixed.retain(|_, value| !is_template(&value.to_string()));
+            let date = Dates::new(self.source).get(&call.workflow, at)?;
+            for record in date.runs.iter().filter(|it| *it.is_requested && !it.is_ignored) {
+                let Some(found) = self.run(record.run)? else { continue };
+                let params = found.run.params.value();
+                let is_same = fixed.iter().all(|(name, value)| params.get(name) == Some(value));
+                if is_same
+                    && found.run.parent.is_none()
+                    && (!found.run.has_ended() || self.has_any_success(&found, None, counts)?)
+                {
+                    return Ok(Some(call.workflow));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Whether a task that `definition` no longer has did the same copy for the date.
     pub(super) fn has_appended_as_other_task(
         &self,
@@ -187,6 +219,26 @@ impl History<'_> {
             }
         }
         Ok(false)
+    }
+}
+
+/// Visits the call of a task and those of its sub-workflows, within the namespace of each caller.
+pub fn visit_calls(state: &State, spec: &TaskDefinition, visit: &mut dyn FnMut(&workflow::Call)) {
+    let call_of = |spec: &TaskDefinition| {
+        let Action::Workflow(call) = &spec.action else { return None };
+        (!spec.disabled).then(|| workflow::Call::clone(call))
+    };
+    let (mut open, mut seen) = (Vec::from_iter(call_of(spec)), BTreeSet::new());
+    while let Some(call) = open.pop() {
+        visit(&call);
+        let Some(stored) = state.workflows().get(&call.workflow) else { continue };
+        let version = call.version.unwrap_or_else(|| stored.latest().0);
+        if seen.insert((call.workflow.clone(), version))
+            && let Some(callee) = state.version_definition(&call.workflow, version)
+        {
+            let inner = callee.tasks.iter().filter_map(call_of);
+            open.extend(inner.filter(|it| it.workflow.is_in(&callee.namespace)));
+        }
     }
 }
 
