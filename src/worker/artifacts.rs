@@ -1,5 +1,6 @@
 //! Collects a task's artifacts from its working directory.
 
+mod confidential;
 mod search;
 mod selection;
 
@@ -8,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_runtime::protocol::mask::Masks;
 use quorate_wire::artifact_list;
 
 use super::workspace::{Workspace, remove_all};
@@ -82,6 +84,17 @@ pub(crate) fn keep(origin: &Origin, place: &AttemptDir, entries: &[String]) -> S
 pub(crate) fn save_existing(origin: &Origin, place: &AttemptDir, entries: &[String]) -> Saved {
     let saved = save(origin, place, entries, Missing::Allow);
     Ok(saved.unwrap_or_else(|fault| vec![selection::not_saved(&fault.reason)]))
+}
+
+/// Keeps the saved artifacts that contain a secret from viewers. None stays if that fails.
+pub(crate) fn protect(place: &AttemptDir, masks: &Masks) -> Saved {
+    let marked = confidential::mark(place, masks).map_err(|error| {
+        let _ = remove_all(&place.artifacts());
+        Fault::new("cannot search the artifacts for secrets", &error)
+    })?;
+    let note =
+        |name| format!("quorate: artifact {name:?} contains a secret, so only authors get it");
+    Ok(marked.into_iter().map(note).collect())
 }
 
 fn save(origin: &Origin, place: &AttemptDir, entries: &[String], missing: Missing) -> Saved {

@@ -285,6 +285,16 @@ fn data_directory_and_backups_are_private() {
 }
 
 #[test]
+fn saved_tokens_of_the_cli_are_hidden() {
+    let Some(node) = Node::start(None, "namespace", &[]) else { return skipped() };
+    fs::create_dir_all(node.path("home/.config/quorate")).unwrap();
+    fs::write(node.path("home/.config/quorate/config.toml"), "token").unwrap();
+    fs::write(node.path("home/.config/other"), "").unwrap();
+    let run = "test -e ~/.config/other && ! cat ~/.config/quorate/config.toml";
+    node.run(&json!([{"id": "a", "run": run}])).exits(0);
+}
+
+#[test]
 fn hidden_socket_cannot_be_reached() {
     let folder = tempfile::tempdir_in("/var/tmp").unwrap();
     let [hidden, open] = ["hidden", "open"].map(|name| folder.path().join(name));

@@ -60,6 +60,7 @@ mod timeline;
 mod transcript;
 mod turns;
 mod users;
+mod viewers;
 mod workers;
 mod workflows;
 

@@ -130,7 +130,7 @@ fn files_and_queries_are_shown_masked_unless_previews_are_off() {
     let off = json!({"id": "off", "run": "seq 3 > a.csv", "artifacts": "a.csv", "previews": false});
     let query = "with recursive n(z) as (select 1 union all select z + 1 from n where z < 30) \
                  select z, null as a, '<b>订单</b>' as m from n";
-    let query = json!({"id": "query", "sql": {"connection": "db", "query": query}, "outputs": {}});
+    let query = json!({"id": "query", "sql": {"connection": "db", "query": query}});
     let change = "create table t (a); insert into t values (1), (2)";
     let change = json!({"id": "change", "sql": {"connection": "db", "query": change}});
     shop.apply("report", json!({"tasks": [files, off, query, change]}));

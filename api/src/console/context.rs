@@ -256,6 +256,11 @@ impl PageContext {
         self.me.may_read(workflow)
     }
 
+    /// Whether the user may read the project files of a workflow.
+    pub(crate) fn is_author_of(&self, workflow: &Name) -> bool {
+        self.me.role_in(workflow.namespace_str()) >= Some(Role::Author)
+    }
+
     /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
     pub(crate) fn lock(&self) -> &'static str {
         let others = self.me.namespaces.values().filter(|_| self.is_spanning);

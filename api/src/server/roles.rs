@@ -68,6 +68,13 @@ impl Caller {
         self.role_in(name.namespace_str()) == Some(Role::Admin)
     }
 
+    /// Returns the caller without the namespaces in which it is less than an author.
+    pub(crate) fn as_author(&self) -> Self {
+        let mut author = self.clone();
+        author.roles.retain(|_, role| *role >= Role::Author);
+        author
+    }
+
     /// Requires the route's role in a namespace. The error does not reveal whether that exists.
     pub(crate) fn check_role(&self, namespace: &str) -> Result<(), ApiError> {
         let given = self.role_in(namespace);

@@ -6,9 +6,10 @@ use std::ops::Range;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::IntoResponse as _;
 use futures_util::{StreamExt as _, future, stream};
-use quorate_model::{ArchivedRun, Attempt, DurationMs, Outcome, RunId, TaskId};
+use quorate_model::{ArchivedRun, Attempt, DurationMs, Outcome, Role, RunId, TaskId};
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
+use quorate_wire::previews::{CONFIDENTIAL, FOLDER};
 use quorate_wire::view::ArtifactView;
 
 use crate::artifact_list::{self, Stored, has_wildcard};
@@ -68,10 +69,10 @@ pub(super) async fn get(
     let name = |file: &Artifact| run.definition.tasks[file.position].id.as_str();
     let mut entries = declared(&run, positions(&run, task));
     if let Some(entry) = entries.first().filter(|_| task.is_some())
-        && std::path::Path::new(&path).starts_with(quorate_wire::previews::FOLDER)
+        && std::path::Path::new(&path).starts_with(FOLDER)
     {
         let source = Source { artifact: Some(path.clone()), ..entry.source(&run) };
-        return send(&context, source, media(&path)).await;
+        return send_checked(&context, &run, source, &path).await;
     }
     entries.retain(|entry| entry.may_cover(&path));
     let mut files = resolve(&run, &context.app, entries, usize::MAX).await;
@@ -86,7 +87,7 @@ pub(super) async fn get(
         pattern.source(&run).size(&context.app).await?;
     }
     match &files[..] {
-        [file] => send(&context, file.source(&run), media(&path)).await,
+        [file] => send_checked(&context, &run, file.source(&run), &path).await,
         [] => Err(ApiError::new(Code::NoSuchFile, format!("run {id} has no artifact {path}"))),
         several => {
             let tasks: Vec<&str> = several.iter().map(name).collect();
@@ -119,7 +120,31 @@ async fn get_resolved(
     let Some((task, attempt)) = found.await? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
-    send(context, Source { task, attempt, artifact: Some(path.to_owned()) }, media(path)).await
+    send_checked(context, run, Source { task, attempt, artifact: Some(path.to_owned()) }, path)
+        .await
+}
+
+/// Sends an artifact. One that contains a secret of its task is only for authors and their tasks.
+async fn send_checked(
+    context: &RequestContext,
+    run: &ArchivedRun,
+    source: Source,
+    path: &str,
+) -> ApiResult {
+    let RequestContext { app, caller, .. } = context;
+    let role = caller.role_in(run.run.workflow.namespace_str());
+    if role < Some(Role::Author) && caller.attempt.is_none() {
+        let mark = Source { artifact: Some(format!("{CONFIDENTIAL}/{path}")), ..source.clone() };
+        match mark.size(app).await {
+            Err(ReadError::NotFound(_)) => {}
+            Err(error) => return Err(error.into()),
+            Ok(_) => {
+                let detail = format!("artifact {path} contains a secret, so only authors get it");
+                return Err(ApiError::new(Code::Forbidden, detail));
+            }
+        }
+    }
+    send(context, source, media(path)).await
 }
 
 /// The start of a page. It names a task, so that no page looks up the files of earlier tasks again.

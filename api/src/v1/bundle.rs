@@ -14,7 +14,7 @@ use quorate_wire::bundle::{BundleFile, MEDIA_TYPE};
 use quorate_wire::encoding::percent_encode;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::view::{BundleFileView, BundleView};
+use quorate_wire::view::{BundleFileView, BundleView, WorkflowView};
 use tokio::io::AsyncReadExt as _;
 
 use crate::backend::BundleError;
@@ -69,6 +69,7 @@ pub(super) async fn put(
 
 pub(super) async fn archive(Path(id): Path<BundleId>, context: RequestContext) -> ApiResult {
     context.refresh(context.query(&["stale"])?).await?;
+    check_author(&context, id).await?;
     let size = find(&*context.app.backend, id)?.bytes;
     let archive = context.app.backend.open_bundle(id).await?;
     let path = format!("{id}.tar");
@@ -96,7 +97,33 @@ pub(super) async fn file(
     let bundle = context.app.bundles.open(&*context.app.backend, id).await?;
     let missing = || ApiError::new(Code::NoSuchFile, format!("bundle {id} has no file {path}"));
     let file = bundle.file(&path).ok_or_else(missing)?.clone();
+    if let Err(refusal) = check_author(&context, id).await
+        && !is_source(&context, id, &path)
+    {
+        return Err(refusal);
+    }
     download(&context.app, id, bundle.archive, file, "application/octet-stream").await
+}
+
+/// Project files may hold credentials, which an author of their namespace could get anyway.
+async fn check_author(context: &RequestContext, id: BundleId) -> Result<(), ApiError> {
+    let detail = "reading project files requires the author role";
+    let checked = context.caller.as_author().check_bundle(&context.app, id, true).await;
+    checked.map_err(|_| ApiError::new(Code::Forbidden, detail))
+}
+
+/// Whether a file is the Python source of a workflow that the caller may read.
+fn is_source(context: &RequestContext, id: BundleId, path: &str) -> bool {
+    let caller = context.caller.everywhere();
+    context.app.with_state(|state| {
+        state.workflows().keys().filter(|name| caller.lists(name)).any(|name| {
+            let versions = state.version_outlines(name).filter(|it| it.bundle == Some(id));
+            versions.filter_map(|it| state.version_definition(name, it.number)).any(|it| {
+                WorkflowView::python_file_of(&it.source, it.folder.as_deref()).as_deref()
+                    == Some(path)
+            })
+        })
+    })
 }
 
 /// Streams a range of the archive as an attachment.

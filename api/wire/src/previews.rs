@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The folder of the files.
 pub const FOLDER: &str = ".quorate-previews";
 
+/// Beside [`FOLDER`], the folder with an empty file for each artifact that contains a secret.
+pub const CONFIDENTIAL: &str = ".quorate-confidential";
+
 /// A [`PreviewsView`](crate::view::PreviewsView) as JSON. One read returns all of it.
 pub const INDEX: &str = "index.json";
 

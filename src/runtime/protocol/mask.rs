@@ -7,9 +7,11 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use aho_corasick::AhoCorasick;
 use quorate_wire::encoding::to_base64;
 use serde_json::Value;
 
@@ -20,6 +22,9 @@ pub const MASK: &str = "***";
 
 /// Shorter patterns are not masked, because they would match everywhere.
 const TEXT_BYTES_MIN: usize = 4;
+
+/// How much of a file is searched at a time.
+const SEARCHED_BYTES: u64 = 256 * 1024;
 
 /// The line widths at which `base64` and `openssl` wrap their output.
 const BASE64_LINES: [usize; 2] = [76, 64];
@@ -98,6 +103,18 @@ impl Masks {
             })
     }
 
+    /// Returns a search for the secrets in files, unless there is nothing to mask.
+    ///
+    /// # Errors
+    ///
+    /// If the secrets are too large to search for.
+    pub fn search(&self) -> io::Result<Option<Search>> {
+        if self.texts.is_empty() {
+            return Ok(None);
+        }
+        AhoCorasick::new(self.texts.iter()).map(|it| Some(Search(it))).map_err(io::Error::other)
+    }
+
     /// Whether any string, key or number in a JSON value contains a secret.
     pub fn is_in(&self, value: &Value) -> bool {
         match value {
@@ -135,6 +152,34 @@ impl Masks {
             }
         }
         Some(longest)
+    }
+}
+
+/// Finds the patterns of [`Masks`] in large files.
+pub struct Search(AhoCorasick);
+
+impl std::fmt::Debug for Search {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Search").finish_non_exhaustive()
+    }
+}
+
+impl Search {
+    /// Whether a file contains a secret.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
+    pub fn finds_in(&self, mut file: impl Read) -> io::Result<bool> {
+        // The library's own stream search uses no vector instructions.
+        let mut window = Vec::new();
+        while file.by_ref().take(SEARCHED_BYTES).read_to_end(&mut window)? > 0 {
+            if self.0.is_match(&window) {
+                return Ok(true);
+            }
+            window.drain(..window.len().saturating_sub(self.0.max_pattern_len()));
+        }
+        Ok(false)
     }
 }
 

@@ -117,13 +117,18 @@ impl Attempt {
         if paths.is_empty() {
             return Ok(());
         }
-        let Self { workspace, place, workdir, protected, interrupt, .. } = &*self;
+        let Self { workspace, place, workdir, protected, interrupt, masks, .. } = &*self;
         let step = || {
             let (workspace, place, paths) = (workspace.clone(), place.clone(), paths.clone());
             let (workdir, protected) = (workdir.clone(), Arc::clone(protected));
-            let saved = platform::blocking(move || match workdir {
-                Some(workdir) => save(&Origin::at(&workspace, &workdir, protected), &place, &paths),
-                None => save(&Origin::of(&workspace), &place, &paths),
+            let masks = masks.clone();
+            let saved = platform::blocking(move || {
+                let origin = match workdir {
+                    Some(workdir) => Origin::at(&workspace, &workdir, protected),
+                    None => Origin::of(&workspace),
+                };
+                let warnings = save(&origin, &place, &paths)?;
+                artifacts::protect(&place, &masks).map(|notes| [warnings, notes].concat())
             });
             async { saved.await.map_err(|error| format!("cannot save artifacts: {error}"))? }
         };

@@ -45,7 +45,8 @@ impl Boundaries {
             let paths = if policy.wanted == Isolation::None { Vec::new() } else { paths };
             Protected::new(paths).map(Arc::new)
         };
-        let node = [policy.hidden.as_slice(), &[dir.to_owned()]].concat();
+        let mut node = [policy.hidden.as_slice(), &[dir.to_owned()]].concat();
+        node.extend(saved_tokens());
         Ok(Self {
             trusted: policy.trusted.clone(),
             users: policy.namespace_users.clone(),
@@ -105,6 +106,12 @@ impl Boundaries {
              {namespace}, or select another worker with `runs_on`"
         ))
     }
+}
+
+/// Returns the folder in which the CLI keeps the contexts of this worker's user.
+pub(super) fn saved_tokens() -> Option<PathBuf> {
+    let set = |name| env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    Some(set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?.join("quorate"))
 }
 
 /// Lists the homes, temporary folders and credentials of the users that this worker acts as.

@@ -154,7 +154,7 @@ impl Isolator {
             users: (!policy.ignores_users).then(|| find_users(policy)).transpose()?,
             program,
             is_home_hidden,
-            is_landlock_harmful: hidden().any(is_landlock_harmful),
+            is_landlock_harmful: hidden().any(|it| is_landlock_harmful(it) && !holds_tokens(it)),
             guests: Guests::new(policy, dir, &boundaries)?,
             task_users: policy.users.clone(),
             boundaries,
@@ -279,7 +279,10 @@ impl Isolator {
         if mode == Isolation::None {
             return Ok(Isolated { confinement: None, view: View::default(), venvs });
         }
-        let hidden = self.boundaries.protected(namespace).locate()?;
+        let mut hidden = self.boundaries.protected(namespace).locate()?;
+        if mode == Isolation::Landlock {
+            hidden.retain(|it| !(holds_tokens(it.path()) && is_landlock_harmful(it.path())));
+        }
         let workspace = workspace.directory().to_owned();
         let (program, user) = (self.program.clone(), user.cloned());
         let confinement = Some(Confinement { mode, hidden, workspace, shared, program, user });
@@ -337,6 +340,11 @@ fn strongest(wanted: Isolation, abilities: Abilities, is_landlock_harmful: bool)
 pub fn default_mode(abilities: Abilities, dir: &Path) -> Isolation {
     let dir = fs::canonicalize(dir).or_else(|_| std::path::absolute(dir));
     strongest(Isolation::Namespace, abilities, dir.is_ok_and(|dir| is_landlock_harmful(&dir)))
+}
+
+/// Whether a real path is the folder of the CLI's tokens. No worker gives up Landlock to hide it.
+fn holds_tokens(path: &Path) -> bool {
+    boundaries::saved_tokens().and_then(|it| fs::canonicalize(it).ok()).is_some_and(|it| it == path)
 }
 
 /// Returns whether hiding a path with Landlock would keep tasks from creating files in the home or

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_runtime::protocol::mask::Masks;
 use quorate_wire::artifact_list;
-use quorate_wire::previews::{FOLDER, INDEX};
+use quorate_wire::previews::{CONFIDENTIAL, FOLDER, INDEX};
 use quorate_wire::read::READ_BYTES_MAX;
 use quorate_wire::view::{PreviewKind, PreviewView, PreviewsView};
 
@@ -145,6 +145,7 @@ impl Request {
         let is_own = |name: &str| {
             let name = Path::new(name);
             name.starts_with(FOLDER)
+                || name.starts_with(CONFIDENTIAL)
                 || lists.iter().any(|list| name == Path::new(list.trim_start_matches("./")))
         };
         let files = self.place.files().map(|(files, _)| files).unwrap_or_default().into_iter();

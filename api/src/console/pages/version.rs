@@ -115,13 +115,17 @@ async fn with_patches(
     Ok(rows)
 }
 
-/// Reads a project file, which is empty without a bundle. Returns `None` if it is binary or large.
+/// Reads a project file, which is empty without a bundle. Returns `None` if it is binary, large or
+/// only for authors.
 async fn text(
     context: &PageContext,
     bundle: Option<BundleId>,
     path: &str,
 ) -> Result<Option<String>, PageError> {
     let Some(bundle) = bundle else { return Ok(Some(String::new())) };
-    let Preview { text, is_truncated, .. } = Preview::of(context, bundle, path).await?;
-    Ok(text.filter(|_| !is_truncated))
+    match Preview::of(context, bundle, path).await {
+        Ok(Preview { text, is_truncated, .. }) => Ok(text.filter(|_| !is_truncated)),
+        Err(PageError(problem)) if problem.status == 403 => Ok(None),
+        Err(other) => Err(other),
+    }
 }

@@ -187,16 +187,20 @@ impl WorkflowView {
     /// Returns the bundle path of the Python file from which a client generated `source`.
     #[must_use]
     pub fn python_file(&self) -> Option<String> {
-        let header = self.source.lines().next()?.strip_prefix("# Generated from ")?;
+        self.bundle.and_then(|_| Self::python_file_of(&self.source, self.folder.as_deref()))
+    }
+
+    /// Like [`Self::python_file`], for the source and the folder of a version with a bundle.
+    #[must_use]
+    pub fn python_file_of(source: &str, folder: Option<&str>) -> Option<String> {
+        let header = source.lines().next()?.strip_prefix("# Generated from ")?;
         let name = header.strip_suffix(". Do not edit.")?;
         if let Some(path) = name.strip_prefix("the Airflow DAG in ") {
             // The path starts at the top of the bundle, and may be quoted.
-            let path = serde_json::from_str(path).unwrap_or_else(|_| path.to_owned());
-            return self.bundle.map(|_| path);
+            return Some(serde_json::from_str(path).unwrap_or_else(|_| path.to_owned()));
         }
-        let path =
-            self.folder.as_ref().map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
-        (name.ends_with(".py") && self.bundle.is_some()).then_some(path)
+        let path = folder.map_or_else(|| name.to_owned(), |it| format!("{it}/{name}"));
+        name.ends_with(".py").then_some(path)
     }
 
     /// Builds the view of a stored version.

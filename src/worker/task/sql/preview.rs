@@ -31,8 +31,9 @@ fn keys(columns: &[Heading]) -> Vec<String> {
 }
 
 /// The row count is that of the changed rows, or of the returned ones if none has changed. It
-/// leaves out the `replaced` ones, which the script has deleted to make room.
-pub(super) fn of_query(answer: &StatementResult, replaced: u64) {
+/// leaves out the `replaced` ones, which the script has deleted to make room. A task that chooses
+/// its `outputs` publishes no other rows.
+pub(super) fn of_query(answer: &StatementResult, replaced: u64, has_outputs: bool) {
     let count = answer.count() as u64;
     let keys = keys(&answer.columns);
     let columns = keys.iter().zip(&answer.columns).take(COLUMNS_MAX);
@@ -48,7 +49,7 @@ pub(super) fn of_query(answer: &StatementResult, replaced: u64) {
     table.rows = answer.rows.iter().take(ROWS_MAX).map(row).collect();
     let kind = |name: &str| (!name.is_empty()).then(|| name.to_lowercase());
     table.columns = columns.map(|(key, it)| ColumnView::new(key.clone(), kind(&it.kind))).collect();
-    let tables = if count > 0 { vec![table] } else { Vec::new() };
+    let tables = if count > 0 && !has_outputs { vec![table] } else { Vec::new() };
     let rows = if answer.affected > 0 { answer.affected.saturating_sub(replaced) } else { count };
     Tables { rows: Some(rows), tables, omitted: 0 }.hand_over();
 }

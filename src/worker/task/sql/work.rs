@@ -169,7 +169,8 @@ async fn run_statements<S: Session>(
         is_open = effect == Effect::Begin || is_open && !has_ended;
     }
     let is_summed = task.params.result_from.is_none() && preview::replaces_rows(&task.statements);
-    preview::of_query(&total, if is_summed { deleted } else { 0 });
+    let has_outputs = task.params.response.outputs.is_some();
+    preview::of_query(&total, if is_summed { deleted } else { 0 }, has_outputs);
     Ok((total, is_open))
 }
 
