@@ -85,7 +85,7 @@ pub(crate) struct RunOptions {
 /// Fails if the workflow is invalid or the node does not start.
 pub(crate) async fn run(global: &Global, args: RunArgs) -> anyhow::Result<Exit> {
     let document = document::read(&args.file)?;
-    let workflow = project::load(&document)?;
+    let workflow = project::load(&document, project::Reach::Local)?;
     let (to, declared) = args.options.settings(global, document.dir())?;
     let job = Job { document, workflow, to, declared, dags: None };
     Box::pin(execute(global, args.options, job)).await

@@ -187,8 +187,8 @@ fn channel(user: &User, name: &str) -> Value {
 
 /// Stores the workflow `etl`, which exits with its parameter `code`.
 fn apply_etl(user: &User) {
-    let file =
-        user.file("etl.yaml", "name: etl\nparams: {code: '0'}\nrun: exit ${{ params.code }}\n");
+    let file = user
+        .file("etl.yaml", "name: etl\nparams: {code: '0'}\nrun: exit ${{ params.code | int }}\n");
     user.run(&format!("quorate apply -f {file}")).exits(0);
 }
 

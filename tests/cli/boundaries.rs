@@ -74,7 +74,7 @@ fn waits_for(workflow: &str, timeout: &str) -> String {
 #[test]
 fn dev_run_satisfies_no_production_wait_or_trigger() {
     let (user, _server) = start();
-    let follows = "params: {of: none}\nrun: NOTE follows ${{ params.of }}\n\
+    let follows = "params: {of: none}\nrun: NOTE follows ${{ params.of | shell_quote }}\n\
                    triggers: {all: [up], params: {of: '${{ event.runs.up.workflow }}'}}";
     for (namespace, timeout) in [("default", "1s"), ("dev", "1m")] {
         let up = "run: NOTE $QUORATE_WORKFLOW ${{ workflow.namespace }}/${{ workflow.name }}";
@@ -93,7 +93,7 @@ fn dev_run_satisfies_no_production_wait_or_trigger() {
 const INNER: &str = "
 params: {zone: '${{ vars.zone }}'}
 environment: db
-tasks: [{id: a, pool: one, secrets: [PIN], run: 'NOTE ${{ params.zone }} $HOST $PIN'}]";
+tasks: [{id: a, pool: one, secrets: [PIN], run: 'NOTE ${{ params.zone | shell_quote }} $HOST $PIN'}]";
 
 #[test]
 fn looped_call_and_its_rerun_use_own_or_shared_settings() {
@@ -187,7 +187,7 @@ vars: {zone: own}
 tasks:
   - id: private
     env: {KEY: '${{ params.key }}', API_URL: 'https://${{ params.host }}/'}
-    run: NOTE ${{ params.n }} ${{ vars.zone }} $KEY ${EXTRA-}; touch ${{ params.file }}
+    run: NOTE ${{ params.n }} ${{ vars.zone | shell_quote }} $KEY ${EXTRA-}; touch ${{ params.file | shell_quote }}
     artifacts: [f]
 outputs: {twice: '${{ params.n * 2 }}'}";
 
@@ -200,7 +200,7 @@ fn call_across_namespaces_exchanges_only_params_and_outputs() {
     let calls = |params: &str, more: &str| {
         let text = format!(
             "tasks:\n- {{id: c, workflow: {{name: '销售::service', params: {{{params}}}}}}}\n\
-             - {{id: a, needs: c, run: 'NOTE ${{{{ tasks.c.outputs.twice }}}}; \
+             - {{id: a, needs: c, run: 'NOTE ${{{{ tasks.c.outputs.twice | shell_quote }}}}; \
              echo own log | tee g', {more}}}"
         );
         apply(&user, "dev::calls", &text)

@@ -4,9 +4,6 @@ use std::fs;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use quorate_test_support::machine::Need;
-use quorate_test_support::skip::{lacks, skipped};
-
 use crate::user::{Server, User, until};
 
 #[test]
@@ -40,37 +37,6 @@ fn validate_warns_about_an_input_that_leaves_out_hidden_files() {
                 - {id: b, needs: a, run: x, inputs: {task: a, path: out/**/*}}\n";
     let ran = user.run(&format!("quorate validate {}", user.file("w.yaml", text))).exits(0);
     assert!(format!("{}{}", ran.out, ran.err).contains("use `path: out`"), "{}", ran.err);
-}
-
-#[test]
-fn committed_file_that_gitignore_matches_is_named() {
-    if lacks(Need::Program("git")) {
-        return skipped();
-    }
-    let user = User::new();
-    let repo = user.home.path().join("repo");
-    fs::create_dir_all(repo.join("etl/lib")).unwrap();
-    user.file("repo/.gitignore", "*.csv\nlib/\n");
-    user.file("repo/etl/.quorateignore", "notes.md\nlib/old.py\n");
-    for name in ["a.py", "seed.csv", "notes.md", "lib/b.py", "lib/old.py", "lib/c.sql"] {
-        user.file(&format!("repo/etl/{name}"), "");
-    }
-    for words in ["init", "add --force ."] {
-        let git = user.program("git").args(words.split(' ')).current_dir(&repo).output().unwrap();
-        assert!(git.status.success(), "{git:?}");
-    }
-    user.file("repo/etl/untracked.csv", "");
-    for (files, named) in [
-        (".", Some(r#""lib/b.py", "lib/c.sql", "seed.csv""#)),
-        ("'**/*.py'", Some(r#""lib/b.py""#)),
-        ("., lib, seed.csv", None),
-    ] {
-        let file = user.file("repo/etl/w.yaml", &format!("files: [{files}]\nrun: 'true'\n"));
-        let ran = user.run(&format!("quorate validate {file}")).exits(0);
-        let mut lines = ran.out.lines().chain(ran.err.lines());
-        let listed = lines.find_map(|line| line.split(".gitignore matches: ").nth(1));
-        assert_eq!(listed, named.map(|it| format!("{it} [ignored-committed-file]")).as_deref());
-    }
 }
 
 #[test]

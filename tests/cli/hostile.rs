@@ -147,8 +147,8 @@ fn plain_url_of_a_channel_is_not_quoted_and_can_be_applied() {
     let _server = Server::start(&mut user);
     let site = Site::start(|request| (404, vec![], format!("Cannot POST {}", request.path)));
     let apply = |path: &str| {
-        let text =
-            format!("channels: {{ops: {{kind: slack, options: {{url: '{}'}}}}}}\n", site.url(path));
+        let ops = format!("{{kind: slack, options: {{url: '{}'}}}}", site.url(path));
+        let text = format!("accept_warnings: secret-channel-url\nchannels: {{ops: {ops}}}\n");
         let file = user.file("quorate.project.yaml", &text);
         user.run(&format!("quorate apply -f {file}")).exits(0).err
     };

@@ -56,7 +56,7 @@ fn validate_points_out_date_mistakes_and_only_wrong_formats_fail_strict() {
             0,
             "never waits for 02:00",
         ),
-        ("tasks: [{id: a, http: {url: 'https://h', json: 1}}]".to_owned(), 0, "add `method: POST`"),
+        ("tasks: [{id: a, http: {url: 'https://h', json: 1}}]".to_owned(), 1, "add `method: POST`"),
     ] {
         let file = user.file("w.yaml", &source);
         let ran = user.run(&format!("quorate validate --strict {file}"));

@@ -111,7 +111,7 @@ fn a_script_beside_the_workflow_runs_once_it_is_in_files() {
     let script = user.file("greet.sh", "#!/bin/sh\necho greetings\n");
     fs::set_permissions(script, fs::Permissions::from_mode(0o755)).unwrap();
     let file = user.file("greet.yaml", "run: ./greet.sh\n");
-    let failed = user.run(&format!("quorate run {file}")).exits(3);
+    let failed = user.run(&format!("quorate run {file}")).exits(1);
     failed.prints_stderr("greet.sh").prints_stderr("`files`");
     user.file("greet.yaml", "files: [greet.sh]\nrun: ./greet.sh\n");
     user.run(&format!("quorate run {file}")).exits(0).prints("greetings");
@@ -120,12 +120,11 @@ fn a_script_beside_the_workflow_runs_once_it_is_in_files() {
 #[test]
 fn env_values_stay_literal_and_path_extends_the_search_path() {
     let user = User::new();
-    let file = user.file("literal.yaml", "env: {OUT: $HOME/out}\nrun: echo \"to $OUT\"\n");
+    let text = "env: {OUT: $HOME/out}\nrun: echo \"to $OUT\"\n";
+    let file = user.file("literal.yaml", text);
+    user.run(&format!("quorate run {file}")).exits(1).prints_stderr("`$HOME` is not expanded");
+    user.file("literal.yaml", &format!("{text}accept_warnings: literal-env-variable"));
     user.run(&format!("quorate run {file}")).exits(0).prints("to $HOME/out");
-    user.run(&format!("quorate validate --strict {file}")).exits(1);
-    let checked = user.run(&format!("quorate validate {file}")).exits(0);
-    let printed = checked.out + &checked.err;
-    assert!(printed.contains("warning") && printed.contains("$HOME"), "{printed}");
 
     fs::create_dir(user.home.path().join("bin")).unwrap();
     let tool = user.file("bin/tool", "#!/bin/sh\necho from the tool\n");

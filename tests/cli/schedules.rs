@@ -265,21 +265,3 @@ fn a_current_run_preempts_a_running_backfill() {
         std::fs::remove_file(&go).unwrap();
     }
 }
-
-#[test]
-fn apply_notes_a_date_that_tasks_get_in_another_zone() {
-    let mut user = User::new();
-    let _server = Server::start(&mut user);
-    let apply = |name: &str, text: &str| {
-        user.run(&format!("quorate apply {}", user.file(&format!("{name}.yaml"), text))).exits(0)
-    };
-    let child = "run: 'true'\nshare_timezone: false\nschedule: {cron: 30 0 * * *, timezone: Asia/Shanghai}\n";
-    let parent = "timezone: Asia/Shanghai\ntasks: [{id: call, workflow: child}]\n";
-    apply("child", child).prints_stderr("child is scheduled in Asia/Shanghai, but `ds`");
-    apply("parent", parent).prints_stderr("its sub-workflow child gets `ds` in UTC");
-    for ran in
-        [apply("child", &format!("timezone: Asia/Shanghai\n{child}")), apply("parent", parent)]
-    {
-        assert!(!ran.err.contains("`ds`"), "{}", ran.err);
-    }
-}

@@ -12,7 +12,8 @@ WORKFLOW = """
 params: {word: hello, folder: /work}
 tasks:
   write:
-    run: echo "${{ params.word }}" >> "${{ params.folder }}/words.txt"
+    env: {WORD: "${{ params.word }}", FOLDER: "${{ params.folder }}"}
+    run: echo "$WORD" >> "$FOLDER/words.txt"
 """
 FLOW = """
 from pathlib import Path

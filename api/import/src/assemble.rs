@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 
+use quorate_spec::Diagnostic;
 use quorate_spec::project::{self, FileKind, MISSING_BUNDLE, PROJECT_FILE, ProjectFiles};
-use quorate_spec::{Diagnostic, Severity};
 
 use crate::names;
 use crate::output::{Draft, File, Notes, Output};
@@ -160,9 +160,10 @@ impl Project {
 /// Moves the warnings about a converted definition to the report, because the importer wrote that
 /// text to keep the original's meaning. Returns whether there were any.
 fn accept(document: &mut Map, mut warnings: Vec<Diagnostic>, notes: &mut Notes) -> bool {
-    warnings.retain(|it| it.name.is_some());
+    let is_converted = document.get("origin").is_some();
+    warnings.retain(|it| it.is_mistake() || is_converted && it.name.is_some());
     let names: BTreeSet<_> = warnings.iter().filter_map(|it| Some(it.name?.name())).collect();
-    if names.is_empty() || document.get("origin").is_none() {
+    if names.is_empty() {
         return false;
     }
     for found in warnings {
@@ -229,7 +230,7 @@ fn validate(
 }
 
 fn errors(found: &[Diagnostic]) -> Vec<String> {
-    let errors = found.iter().filter(|found| found.severity == Severity::Error);
+    let errors = found.iter().filter(|found| found.is_fatal());
     let line = |found: &Diagnostic| found.span.map(|span| format!("line {}: ", span.line));
     errors.map(|found| line(found).unwrap_or_default() + &found.message).collect()
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use quorate_expression::Zone;
-use quorate_spec::Severity;
 
 use crate::output::{Draft, Notes, Output, shell_quote};
 use crate::report::NeedKind;
@@ -132,7 +131,7 @@ impl<'o> Job<'o> {
         schedule.set("paused", true);
         let trial = Map::new().with("schedule", schedule.clone()).with("run", "true");
         let found = quorate_spec::parse(&trial.to_document(), Some("trial")).err();
-        match found.into_iter().flatten().find(|found| found.severity == Severity::Error) {
+        match found.into_iter().flatten().find(quorate_spec::Diagnostic::is_fatal) {
             None => document.set("schedule", schedule),
             Some(error) => {
                 self.notes

@@ -1,4 +1,4 @@
-"""An imported package reaches the workers without its keys and the files that git ignores."""
+"""An imported package reaches the workers without its keys and its untracked files."""
 
 from __future__ import annotations
 
@@ -40,38 +40,32 @@ def shipped(project: Project, *listed: str) -> set[str]:
     return {it.strip("'") for it in project.notes()} - {"__init__.py"}
 
 
-@pytest.mark.parametrize("layout", ["plain", "worktree", "submodule", "without git"])
-def test_files_that_git_ignores_stay_on_the_client(project: Project, layout: str) -> None:
+@pytest.mark.parametrize("layout", ["plain", "worktree", "submodule"])
+def test_untracked_files_are_not_uploaded(project: Project, layout: str) -> None:
     main = "shop" if layout == "submodule" else "."
     for line in ("init -q", "add .", "commit -qm first"):
         git(project, f"-C {main} {line}")
-    project.add(f"{main}/.git/info/exclude", "excluded*\n")
-    project.add("../.config/git/ignore", "global*\n")
     if layout == "worktree":
         git(project, "worktree add -q ../other")
         project.folder = project.folder.with_name("other")
     elif layout == "submodule":
         for line in ("init -q", "submodule add ./shop shop", "submodule absorbgitdirs"):
             git(project, line)
-    stems = ("excluded", "global", "near", "plain")
-    names = {form % it for it in stems for form in ("%s.json", "%s.py", "a/%s", "%s_d/x.sql")}
-    for name in names:
+    names = {"added.json", "forced.csv", "profiles.yml", "draft.py"}
+    for name in [*names, "ignored.csv"]:
         project.add(f"shop/{name}", "")
-    project.add("shop/a/.gitignore", "near\n.gitignore\n")
-    (project.folder / "shop/link").symlink_to("excluded.json")
-    if layout != "without git":
-        git(project, "-C shop add -f global.json")
-    expected = {it for it in names if git(project, f"-C shop check-ignore -q {it}", (0, 1))}
-    assert "plain.json" in expected and not {"a/excluded", "a/global", "a/near"} & expected
-    if layout == "without git":
-        project.add("bin/git", "#!/bin/sh\nexit 128")
-        (project.folder / "bin/git").chmod(0o755)
-        project.env["PATH"] = f"{project.folder}/bin:{project.env['PATH']}"
-    assert shipped(project) == expected
+    project.add("shop/.gitignore", "*.csv\n.gitignore\n")
+    git(project, "-C shop add -f added.json forced.csv")
+    assert shipped(project) == names
     [note] = project.json("validate", "--strict", FILE)["items"][0]["diagnostics"]
-    assert note["name"] == "withheld-file"
-    named = {it for it in names if f'"shop/{it}"' in note["message"]}
-    assert named == names - expected - {"a/near"}
+    assert {it for it in names if f'"shop/{it}"' in note["message"]} == {"profiles.yml", "draft.py"}
+    assert FILE not in note["message"]
+
+    project.add("bin/git", "#!/bin/sh\nexit 128")
+    (project.folder / "bin/git").chmod(0o755)
+    project.env["PATH"] = f"{project.folder}/bin:{project.env['PATH']}"
+    assert "install git" in project.cli("validate", FILE, code=1)
+    assert shipped(project) == names - {"forced.csv"}
 
 
 def test_keys_are_shipped_only_if_they_are_listed(project: Project) -> None:
@@ -111,20 +105,18 @@ def test_keys_are_shipped_only_if_they_are_listed(project: Project) -> None:
     assert shipped(project, "./shop/") == {*keys, *others}
 
 
-def test_generated_code_is_shipped_if_it_is_imported(project: Project) -> None:
-    git(project, "init -q")
-    project.add(".git/info/exclude", "gen/")
+def test_import_of_an_untracked_module_stops_a_deploy_but_no_local_run(project: Project) -> None:
     project.add("shop/__init__.py", "from .gen import early\ndef load(): import shop.gen.late")
-    project.add("shop/gen/late.py", "from .inner import *")
-    for name in ("early.py", "inner.py", "unused.py", "rows.csv"):
+    git(project, "init -q")
+    git(project, "add shop")
+    for name in ("early.py", "late.py", "unused.py"):
         project.add(f"shop/gen/{name}", "")
-    imported = {"gen/early.py", "gen/late.py", "gen/inner.py"}
-    assert shipped(project) == imported
-    project.add(".git/info/exclude", "shop/")
-    assert shipped(project) == {*imported, "gen/unused.py"}
-    assert "shop/gen/rows.csv" in project.cli("validate", "--strict", FILE)
-    project.add(".quorateignore", "!shop/")
-    assert shipped(project) == {*imported, "gen/unused.py", "gen/rows.csv"}
+    assert shipped(project) == {"gen/early.py", "gen/late.py", "gen/unused.py"}
+    refusal = project.cli("validate", FILE, code=1)
+    assert "git add shop/gen/early.py" in refusal and "git add shop/gen/late.py" in refusal
+    assert "git add shop/gen/unused.py" not in refusal
+    project.add(".quorateignore", "!gen/")
+    project.cli("validate", FILE)
 
 
 def test_unusable_links_and_bytecode_are_left_out(project: Project) -> None:

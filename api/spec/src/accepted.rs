@@ -1,4 +1,4 @@
-//! `accept_warnings`: the warnings and notes that the author of a workflow or a project has reviewed.
+//! `accept_warnings`: the mistakes, warnings and notes that the author of a workflow or a project has reviewed.
 //!
 //! The list is not part of the compiled definition. The server reads it from the stored source.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnostic::{Code, Diagnostic};
+use crate::diagnostic::{Code, Diagnostic, Severity};
 use crate::report::Path;
 use crate::section::{Fields, Reader};
 use crate::warning::{RETIRED, Warning};
@@ -35,9 +35,25 @@ impl AcceptedWarnings {
         self.0.contains(&warning)
     }
 
-    /// Removes the accepted diagnostics. Errors have no name, so they stay.
+    /// Removes the accepted diagnostics. Those without a name stay.
     pub fn remove_from(&self, found: &mut Vec<Diagnostic>) {
         found.retain(|found| !found.name.is_some_and(|name| self.contains(name)));
+    }
+
+    /// Returns the names of the mistakes among `found`.
+    #[must_use]
+    pub fn of_mistakes(found: &[Diagnostic]) -> Self {
+        Self(found.iter().filter(|it| it.is_mistake()).filter_map(|it| it.name).collect())
+    }
+
+    /// Returns the accepted mistakes, without the warnings and notes.
+    pub(crate) fn mistakes(&self) -> Self {
+        Self(self.0.iter().copied().filter(|it| it.severity() == Severity::Error).collect())
+    }
+
+    /// Returns the list as a YAML value, unless it is empty.
+    pub(crate) fn to_value(&self) -> Option<serde_json::Value> {
+        (!self.0.is_empty()).then(|| self.0.iter().map(|it| it.name()).collect())
     }
 
     /// The warnings that either set accepts.
@@ -70,7 +86,9 @@ fn advice(unknown: &str) -> String {
     let longer: Vec<_> = names().filter(|name| name.contains(&text)).collect();
     match (name::nearest(&text, names()), &longer[..]) {
         (Some(near), _) | (None, &[near]) => format!("did you mean `{near}`?"),
-        (None, _) => "use the name in brackets after the warning; errors cannot be accepted".into(),
+        (None, _) => {
+            "use the name in brackets after the message; other errors cannot be accepted".into()
+        }
     }
 }
 

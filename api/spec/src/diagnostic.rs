@@ -49,7 +49,7 @@ impl Diagnostic {
         Self { severity, ..Self::error(code, message) }
     }
 
-    /// Creates a warning or a note without a position. The catalog gives its severity and code.
+    /// Creates a mistake, a warning or a note without a position. The catalog gives its severity and code.
     #[must_use]
     pub fn remark(name: Warning, message: impl Into<String>) -> Self {
         let code = name.code().unwrap_or(Code::BadValue);
@@ -62,6 +62,18 @@ impl Diagnostic {
         let (severity, message) = (Severity::Error, message.into());
         let (pointer, labels) = (String::new(), Vec::new());
         Self { severity, code, name: None, message, span: None, pointer, labels, help: None }
+    }
+
+    /// Whether this is an error that `accept_warnings` cannot lift.
+    #[must_use]
+    pub fn is_fatal(&self) -> bool {
+        self.severity == Severity::Error && self.name.is_none()
+    }
+
+    /// Whether this is an error that `accept_warnings` can lift.
+    #[must_use]
+    pub fn is_mistake(&self) -> bool {
+        self.severity == Severity::Error && self.name.is_some()
     }
 
     /// The message, followed by the name of a warning or a note in brackets.

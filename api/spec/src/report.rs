@@ -51,6 +51,7 @@ pub(crate) struct Report<'t> {
     source: &'t str,
     found: Vec<Diagnostic>,
     errors: usize,
+    mistakes: usize,
     remarks: usize,
     accepted: AcceptedWarnings,
 }
@@ -61,6 +62,7 @@ impl<'t> Report<'t> {
             source,
             found: Vec::new(),
             errors: 0,
+            mistakes: 0,
             remarks: 0,
             accepted: AcceptedWarnings::default(),
         }
@@ -68,9 +70,10 @@ impl<'t> Report<'t> {
 
     /// Drops these warnings, including those that were already added.
     pub(crate) fn accept(&mut self, accepted: AcceptedWarnings) {
-        let before = self.found.len();
-        accepted.remove_from(&mut self.found);
-        self.remarks -= before - self.found.len();
+        let is_accepted = |it: &mut Diagnostic| it.name.is_some_and(|name| accepted.contains(name));
+        for dropped in self.found.extract_if(.., is_accepted) {
+            *(if dropped.is_mistake() { &mut self.mistakes } else { &mut self.remarks }) -= 1;
+        }
         self.accepted = accepted;
     }
 
@@ -84,6 +87,7 @@ impl<'t> Report<'t> {
             return;
         }
         let count = match found.severity {
+            Severity::Error if found.is_mistake() => &mut self.mistakes,
             Severity::Error => &mut self.errors,
             Severity::Warning | Severity::Note => &mut self.remarks,
         };
@@ -121,15 +125,16 @@ impl<'t> Report<'t> {
         self.errors >= DIAGNOSTICS_MAX
     }
 
-    /// Whether another diagnostic of this severity would be shown.
-    pub(crate) fn shows_more(&self, severity: Severity) -> bool {
-        match severity {
+    /// Whether another diagnostic like this one would be shown.
+    pub(crate) fn shows_more(&self, found: &Diagnostic) -> bool {
+        match found.severity {
+            Severity::Error if found.is_mistake() => self.mistakes < DIAGNOSTICS_MAX,
             Severity::Error => !self.is_full(),
             Severity::Warning | Severity::Note => self.remarks < DIAGNOSTICS_MAX,
         }
     }
 
-    /// Whether the document is rejected.
+    /// Whether the document cannot be compiled.
     pub(crate) fn has_errors(&self) -> bool {
         self.errors > 0
     }

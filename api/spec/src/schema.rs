@@ -28,7 +28,7 @@ mod tests {
 
     use super::{JSON_SCHEMA, derive, editor, generate};
     use crate::document::{self, Node};
-    use crate::{Code, Severity, name_of_file, parse, project, render_text};
+    use crate::{Code, name_of_file, parse, project, render_text};
 
     #[test]
     fn generated_files_are_current() {
@@ -160,7 +160,7 @@ mod tests {
             let found = parse(&text, Some("generated")).err().unwrap_or_default();
             let wrong: Vec<_> = found
                 .into_iter()
-                .filter(|found| found.severity == Severity::Error)
+                .filter(|found| found.is_fatal())
                 // Only the parser checks a default against its type.
                 .filter(|found| !found.pointer.starts_with("/params/"))
                 .filter(|found| !found.pointer.contains("/inputs"))

@@ -1,7 +1,7 @@
 //! Detects what pasted text brings into a file: invisible characters, code fences, merge conflict
 //! markers and comments in JSON. The parser reports only their effect, often on another line.
 
-use crate::diagnostic::{Code, Diagnostic, Severity, Span};
+use crate::diagnostic::{Code, Diagnostic, Span};
 use crate::document::{self, Node, Scalar, Style, Value};
 use crate::project::Mention;
 use crate::report::Report;
@@ -72,7 +72,7 @@ pub(crate) fn explain(text: &str, mut found: Vec<Diagnostic>) -> Vec<Diagnostic>
         return found;
     }
     let lines: Vec<&str> = without_mark(text).lines().collect();
-    for error in found.iter_mut().filter(|found| found.severity == Severity::Error) {
+    for error in found.iter_mut().filter(|found| found.is_fatal()) {
         let Some(span) = error.span else { continue };
         let Some(line) = lines.get(span.line.saturating_sub(1) as usize) else { continue };
         let end = if span.end_line == span.line { span.end_column } else { u32::MAX };

@@ -291,7 +291,7 @@ impl<'n> Template<'n> {
     /// Adds a diagnostic located at `word` within the template.
     pub(crate) fn report(&self, reader: &mut Reader<'_>, found: Diagnostic, word: &str) {
         // Locating the word takes linear time, so skip it if the diagnostic will not be shown.
-        let span = if reader.report.shows_more(found.severity) {
+        let span = if reader.report.shows_more(&found) {
             reader.report.locate_reference(self.node.place, word)
         } else {
             self.node.place.span

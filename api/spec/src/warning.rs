@@ -1,8 +1,10 @@
-//! The catalog of warnings and notes. `docs/reference/warnings.md` is generated from it.
+//! The catalog of mistakes, warnings and notes. `docs/reference/warnings.md` is generated from it.
+//!
+//! A mistake is an error that `accept_warnings` lifts. The file still compiles, because a stored
+//! workflow must, so whoever takes a new file refuses it. No warning may predict a wrong result.
 //!
 //! Workflow files refer to the names, so a released row is never renamed, and the name of a deleted
-//! row goes to [`RETIRED`]. A new remark about files that were valid before is a note, because a
-//! warning would fail `validate --strict`.
+//! row goes to [`RETIRED`].
 
 use std::fmt;
 
@@ -11,13 +13,17 @@ use serde::{Deserialize, Serialize};
 use crate::diagnostic::{Code, Severity};
 
 /// Names that nothing reports. `accept_warnings` ignores them.
-pub(crate) const RETIRED: [&str; 6] = [
+pub(crate) const RETIRED: [&str; 10] = [
     "changed-expression",
     "completed-since",
     "empty-interval",
+    "ignored-committed-file",
     "missing-edition",
     "older-edition",
+    "schedule-zone-differs",
+    "sub-workflow-zone-differs",
     "superseded-results",
+    "unordered-tasks",
 ];
 
 struct Row {
@@ -30,6 +36,7 @@ struct Row {
 
 /// Declares the rows by topic. Only a remark about a file has a code.
 macro_rules! catalog {
+    (@level Error) => { Severity::Error };
     (@level Warning) => { Severity::Warning };
     (@level Note) => { Severity::Note };
     (@code) => { None };
@@ -37,7 +44,7 @@ macro_rules! catalog {
     ($($topic:literal {
         $($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $level:ident $(, $code:ident)?;)+
     })+) => {
-        /// The name of a warning or a note.
+        /// The name of a mistake, a warning or a note.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[non_exhaustive]
         pub enum Warning {
@@ -72,7 +79,7 @@ impl Warning {
         self.row().name
     }
 
-    /// Whether this is a warning or a note.
+    /// Whether this is an error, a warning or a note.
     #[must_use]
     pub fn severity(self) -> Severity {
         self.row().severity
@@ -126,51 +133,51 @@ catalog! {
         /// `needs` lists a task twice.
         DuplicateNeed = "duplicate-need", Warning, Conflict;
         /// All `steps` start together, because none has `needs`.
-        UnorderedSteps = "unordered-steps", Warning, OtherSpelling;
+        UnorderedSteps = "unordered-steps", Error, OtherSpelling;
         /// A task can never start.
-        UnreachableTask = "unreachable-task", Warning, Unreachable;
+        UnreachableTask = "unreachable-task", Error, Unreachable;
         /// Another tool's template syntax is not evaluated.
-        ForeignSyntax = "foreign-syntax", Warning, TemplateSyntax;
+        ForeignSyntax = "foreign-syntax", Error, TemplateSyntax;
         /// A comment in JSON is read as part of a key or a value.
-        JsonComment = "json-comment", Warning, Syntax;
+        JsonComment = "json-comment", Error, Syntax;
         /// A value has an invisible character, or one that looks like punctuation.
         LookalikeCharacter = "lookalike-character", Warning, Syntax;
         /// A number such as `1.10` loses its spelling.
         RespelledNumber = "respelled-number", Note, BadValue;
         /// A number has more digits than can be kept.
-        RoundedNumber = "rounded-number", Warning, BadValue;
+        RoundedNumber = "rounded-number", Error, BadValue;
         /// A date format has a mistake, such as minutes in place of the month.
-        WrongDateFormat = "wrong-date-format", Warning, BadValue;
+        WrongDateFormat = "wrong-date-format", Error, BadValue;
         /// A date format may have a mistake.
         UnusualDateFormat = "unusual-date-format", Note, BadValue;
         /// A date format marks a local time as UTC.
-        LocalTimeAsUtc = "local-time-as-utc", Note, BadValue;
+        LocalTimeAsUtc = "local-time-as-utc", Error, BadValue;
         /// An expression reads the outputs of a disabled task.
-        DisabledTaskOutput = "disabled-task-output", Warning, UnknownReference;
+        DisabledTaskOutput = "disabled-task-output", Error, UnknownReference;
         /// A value becomes part of a script and could run as code.
-        ScriptInjection = "script-injection", Warning, ScriptInjection;
+        ScriptInjection = "script-injection", Error, ScriptInjection;
         /// A secret is visible in the arguments of a container.
-        SecretInArgument = "secret-in-argument", Warning, BadValue;
+        SecretInArgument = "secret-in-argument", Error, BadValue;
         /// Operators cannot freely set a parameter that decides an approval or where a secret goes.
         GuardedInput = "guarded-input", Note, BadValue;
         /// The URL of a channel is a credential, and is written in the project file.
-        SecretChannelUrl = "secret-channel-url", Warning, BadValue;
+        SecretChannelUrl = "secret-channel-url", Error, BadValue;
         /// A script runs in a shell, although its first line names another program.
-        IgnoredShebang = "ignored-shebang", Warning, MissingKey;
+        IgnoredShebang = "ignored-shebang", Error, MissingKey;
         /// `$NAME` in an `env` value is not expanded.
-        LiteralEnvVariable = "literal-env-variable", Warning, BadValue;
+        LiteralEnvVariable = "literal-env-variable", Error, BadValue;
         /// `$(NAME)` in the arguments of a Kubernetes task is not expanded.
-        LiteralPodVariable = "literal-pod-variable", Warning, BadValue;
+        LiteralPodVariable = "literal-pod-variable", Error, BadValue;
         /// A container command with spaces is one argument.
-        UnsplitCommand = "unsplit-command", Warning, BadValue;
+        UnsplitCommand = "unsplit-command", Error, BadValue;
         /// An HTTP task has a body but no `method`.
-        GetWithBody = "get-with-body", Note, MissingKey;
+        GetWithBody = "get-with-body", Error, MissingKey;
         /// `once` cannot protect SQL that has `transaction: false`.
-        OnceWithoutTransaction = "once-without-transaction", Note, Conflict;
+        OnceWithoutTransaction = "once-without-transaction", Error, Conflict;
         /// No SQL statement uses a bind parameter.
-        UnusedBind = "unused-bind", Warning, UnknownReference;
+        UnusedBind = "unused-bind", Error, UnknownReference;
         /// An input's path matches no artifact of its task.
-        UnmatchedInput = "unmatched-input", Warning, UnknownReference;
+        UnmatchedInput = "unmatched-input", Error, UnknownReference;
         /// An input's glob leaves out the hidden files of a folder.
         InputSkipsHiddenFiles = "input-skips-hidden-files", Note, BadValue;
         /// `depends_on_past` has no effect on runs without a data interval.
@@ -180,9 +187,9 @@ catalog! {
         /// `poll` is set on a wait that needs no polling.
         UnusedPoll = "unused-poll", Note, Conflict;
         /// A cron step exceeds the range of its field.
-        OversizedCronStep = "oversized-cron-step", Warning, BadValue;
+        OversizedCronStep = "oversized-cron-step", Error, BadValue;
         /// Quartz gives a cron pattern an unexpected meaning.
-        QuartzCronQuirk = "quartz-cron-quirk", Warning, BadValue;
+        QuartzCronQuirk = "quartz-cron-quirk", Error, BadValue;
         /// The time of day of an interval moves when the clocks change.
         DriftingInterval = "drifting-interval", Note, BadValue;
         /// A schedule has no future times.
@@ -192,59 +199,55 @@ catalog! {
         /// The default number of kept runs is reached before the retention age.
         RetentionCutShort = "retention-cut-short", Warning, Conflict;
         /// Two files define the same workflow.
-        DuplicateWorkflow = "duplicate-workflow", Warning, Conflict;
+        DuplicateWorkflow = "duplicate-workflow", Error, Conflict;
         /// There are more warnings than can be shown.
         MoreWarnings = "more-warnings", Note, Limit;
     }
     "Shipped files" {
         /// A script names a file that is not in `files`, and may read it.
         UnshippedArgument = "unshipped-argument", Note, UnknownReference;
-        /// A script runs a file that is not in `files`.
-        UnshippedFile = "unshipped-file", Warning, UnknownReference;
-        /// `files` ships a file that may hold credentials.
-        ShippedCredentials = "shipped-credentials", Warning, BadValue;
-        /// `files` leaves out a committed file that git ignores.
-        IgnoredCommittedFile = "ignored-committed-file", Note, BadValue;
+        /// A script uses a file that is not in `files`, or that git does not track.
+        UnshippedFile = "unshipped-file", Error, UnknownReference;
+        /// A folder or a glob in `files` includes a key or a `.env` file.
+        ShippedCredentials = "shipped-credentials", Error, BadValue;
         /// `files` leaves out a socket, a pipe or a link that leaves the project.
         UnshippableFile = "unshippable-file", Note, BadValue;
         /// The versions in a Python lock file are not used.
-        UnusedLockFile = "unused-lock-file", Warning, BadValue;
+        UnusedLockFile = "unused-lock-file", Error, BadValue;
         /// The project files exceed the default size limit.
         OversizedFiles = "oversized-files", Warning, BadValue;
         /// An entry of `files` is not among the uploaded files.
-        FileNotUploaded = "file-not-uploaded", Warning, BadValue;
+        FileNotUploaded = "file-not-uploaded", Error, BadValue;
     }
     "Python workflows" {
         /// A `with` block ends before the tasks in it run.
-        WithBlockAtDefinition = "with-block-at-definition", Note, Conflict;
+        WithBlockAtDefinition = "with-block-at-definition", Error, Conflict;
         /// A `try` block ends before the tasks in it run.
-        TryBlockAtDefinition = "try-block-at-definition", Note, Conflict;
-        /// Tasks that are called one after another may run together.
-        UnorderedTasks = "unordered-tasks", Note, Conflict;
+        TryBlockAtDefinition = "try-block-at-definition", Error, Conflict;
         /// A broad `except` around the call of a task cannot catch that task's error.
-        UncaughtTaskError = "uncaught-task-error", Note, Conflict;
+        UncaughtTaskError = "uncaught-task-error", Error, Conflict;
         /// A task that closes a `with` or `try` block may start early, or not run after a failure.
-        IncompleteCleanup = "incomplete-cleanup", Note, Conflict;
+        IncompleteCleanup = "incomplete-cleanup", Error, Conflict;
         /// `is` or a type test is applied to a task's result that has no annotation.
-        TestedPlaceholder = "tested-placeholder", Note, Conflict;
+        TestedPlaceholder = "tested-placeholder", Error, Conflict;
         /// A Python task subtracts two times of the run, which ignores a clock change between them.
         WallTimeDifference = "wall-time-difference", Note, Conflict;
-        /// A key, a `.env` file or ignored data of an imported package stays on the client.
+        /// Files that git does not track, or the keys of an imported package, stay on the client.
         WithheldFile = "withheld-file", Note, Conflict;
-        /// The code uses a `.env` file or a data file that stays on the client.
-        FileLeftBehind = "file-left-behind", Note, Conflict;
+        /// The code uses a module, a `.env` file or a data file that stays on the client.
+        FileLeftBehind = "file-left-behind", Error, Conflict;
         /// The top level reads a file that workers will not have.
-        UnshippedTopLevelFile = "unshipped-top-level-file", Warning, Conflict;
+        UnshippedTopLevelFile = "unshipped-top-level-file", Error, Conflict;
         /// Tasks get the default of a parameter with other types.
-        LossyDefault = "lossy-default", Warning, Conflict;
+        LossyDefault = "lossy-default", Error, Conflict;
         /// The compiler cannot tell whether the workflow depends on the clock.
         UncheckedClock = "unchecked-clock", Note, Conflict;
         /// The stored workflow depends on an environment variable of this machine.
-        MachineVariable = "machine-variable", Note, Conflict;
+        MachineVariable = "machine-variable", Error, Conflict;
         /// A task reads a global variable that has another value on a worker.
-        ChangedGlobal = "changed-global", Note, Conflict;
+        ChangedGlobal = "changed-global", Error, Conflict;
         /// An object was changed after a workflow that uses it was defined.
-        SharedObject = "shared-object", Warning, Conflict;
+        SharedObject = "shared-object", Error, Conflict;
     }
     "Finding and applying workflows" {
         /// A folder has YAML or JSON files, but no workflow.
@@ -271,10 +274,6 @@ catalog! {
         MissingGrantSubject = "missing-grant-subject", Warning;
         /// The window of a wait never holds a scheduled time of the other workflow.
         EmptyWaitWindow = "empty-wait-window", Note;
-        /// A schedule has a time zone, but the workflow's dates are in UTC.
-        ScheduleZoneDiffers = "schedule-zone-differs", Note;
-        /// A workflow has a time zone, but the dates of its sub-workflow are in UTC.
-        SubWorkflowZoneDiffers = "sub-workflow-zone-differs", Note;
         /// A triggered workflow has another time zone than its upstream, and so gets another day.
         TriggerZoneDiffers = "trigger-zone-differs", Note;
         /// A trigger names a workflow or a task that does not exist.

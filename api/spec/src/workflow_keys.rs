@@ -83,15 +83,15 @@ pub(crate) static FILE: Schema = Schema {
                 {"type": "array", "items": {"$ref": "#/$defs/override"}, "maxItems": 256},
             ],
         },
-        /// Names of warnings and notes that are not printed and do not fail `validate --strict`.
+        /// Names of the errors, warnings and notes whose cause the author intends.
         "accept_warnings": {
             "anyOf": [
                 {"$ref": "#/$defs/warning"}, {"type": "array", "items": {"$ref": "#/$defs/warning"}},
             ],
         },
         /// Project files that every task finds in its directory: files, folders or globs, relative
-        /// to the workflow file. `.` takes the whole folder. `.gitignore` and `.quorateignore`
-        /// apply.
+        /// to the workflow file. `.` takes the whole folder. In a git repository, a folder ships
+        /// what git tracks.
         "files": {
             "anyOf": [
                 {"$ref": "#/$defs/relative_path"},

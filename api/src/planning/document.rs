@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_model::workflow::Definition;
 use quorate_model::{BundleId, Feature, Name, Namespace, Settings};
 use quorate_spec::project::{self, DeclaredFile, MISSING_BUNDLE, Origin, ProjectFiles, layout};
-use quorate_spec::{Diagnostic, Parsed, Severity, Warning};
+use quorate_spec::{AcceptedWarnings, Diagnostic, Parsed, Severity, Warning};
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
 use quorate_wire::view::{ValidationResult, forecast};
@@ -112,10 +112,15 @@ impl Document {
             warnings.insert(0, error);
             return Err(warnings);
         }
-        let unpacked = bundle.iter().flat_map(|bundle| unpacked_files(&definition, bundle));
-        let mut unpacked: Vec<_> = unpacked.map(ValidationIssue::from).collect();
-        super::issue::drop_accepted(&mut unpacked, &definition.source);
-        let warnings = warnings.into_iter().map(ValidationIssue::from).chain(unpacked).collect();
+        let mut unpacked = bundle.map(|it| unpacked_files(&definition, it)).unwrap_or_default();
+        if !unpacked.is_empty() {
+            AcceptedWarnings::of(text).remove_from(&mut unpacked);
+        }
+        warnings.append(&mut unpacked);
+        if warnings.iter().any(Diagnostic::is_mistake) {
+            return Err(warnings);
+        }
+        let warnings = warnings.into_iter().map(ValidationIssue::from).collect();
         Ok(Self { name, definition, warnings })
     }
 }
@@ -143,7 +148,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     })
 }
 
-/// Warns about entries of `files` that the bundle lacks. Globs are not checked.
+/// Reports the entries of `files` that the bundle lacks. Globs are not checked.
 fn unpacked_files(definition: &Definition, bundle: &OpenBundle) -> Vec<Diagnostic> {
     let (source, folder) = (&definition.source, definition.folder.as_deref().unwrap_or_default());
     let is_missing = |file: &&DeclaredFile| {

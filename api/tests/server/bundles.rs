@@ -213,8 +213,8 @@ async fn workflow_with_project_files_needs_an_uploaded_bundle() {
     site.put_yaml(&unknown, &[], PROJECT).await.refused(404, "no-such-bundle");
 
     let id = site.upload(&[("load.sql", "select 42")]).await;
-    let put = site.put_yaml(&format!("/v1/workflows/etl?bundle={id}"), &[], PROJECT).await.is(201);
-    assert!(put["warnings"].to_string().contains("scripts is not among the uploaded"), "{put}");
+    let put = site.put_yaml(&format!("/v1/workflows/etl?bundle={id}"), &[], PROJECT).await;
+    assert_eq!(put.refused(422, "validation")["errors"][0]["name"], "file-not-uploaded");
     site.put_yaml(&format!("/v1/workflows/load?bundle={id}"), &[], QUERY).await.is(201);
     let stored = site.get("/v1/workflows/load").await.is(200);
     assert!(stored["tasks"][0]["params"].to_string().contains("select 42"), "{stored}");

@@ -451,7 +451,7 @@ async fn only_values_that_choose_the_host_are_refused() {
 
 #[tokio::test]
 async fn admin_can_make_the_cluster_refuse_script_injection() {
-    let pasted = "params: {a: x}\nrun: echo ${{ params.a }}";
+    let pasted = "accept_warnings: script-injection\nparams: {a: x}\nrun: echo ${{ params.a }}";
     let in_pod = "params: {a: x}\ntasks:\n\
                   - {id: a, kubernetes: {image: i, command: [sh, -c], args: ['${{ params.a }}']}}";
     let office = Office::with(pasted).await;

@@ -108,7 +108,7 @@ mod tests {
         let result = &run["results"][1];
         assert_eq!(result["ruleId"], "unreachable");
         assert_eq!(result["properties"]["name"], "unreachable-task");
-        assert_eq!(result["level"], "warning");
+        assert_eq!(result["level"], "error");
         assert_eq!(result["message"]["text"], "round and round; stop");
         let place = &result["locations"][0]["physicalLocation"];
         assert_eq!(place["artifactLocation"]["uri"], "a%20b.yaml");

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_model::Name;
-use quorate_spec::project::{Inherited, PROJECT_FILE, read_project};
+use quorate_spec::project::{Inherited, PROJECT_FILE};
 use quorate_spec::{AcceptedWarnings, Code, Diagnostic, Warning};
 use quorate_wire::error::ValidationIssue;
 
@@ -50,7 +50,7 @@ pub(crate) fn add_workflow(name: &Name, accepted: AcceptedWarnings) {
 }
 
 /// Reads the nearest project file at or above a directory.
-pub(crate) fn project_file(dir: &Path) -> Option<Document> {
+fn project_file(dir: &Path) -> Option<Document> {
     let path = project_root(dir)?.join(PROJECT_FILE);
     let path = ENDINGS.iter().map(|end| path.with_extension(end)).find(|it| it.is_file())?;
     let here = std::env::current_dir().unwrap_or_default();
@@ -81,12 +81,6 @@ pub(crate) fn inherited(dir: &Path) -> Result<Inherited, Box<Diagnostic>> {
     let found = project_file(dir).map(read).transpose()?.unwrap_or_default();
     cache().insert(dir.to_owned(), found.clone());
     Ok(found)
-}
-
-/// Whether the list of a project file has an error.
-pub(crate) fn has_invalid_list(project: &Document) -> bool {
-    read_project(&project.source)
-        .is_err_and(|all| all.iter().any(|it| it.pointer.starts_with("/accept_warnings")))
 }
 
 /// Returns the warnings that the project of a directory accepts.

@@ -32,6 +32,15 @@ pub(crate) fn confirm_attended(global: &Global, question: &str) -> anyhow::Resul
     }
 }
 
+/// Asks before a side effect that the command does not name. A script must pass `--yes`.
+pub(crate) fn confirm_effect(global: &Global, effect: &str) -> anyhow::Result<()> {
+    if global.yes || is_attended() {
+        confirm_attended(global, &format!("{effect}; continue?"))
+    } else {
+        Err(refusal(effect).into())
+    }
+}
+
 /// Asks the user to confirm, unless `--yes` was given.
 ///
 /// # Errors

@@ -70,11 +70,7 @@ impl Root {
             Ok(project) if project.namespace.is_some() || !project.targets.is_empty() => {
                 Ok(Some(Arc::new(Self { document, project })))
             }
-            Err(found)
-                if has_key(&document.source)
-                    || found.iter().any(suggests_key)
-                    || super::accepted::has_invalid_list(&document) =>
-            {
+            Err(found) if has_key(&document.source) || found.iter().any(suggests_key) => {
                 Err(document.reject(&found, "project file"))
             }
             Ok(_) | Err(_) => Ok(None),

@@ -127,13 +127,6 @@ fn find_into(mut found: Found, paths: &[String], recursion: Recursion) -> anyhow
 }
 
 impl Found {
-    /// Adds the project files above the workflows whose `accept_warnings` has an error to report.
-    pub(crate) fn add_invalid_projects(&mut self) {
-        let dirs: BTreeSet<_> = self.workflows.iter().map(|it| it.dir().to_owned()).collect();
-        let projects = dirs.iter().filter_map(|dir| accepted::project_file(dir));
-        projects.filter(accepted::has_invalid_list).for_each(|project| self.add(project));
-    }
-
     fn add(&mut self, document: Document) {
         let path = Path::new(&document.file);
         if let Some(real) = path.canonicalize().ok().filter(|_| !document.is_stdin) {

@@ -189,9 +189,24 @@ impl Document {
         Self { file, source, own_text, python, name, findings, is_stdin, defect, inspection }
     }
 
+    /// Accepts the mistakes of generated YAML, whose text keeps the meaning of another tool.
+    pub(crate) fn accept_own_mistakes(&mut self) {
+        let Ok(parsed) = &self.inspection().compiled else { return };
+        let mut keys = Inherited::default();
+        keys.accepted = quorate_spec::AcceptedWarnings::of_mistakes(&parsed.warnings);
+        if keys != Inherited::default() {
+            (self.source, self.inspection) = (keys.applied_to(&self.source), OnceLock::new());
+        }
+    }
+
     /// Returns the runtime of Python tasks, if the bundle must include it.
     pub(super) fn python_runtime(&self) -> Option<super::python::Runtime> {
         self.python.as_ref()?.runtime
+    }
+
+    /// For a Python workflow, returns the name of its file.
+    pub(super) fn python_name(&self) -> Option<&str> {
+        self.imports().and_then(|_| Path::new(&self.file).file_name()?.to_str())
     }
 
     /// For a Python workflow, returns the project's code that it imports.

@@ -32,14 +32,15 @@ fn paths(dir: &Path, arguments: &[&str]) -> Result<BTreeSet<PathBuf>, String> {
     Ok(paths.map(|path| OsStr::from_bytes(path).into()).collect())
 }
 
-/// Lists the tracked files under `dir`, relative to it.
+/// Lists the tracked files under `dir`, relative to it. This runs no program of the repository, so
+/// its owner does not matter, who in a CI container is often another user.
 pub(super) fn tracked(dir: &Path) -> Result<BTreeSet<PathBuf>, String> {
-    paths(dir, &["ls-files", "-z", "--recurse-submodules"])
+    paths(dir, &["-c", "safe.directory=*", "ls-files", "-z", "--recurse-submodules"])
 }
 
-/// Lists the files under `dir` that git tracks or would add, relative to it.
-pub(super) fn not_ignored(dir: &Path) -> Result<BTreeSet<PathBuf>, String> {
-    paths(dir, &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
+/// Whether a folder is the top of a working tree.
+pub(super) fn is_top(dir: &Path) -> bool {
+    dir.join(GIT).is_file() || dir.join(GIT).join("HEAD").exists()
 }
 
 /// A working tree, compared with its commit. Paths are relative to its root.
@@ -55,7 +56,7 @@ struct Checkout {
 impl Checkout {
     /// Returns `None` for a repository without a commit.
     fn read(root: &Path) -> Result<Option<Self>, String> {
-        let tracked = tracked(root)?;
+        let tracked = paths(root, &["ls-files", "-z", "--recurse-submodules"])?;
         let Ok(head) = run(root, &["rev-parse", "--verify", "HEAD"]) else { return Ok(None) };
         let head = String::from_utf8_lossy(&head).trim().to_owned();
         let changed = paths(root, &["diff", "--name-only", "--no-renames", "-z", &head, "--"])?;
@@ -89,8 +90,7 @@ impl<'a> Commits<'a> {
     /// one differs from the commit.
     pub(crate) fn of(&mut self, file: &Path, shipped: Option<&'a Selection>) -> Option<String> {
         let file = file.canonicalize().ok()?;
-        let is_root = |dir: &&Path| dir.join(GIT).is_file() || dir.join(GIT).join("HEAD").exists();
-        let root = file.ancestors().find(is_root)?;
+        let root = file.ancestors().find(|dir| is_top(dir))?;
         let checkout = self.checkouts.entry(root.to_owned()).or_insert_with(|| {
             let warn = |reason| {
                 eprint_warning(

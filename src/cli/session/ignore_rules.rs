@@ -2,7 +2,6 @@
 //!
 //! Only files that are checked in with a project count. The user's global ignore file and
 //! `.git/info/exclude` differ between machines, and would make one commit deploy different files.
-//! They apply only to unlisted files; see [`super::package`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -89,12 +88,20 @@ impl IgnoreRules {
         own.any(|file| file.rules.matched(path, is_dir).is_whitelist())
     }
 
-    /// Returns whether a `.quorateignore` matches a file under the directory, or a folder above it.
-    pub(crate) fn is_left_out_on_purpose(&self, path: &Path) -> bool {
-        let own = self.0.iter().filter(|file| file.is_own);
-        own.map(|file| &file.rules).any(|rules| {
-            let mut paths = path.ancestors().take_while(|above| *above != rules.path());
-            paths.any(|above| rules.matched(above, above != path).is_ignore())
+    /// Returns whether a `.quorateignore` keeps an entry or leaves it out, if one matches it.
+    pub(super) fn own_verdict(&self, path: &Path, is_dir: bool) -> Option<bool> {
+        let own = self.0.iter().rev().filter(|file| file.is_own);
+        let mut matches = own.map(|file| file.rules.matched(path, is_dir));
+        matches.find(|found| !found.is_none()).map(|found| found.is_whitelist())
+    }
+
+    /// Returns whether the directory itself, or a folder above it, is ignored.
+    pub(super) fn ignores_any(&self, dir: &Path) -> bool {
+        dir.ancestors().any(|dir| {
+            let above = |it: &&Arc<IgnoreFile>| {
+                dir.parent().is_some_and(|up| up.starts_with(it.rules.path()))
+            };
+            Self(self.0.iter().filter(above).cloned().collect()).ignores(dir, true)
         })
     }
 }

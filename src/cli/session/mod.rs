@@ -6,7 +6,6 @@
 
 pub mod accepted;
 pub mod archive;
-mod committed;
 mod compiled;
 pub mod confirm;
 pub mod connect;
@@ -20,6 +19,7 @@ pub mod document;
 pub(crate) mod env_file;
 pub mod executor;
 pub mod exit;
+mod file_filter;
 pub mod follow;
 pub(crate) mod git;
 pub(crate) mod ignore_rules;

@@ -1,16 +1,15 @@
 //! Chooses the files of a package that a Python workflow imports.
 //!
-//! These files are unlisted, and every viewer of the workflow can read them. So keys, and the
-//! files that git ignores on this machine, stay on the client.
+//! The author has not listed these files, so keys stay on the client even if git tracks them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use quorate_spec::Diagnostic;
 use serde::Deserialize;
 
+use super::credential_files;
 use super::ignore_rules::{GIT, IgnoreRules};
-use super::{credential_files, git};
 
 /// The project's code that a workflow imports.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -50,25 +49,16 @@ const FOREIGN_MARKS: [&[&str]; 5] =
 #[derive(Debug)]
 pub(crate) struct Package {
     root: PathBuf,
-    folder: PathBuf,
     modules: BTreeSet<PathBuf>,
     /// Whether the folder is the whole project. Most of its files are then of no use to tasks.
     pub(super) is_project: bool,
-    /// The paths that git does not ignore, for the root and for each repository below it.
-    listings: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
     /// The omitted files that the author may expect on the workers, relative to the root.
     pub(super) withheld: BTreeSet<PathBuf>,
 }
 
 impl Package {
-    pub(super) fn new(
-        root: PathBuf,
-        entry: &str,
-        modules: BTreeSet<PathBuf>,
-        is_project: bool,
-    ) -> Self {
-        let (listings, withheld) = Default::default();
-        Self { folder: root.join(entry), root, modules, is_project, listings, withheld }
+    pub(super) fn new(root: PathBuf, modules: BTreeSet<PathBuf>, is_project: bool) -> Self {
+        Self { root, modules, is_project, withheld: BTreeSet::new() }
     }
 
     /// Whether a file or folder in a whole project is not the author's work, or cannot be read.
@@ -89,17 +79,10 @@ impl Package {
         if self.modules.contains(real) || rules.is_kept_on_purpose(file, false) {
             return true;
         }
-        let mut kept = file.ancestors().skip(1).filter(|it| rules.is_kept_on_purpose(it, true));
-        let is_ignored = (self.git_ignores(file) || self.git_ignores(real))
-            && !kept.any(|folder| self.git_ignores(folder));
-        // A package that is ignored as a whole is generated or vendored, and needs all its code.
-        let is_local = is_ignored && !self.git_ignores(&self.folder.clone());
         let is_key = |name: &Path| {
             credential_files::is_key(&name.to_string_lossy(), || credential_files::bytes(real))
         };
-        if is_code(file) && !is_local
-            || !(is_ignored || is_key(file) || file != real && is_key(real))
-        {
+        if is_code(file) || !(is_key(file) || file != real && is_key(real)) {
             return true;
         }
         if !self.is_project {
@@ -107,33 +90,8 @@ impl Package {
         }
         false
     }
-
-    /// Asks each repository around `path`, because an outer one may ignore an inner one.
-    fn git_ignores(&mut self, path: &Path) -> bool {
-        let (root, has_git) = (&self.root, |dir: &Path| dir.join(GIT).exists());
-        let folders = path.ancestors().skip(1).take_while(|dir| dir.starts_with(root));
-        let is_top = |dir: &&Path| has_git(dir) || *dir == root && root.ancestors().any(has_git);
-        folders.filter(is_top).any(|top| {
-            let listed = self.listings.entry(top.to_owned()).or_insert_with(|| not_ignored(top));
-            // A link, a submodule and a nested repository are one entry each.
-            let is_listed = path.ancestors().any(|it| listed.contains(it));
-            let next = listed.range(path.to_owned()..).next();
-            !is_listed && !next.is_some_and(|it| it.starts_with(path))
-        })
-    }
 }
 
 pub(super) fn is_code(file: &Path) -> bool {
     file.extension().is_some_and(|ending| ending == "py" || ending == "so")
-}
-
-/// If git is missing or refuses the repository, as in many CI containers, reads its rules directly.
-fn not_ignored(dir: &Path) -> BTreeSet<PathBuf> {
-    if let Ok(paths) = git::not_ignored(dir) {
-        return paths.iter().map(|path| dir.join(path)).collect();
-    }
-    let mut walk = ignore::WalkBuilder::new(dir);
-    walk.hidden(false).ignore(false).filter_entry(|entry| entry.file_name() != GIT);
-    let files = walk.build().flatten().filter(|it| it.file_type().is_some_and(|it| !it.is_dir()));
-    files.map(ignore::DirEntry::into_path).collect()
 }

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_runtime::text_file;
-use quorate_spec::project::{self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles};
-use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, Warning, uses};
+use quorate_spec::project::{self, DeclaredFile, Inspection, Origin, ProjectFiles};
+use quorate_spec::{self as spec, Diagnostic, Parsed, Warning, uses};
 use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 
 use super::credential_files::{self, has_private_key, is_credential_name};
 use super::document::Document;
+pub use super::file_filter::Reach;
 use super::selection::Selection;
 use super::{accepted, layout, python};
 use crate::render::output::size;
@@ -39,8 +40,15 @@ pub struct LocalWorkflow {
 /// The project files that earlier workflows selected, so that a shared folder is read only once.
 #[derive(Debug, Default)]
 pub(crate) struct FileCache {
+    reach: Reach,
     scans: BTreeMap<Entry, Scan>,
     selections: BTreeMap<SelectionKey, Result<Arc<Selection>, String>>,
+}
+
+impl FileCache {
+    pub(crate) fn new(reach: Reach) -> Self {
+        Self { reach, ..Self::default() }
+    }
 }
 
 /// The entries of a workflow, its folder in the bundle, and the runtime of its Python tasks.
@@ -64,25 +72,25 @@ struct Entry {
 struct Scan {
     files: Selection,
     error: Option<String>,
-    /// The files that may hold credentials.
+    /// The uploaded files that may hold credentials.
     private: Vec<String>,
-    committed_but_ignored: BTreeSet<PathBuf>,
 }
 
 impl Scan {
-    fn of(entry: &Entry) -> Self {
+    fn of(entry: &Entry, reach: Reach) -> Self {
         let mut files = Selection::default();
         let add = if entry.is_one_file { Selection::add_file } else { Selection::add };
         let added = Selection::new(&entry.dir).and_then(|empty| {
             files = empty;
-            files.default_rules = entry.ignored;
+            (files.default_rules, files.reach) = (entry.ignored, reach);
             if let Some(modules) = &entry.modules {
-                files.filter_package(&entry.pattern, modules.clone(), entry.is_project);
+                files.filter_package(modules.clone(), entry.is_project);
             }
             add(&mut files, &entry.pattern)?;
             Ok(files.files.keys().try_for_each(|path| bundle::check_path(path))?)
         });
-        let private = files.files.iter().filter(|(path, file)| {
+        let uploaded = files.files.iter().filter(|_| reach == Reach::Cluster);
+        let private = uploaded.filter(|(path, file)| {
             is_credential_name(path)
                 || file.size <= KEY_BYTES_MAX
                     && has_private_key(&credential_files::read(&file.source))
@@ -90,7 +98,6 @@ impl Scan {
         Self {
             error: added.err().map(|error| format!("{error:#}")),
             private: private.map(|(path, _)| path.clone()).collect(),
-            committed_but_ignored: files.committed_but_ignored(),
             files,
         }
     }
@@ -111,7 +118,7 @@ pub(crate) fn check(
     let hidden = document.inspection().hidden.iter();
     let hidden = hidden.filter(|file| document.dir().join(&file.pattern).exists());
     found.extend(hidden.map(uses::hidden_error));
-    let is_complete = found.iter().all(|found| found.severity != Severity::Error);
+    let is_complete = !found.iter().any(Diagnostic::is_fatal);
     // The compiler needs nothing else from `files`, and `select` has checked that they exist.
     let is_read =
         declared.iter().any(|it| it.origin != Origin::Files || it.pattern.starts_with(".."));
@@ -140,6 +147,9 @@ pub(crate) fn check(
     }
     found.extend(unshipped(document, files.as_deref()));
     parsed.warnings = to_report(document, found);
+    if parsed.warnings.iter().any(Diagnostic::is_mistake) {
+        return Err(parsed.warnings);
+    }
     Ok(LocalWorkflow { parsed, files, compiler_warnings })
 }
 
@@ -148,8 +158,8 @@ pub(crate) fn check(
 /// # Errors
 ///
 /// Fails if the workflow is invalid or names a file that cannot be shipped.
-pub fn load(document: &Document) -> anyhow::Result<LocalWorkflow> {
-    load_with(document, &mut FileCache::default())
+pub fn load(document: &Document, reach: Reach) -> anyhow::Result<LocalWorkflow> {
+    load_with(document, &mut FileCache::new(reach))
 }
 
 /// Like [`load`], for one of several workflows.
@@ -195,10 +205,25 @@ fn select(
             modules,
             is_project: document.imports().is_some_and(|it| it.is_project(&file.pattern)),
         };
-        let scan = cache.scans.entry(entry.clone()).or_insert_with_key(Scan::of);
+        let scan =
+            cache.scans.entry(entry.clone()).or_insert_with_key(|it| Scan::of(it, cache.reach));
         found.extend(scan.error.iter().map(|error| file.error(error)));
+        // The command has named the Python file itself, so that needs no `git add`.
+        let own = document.python_name().map(|name| project::layout::in_bundle(&folder, name));
+        if let Some(pattern) = own.filter(|it| entry.is_project && scan.files.is_untracked(it)) {
+            let own = Entry {
+                pattern,
+                is_one_file: true,
+                modules: None,
+                is_project: false,
+                ..entry.clone()
+            };
+            cache.scans.entry(own.clone()).or_insert_with_key(|it| Scan::of(it, cache.reach));
+            entries.insert(own);
+        }
         entries.insert(entry);
     }
+    let named: BTreeSet<String> = entries.iter().map(|entry| entry.pattern.clone()).collect();
     let scans: Vec<&Scan> = entries.iter().map(|entry| &cache.scans[entry]).collect();
     let key = (entries, folder, document.python_runtime());
     let merged = cache.selections.entry(key).or_insert_with_key(|(_, folder, runtime)| {
@@ -213,14 +238,15 @@ fn select(
     });
     let files = merged.clone().map_err(|why| found.push(first.error(why))).ok()?;
     let private: BTreeSet<&String> = scans.iter().flat_map(|scan| &scan.private).collect();
-    let private: Vec<&str> = private.into_iter().map(String::as_str).collect();
+    let private = private.into_iter().filter(|path| !named.contains(*path));
+    let private: Vec<&str> = private.map(String::as_str).collect();
     if !private.is_empty() {
         let more = if private.len() > FILES_SHOWN { " and more" } else { "" };
         let names = private[..private.len().min(FILES_SHOWN)].join("`, `");
         let message = format!("`files` would ship `{names}`{more}, which may hold credentials");
         found.push(first.remark(Warning::ShippedCredentials, message).with_help(
-            "everyone who can read the workflow can read its files; leave the file out with \
-             .quorateignore, and use `quorate secret set`",
+            "leave the file out with .quorateignore, and use `quorate secret set`; or name it in \
+             `files`, where every author can read it",
         ));
     }
     let entry = declared.iter().find(|entry| entry.origin == Origin::Files).unwrap_or(first);
@@ -231,22 +257,17 @@ fn select(
 /// Reports the files that the author may expect on the workers.
 fn omissions(entry: &DeclaredFile, scans: &[&Scan], files: &Selection) -> Vec<Diagnostic> {
     let is_missing = |path: &&PathBuf| !files.files.contains_key(&*path.to_string_lossy());
-    let ignored = scans.iter().flat_map(|scan| &scan.committed_but_ignored).filter(is_missing);
+    let untracked = files.untracked.iter().filter(is_missing);
     let withheld = scans.iter().flat_map(|scan| scan.files.withheld()).filter(is_missing);
     let name_it = "to ship a file, name it in `files`; otherwise list it in .quorateignore";
     let kinds = [
         (
-            Warning::IgnoredCommittedFile,
-            "committed files that .gitignore matches",
-            ignored.cloned().collect(),
-            name_it,
-        ),
-        (
             Warning::WithheldFile,
-            "an imported package's keys and ignored data",
-            withheld.cloned().collect(),
-            name_it,
+            "what git does not track",
+            untracked.cloned().collect(),
+            "to ship a file, run `git add` or name it in `files`",
         ),
+        (Warning::WithheldFile, "an imported package's keys", withheld.cloned().collect(), name_it),
         (
             Warning::UnshippableFile,
             "sockets, pipes and links that leave the project",
@@ -286,9 +307,24 @@ fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> 
     };
     let mentioned = document.inspection().mentioned.iter();
     let used = document.imports().into_iter().flat_map(|imports| &imports.used);
-    let notes = used.filter(|(path, _)| !is_shipped(path)).map(|(_, note)| note.clone());
-    let warnings = mentioned.filter(|found| !is_shipped(&found.path)).map(MentionedPath::warning);
-    warnings.chain(notes).collect()
+    let explained = |path: &str, found: Diagnostic, name| {
+        if !files.is_some_and(|files| files.is_untracked(&files.key(path))) {
+            return found;
+        }
+        let Diagnostic { span, pointer, .. } = found;
+        Diagnostic { span, pointer, ..untracked(name, path) }
+    };
+    let in_code = used.filter(|(path, _)| !is_shipped(path));
+    let in_code = in_code.map(|(path, it)| explained(path, it.clone(), Warning::FileLeftBehind));
+    let in_scripts = mentioned.filter(|found| !is_shipped(&found.path));
+    let in_scripts = in_scripts.map(|it| explained(&it.path, it.warning(), Warning::UnshippedFile));
+    in_scripts.chain(in_code).collect()
+}
+
+fn untracked(name: Warning, path: &str) -> Diagnostic {
+    let message = format!("the workflow uses `{path}`, which git does not track");
+    let help = format!("run `git add {path}`, or name it in `files`; keep passwords in `secrets`");
+    Diagnostic::remark(name, message).with_help(help)
 }
 
 impl LocalWorkflow {

@@ -1,6 +1,6 @@
 //! Finds the files that the entries of a workflow's `files` select.
 //!
-//! Ignore rules apply to what a directory or a glob expands to. A path that an entry spells out is
+//! A [`FileFilter`] applies to what a directory or a glob expands to. A path that an entry spells out is
 //! taken even if it is ignored, so that a build result can be shipped. Nothing outside the project
 //! directory and nothing in `.git` is ever selected.
 
@@ -15,7 +15,7 @@ use quorate_runtime::glob::{Cursor, Hidden, Pattern};
 use quorate_spec::project::layout::{FOLDER_FILE, FOLDER_PREFIX, in_bundle};
 use quorate_wire::bundle::{FILES_MAX, check_path};
 
-use super::committed;
+use super::file_filter::{FileFilter, Reach, Verdict};
 use super::ignore_rules::{GIT, IgnoreRules};
 use super::package::{self, Package};
 
@@ -52,10 +52,9 @@ pub(crate) struct Selection {
     pub(crate) files: BTreeMap<String, SelectedFile>,
     /// Sockets and pipes that an entry matches, and links that a glob could not search.
     pub(crate) unusable: BTreeSet<PathBuf>,
-    /// The ignored paths that an entry matches or would search, with the rules of their directory.
-    ignored: BTreeMap<PathBuf, IgnoreRules>,
-    /// The entries that were expanded: a directory, and the glob if there is one.
-    expanded: Vec<(PathBuf, Option<Pattern>)>,
+    /// The files and folders that an entry matches, but that git does not track.
+    pub(crate) untracked: BTreeSet<PathBuf>,
+    pub(crate) reach: Reach,
     package: Option<Package>,
 }
 
@@ -80,14 +79,9 @@ impl Selection {
         Ok(Self { root: root.canonicalize().with_context(context)?, ..Self::default() })
     }
 
-    /// Treats the folder `entry` as a package that is imported, but not listed.
-    pub(super) fn filter_package(
-        &mut self,
-        entry: &str,
-        modules: BTreeSet<PathBuf>,
-        is_project: bool,
-    ) {
-        self.package = Some(Package::new(self.root.clone(), entry, modules, is_project));
+    /// Treats the entry as a package that is imported, but not listed.
+    pub(super) fn filter_package(&mut self, modules: BTreeSet<PathBuf>, is_project: bool) {
+        self.package = Some(Package::new(self.root.clone(), modules, is_project));
     }
 
     /// Returns the omitted files of such a package that its author may expect on the workers.
@@ -164,7 +158,8 @@ impl Selection {
         let is_glob = pattern.contains(GLOB) && !self.root.join(pattern).exists();
         let parts = || pattern.split('/').filter(|part| *part != ".");
         let start: PathBuf = parts().take_while(|part| !(is_glob && part.contains(GLOB))).collect();
-        if !self.resolve(&start)?.1.is_dir() {
+        let (real, found) = self.resolve(&start)?;
+        if !found.is_dir() {
             return self.add_file(pattern);
         }
         let glob = is_glob.then(|| Pattern::of_project(pattern));
@@ -177,12 +172,17 @@ impl Selection {
             cursor = cursor.map(|cursor| cursor.step(&part.to_string_lossy(), Hidden::Match));
             rules = rules.enter(&dir)?;
         }
-        self.walk(&start, &rules, cursor.as_ref(), &mut search)?;
+        let filter = FileFilter::of(&real, rules, self.reach)?;
+        self.walk(&start, &filter, cursor.as_ref(), &mut search)?;
         if self.is_project() {
             return Ok(());
         }
-        self.expanded.push((start, glob));
         match (search.matched, search.ignored) {
+            (0, _) if let Some(untracked) = self.untracked.first() => bail!(
+                "`{pattern}` matches no file that git tracks; run `git add {}`, or name each file \
+                 in `files`",
+                untracked.display()
+            ),
             (0, Some(ignored)) => bail!(
                 "`{pattern}` matches only ignored files, such as `{0}`; name the file in `files`, \
                  or add `!{0}` to .quorateignore",
@@ -200,27 +200,21 @@ impl Selection {
     /// Fails if there are too many files.
     pub(crate) fn merge(&mut self, other: &Self) -> anyhow::Result<()> {
         self.unusable.extend(other.unusable.iter().cloned());
+        self.untracked.extend(other.untracked.iter().cloned());
         other.files.iter().try_for_each(|(path, file)| self.push(path, file.clone()))
     }
 
-    /// Returns the files that git tracks and an entry matches, but a `.gitignore` removes.
-    pub(crate) fn committed_but_ignored(&self) -> BTreeSet<PathBuf> {
-        let is_missing = |path: &PathBuf| {
-            let name = path.to_string_lossy();
-            let is_wanted = self.expanded.iter().any(|(start, glob)| match glob {
-                Some(glob) => glob.selects(&name, Hidden::Match),
-                None => path.starts_with(start),
-            });
-            is_wanted && !self.files.contains_key(&*name)
-        };
-        committed::among(&self.root, &self.ignored).into_iter().filter(is_missing).collect()
+    /// Whether a path stays behind only because git does not track it.
+    pub(crate) fn is_untracked(&self, key: &str) -> bool {
+        !self.files.contains_key(key)
+            && Path::new(key).ancestors().any(|it| self.untracked.contains(it))
     }
 
     /// Adds the entries of `dir` that match `glob`, or all of them without a glob.
     fn walk(
         &mut self,
         dir: &Path,
-        rules: &IgnoreRules,
+        filter: &FileFilter,
         glob: Option<&Cursor<'_>>,
         search: &mut Search,
     ) -> anyhow::Result<()> {
@@ -232,7 +226,7 @@ impl Selection {
         let entries = fs::read_dir(&real).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let mut entries = entries.with_context(context)?;
         entries.sort_by_key(fs::DirEntry::file_name);
-        search.open.push(real);
+        search.open.push(real.clone());
         for entry in entries.iter().filter(|entry| entry.file_name() != GIT) {
             let path = dir.join(entry.file_name());
             let absolute = self.root.join(&path);
@@ -244,21 +238,26 @@ impl Selection {
             if !is_match && !may_hold_matches {
                 continue;
             }
-            if rules.ignores(&absolute, is_dir) {
-                self.ignored.insert(path.clone(), rules.clone());
+            let verdict = filter.judge(&absolute, &real.join(entry.file_name()), is_dir);
+            if verdict == Verdict::Ignored {
                 search.ignored = search.ignored.take().or_else(|| is_match.then_some(path));
                 continue;
             }
-            if self.package.is_some() && !self.is_part_of_package(&path, rules, search) {
+            if self.package.is_some() && !self.is_part_of_package(&path, &filter.rules, search) {
                 continue;
             }
-            if is_dir && is_match {
-                self.walk(&path, &rules.enter(&absolute)?, None, search)?;
+            if verdict == Verdict::Untracked && is_match {
+                self.untracked.insert(path);
+            } else if is_dir && is_match {
+                let (real, _) = self.resolve(&path)?;
+                self.walk(&path, &filter.enter(&absolute, &real)?, None, search)?;
             } else if is_dir {
                 // A link that cannot be followed is an error only if it is selected.
                 match self.resolve(&path) {
                     Ok((real, _)) if search.open.contains(&real) => {}
-                    Ok(_) => self.walk(&path, &rules.enter(&absolute)?, next, search)?,
+                    Ok((real, _)) => {
+                        self.walk(&path, &filter.enter(&absolute, &real)?, next, search)?
+                    }
                     Err(_) => self.unusable.extend([path]),
                 }
             } else {
@@ -362,7 +361,7 @@ mod tests {
 
     /// Returns the selected paths, or the error.
     fn select(root: &Path, pattern: &str) -> String {
-        let mut selection = Selection::new(root).unwrap();
+        let mut selection = Selection { reach: Reach::Local, ..Selection::new(root).unwrap() };
         match selection.add(pattern) {
             Ok(()) => selection.files.into_keys().collect::<Vec<_>>().join(" "),
             Err(error) => error.to_string(),

@@ -24,8 +24,23 @@ fn workflow_accepts_a_warning_only_for_itself() {
     let accepting = format!("{needy}accept_warnings: [missing-setting, unshipped-file]\n");
     let repo = Repo::with_server(&[("a.yaml", &accepting), ("b.yaml", needy), ("job.sh", "")]);
     repo.run("quorate apply a.yaml").exits(0).has_no_remark();
-    let both = repo.run("quorate apply .").exits(0).prints_stderr("warning: b uses missing secret");
+    let both = repo.run("quorate apply .").exits(1).prints_stderr("b.yaml:2");
     assert_eq!(both.err.matches("[unshipped-file]").count(), 1, "{both:#?}");
+    repo.write("b.yaml", &format!("{needy}accept_warnings: unshipped-file\n"));
+    repo.run("quorate apply .").exits(0).prints_stderr("warning: b uses missing secret");
+}
+
+#[test]
+fn mistake_is_refused_by_every_way_in_until_the_project_accepts_it() {
+    let repo = Repo::with_server(&[("w.yaml", "run: echo sales_{{ ds }}.csv\n")]);
+    for line in ["apply w.yaml", "submit w.yaml", "submit w.yaml --no-save", "run w.yaml"] {
+        repo.run(&format!("quorate {line}")).exits(1).prints_stderr("[foreign-syntax]");
+    }
+    let put = "quorate api PUT /v1/workflows/w --data @w.yaml";
+    assert!(format!("{:?}", repo.run(put).exits(1)).contains("another tool's syntax"));
+    assert_eq!(repo.stored(), "");
+    repo.write(PROJECT, "accept_warnings: foreign-syntax\n");
+    repo.run("quorate submit w.yaml --watch").exits(0).prints("sales_{{ ds }}.csv");
 }
 
 #[test]
@@ -51,9 +66,11 @@ fn harmless_zone_and_longer_retention_draw_no_remark() {
         let schedule = "schedule: {cron: 0 9 * * *, timezone: Europe/Paris}";
         let rest = "share_timezone: false\nrun: 'true'\n";
         repo.write("w.yaml", &format!("{schedule}\nretention: {age}\n{rest}"));
-        repo.run("quorate apply w.yaml").exits(0)
+        repo.run("quorate apply w.yaml")
     };
-    apply("30d").has_no_remark();
-    apply("90d").has_no_remark();
-    apply("60d").prints_stderr("[changed-retention]");
+    apply("30d").exits(0).has_no_remark();
+    apply("90d").exits(0).has_no_remark();
+    apply("60d").exits(2).prints_stderr("[changed-retention]").prints_stderr("--yes");
+    repo.run("quorate retention w").exits(0).prints("for 90d");
+    repo.run("quorate apply w.yaml --yes").exits(0);
 }

@@ -77,22 +77,24 @@ fn a_project_over_the_limit_names_its_largest_files_and_changes_nothing() {
 }
 
 #[test]
-fn validate_warns_about_a_script_that_is_not_shipped() {
+fn script_that_is_not_shipped_is_an_error() {
     let repo = Repo::new(&[("w.yaml", "run: ./job.sh\n"), ("job.sh", "#!/bin/sh\n")]);
-    repo.run("quorate validate w.yaml").exits(0).prints("`job.sh` is not in `files`");
-    repo.run("quorate validate w.yaml --strict").exits(1).prints("1 error");
-    repo.run("quorate run w.yaml").exits(3).prints_stderr("`job.sh` is not in `files`");
+    repo.run("quorate validate w.yaml").exits(1).prints("`job.sh` is not in `files`");
+    repo.run("quorate run w.yaml").exits(1).prints_stderr("`job.sh` is not in `files`");
     repo.write("w.yaml", "files: ['*.sh']\nrun: ./job.sh\n");
     repo.run("quorate validate w.yaml --strict").exits(0).prints("1 task, 1 file");
 }
 
 #[test]
-fn validate_warns_about_credentials() {
+fn credentials_are_shipped_only_by_name() {
     let key =
         format!("-----BEGIN {0}-----\n{1}\n-----END {0}-----\n", "PRIVATE KEY", "A".repeat(64));
     let workflow = ("w.yaml", "files: .\nrun: 'true'\n");
     let repo = Repo::new(&[workflow, (".env", "A=1"), (".env.example", "A="), ("deploy", &key)]);
-    repo.run("quorate validate .").exits(0).prints("would ship `.env`, `deploy`, which may hold");
+    repo.run("quorate validate .").exits(1).prints("would ship `.env`, `deploy`, which may hold");
+    repo.run("quorate run w.yaml").exits(0);
+    repo.write("named.yaml", "files: [., .env, deploy]\nrun: 'true'\n");
+    repo.run("quorate validate named.yaml --strict").exits(0);
     repo.write(".quorateignore", ".env\ndeploy\n");
     repo.run("quorate validate . --strict").exits(0);
 }

@@ -9,6 +9,7 @@ mod parameters;
 mod provenance;
 mod saved;
 mod site;
+mod tracked;
 mod values;
 
 use std::fs;

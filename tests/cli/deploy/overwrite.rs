@@ -31,15 +31,17 @@ fn on_terminal(repo: &Repo, words: &str, answer: &str) -> Option<Ran> {
 }
 
 #[test]
-fn submit_stores_nothing_with_no_save_and_warns_without_it() {
+fn submit_stores_nothing_with_no_save_and_asks_without_it() {
     let repo = Repo::with_server(&SALES);
     repo.run("quorate apply sales.yaml").exits(0);
     let tried = repo.run("quorate submit draft.yaml --no-save --watch").exits(0).prints("new");
     assert!(!tried.err.contains("removes"), "{tried:?}");
     repo.run("quorate diff sales.yaml").exits(0);
 
-    let replaced = repo.run("quorate submit draft.yaml").exits(0).prints_stderr("restore sales 1");
-    replaced.prints_stderr("removes schedule sales:nightly").prints_stderr("removes trigger");
+    let refused = repo.run("quorate submit draft.yaml").exits(2).prints_stderr("--yes");
+    refused.prints_stderr("removes schedule sales:nightly").prints_stderr("removes trigger");
+    repo.run("quorate diff sales.yaml").exits(0);
+    repo.run("quorate submit draft.yaml --yes").exits(0).prints_stderr("restore sales 1");
     repo.run("quorate diff draft.yaml").exits(0);
 }
 
@@ -48,7 +50,7 @@ fn submit_asks_on_a_terminal() {
     let repo = Repo::with_server(&SALES);
     repo.run("quorate apply sales.yaml").exits(0);
     let Some(declined) = on_terminal(&repo, "submit draft.yaml", "n\n") else { return skipped() };
-    declined.exits(2).prints("replace the stored workflow sales?");
+    declined.exits(2).prints("this changes the stored workflow sales; continue?");
     repo.run("quorate diff sales.yaml").exits(0);
     on_terminal(&repo, "submit draft.yaml", "y\n").unwrap().exits(0);
     repo.run("quorate diff draft.yaml").exits(0);

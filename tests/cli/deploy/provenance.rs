@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::Repo;
 
-fn git(repo: &Repo, words: &str) -> String {
+pub(super) fn git(repo: &Repo, words: &str) -> String {
     let mut git = repo.user.program("git");
     git.args(["-c", "user.name=ann", "-c", "user.email=ann@example.com"]).args(words.split(' '));
     let output = git.current_dir(&repo.dir).output().expect("git runs");
@@ -52,6 +52,7 @@ fn version_records_the_commit_that_has_its_files() {
         ("lib/a.sh", "echo 1"),
     ]);
     git(&repo, "init");
+    git(&repo, "add lib");
     assert_eq!(apply(&repo), json!([1, null]));
     let first = commit(&repo);
     repo.write("notes.txt", "not shipped");
@@ -59,7 +60,8 @@ fn version_records_the_commit_that_has_its_files() {
     let second = commit(&repo);
     assert_eq!(apply(&repo), json!([1, first]));
 
-    repo.write("lib/b.sh", "echo untracked");
+    repo.write("lib/b.sh", "echo uncommitted");
+    git(&repo, "add lib");
     assert_eq!(apply(&repo), json!([2, format!("{second}-dirty")]));
     let third = commit(&repo);
     assert_eq!(apply(&repo), json!([2, third]));

@@ -155,7 +155,7 @@ fn trigger_passes_no_outside_value_to_a_script_if_the_cluster_refuses_injection(
     site.write("up.yaml", "params: {v: safe}\nrun: 'true'");
     for (name, value) in [("pasting", "${{ event.params.v }}"), ("fixed", "constant")] {
         let trigger = json!([{"workflow": "up", "params": {"v": value}}]);
-        let workflow = json!({"params": {"v": "safe"}, "triggers": trigger, "run": "RECORD got ${{ params.v }}"});
+        let workflow = json!({"accept_warnings": "script-injection", "params": {"v": "safe"}, "triggers": trigger, "run": "RECORD got ${{ params.v }}"});
         site.write(&format!("{name}.yaml"), &workflow.to_string());
     }
     site.admin("apply up.yaml pasting.yaml fixed.yaml").exits(0);

@@ -100,7 +100,7 @@ fn nothing_starts_by_itself_while_schedules_are_off() {
     site.write("tick.yaml", &tick("tick"));
     site.write("next.yaml", "triggers: {workflow: tick}\nrun: RECORD next");
     site.write("follow.yaml", "triggers: {workflow: 'prod::tick'}\nrun: RECORD follow");
-    let inbox = "params: {file: none}\nrun: RECORD file $(basename ${{ params.file }})\ntriggers:\n  \
+    let inbox = "params: {file: none}\nrun: RECORD file $(basename ${{ params.file | shell_quote }})\ntriggers:\n  \
                  file: {path: SHARED/*.csv, unchanged_for: 0s}\n  poll: 1s\n  \
                  params: {file: '${{ event.path }}'}";
     site.write("inbox.yaml", inbox);

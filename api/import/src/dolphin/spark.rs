@@ -164,8 +164,7 @@ fn native(
     let document = Map::new().with("tasks", vec![probe]).to_document();
     let errors = quorate_spec::parse(&document, Some("probe")).err().unwrap_or_default();
     let is_refused = |error: &quorate_spec::Diagnostic| {
-        error.severity == quorate_spec::Severity::Error
-            && error.code != quorate_spec::Code::UnknownReference
+        error.is_fatal() && error.code != quorate_spec::Code::UnknownReference
     };
     (!errors.iter().any(is_refused)).then_some(spark)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_model::workflow::validate::CATCH_UP_MAX;
-use quorate_spec::{Diagnostic, Severity};
+use quorate_spec::Diagnostic;
 
 use super::catalog::{Catalog, Entry};
 use super::context::{Context, Shared};
@@ -56,9 +56,7 @@ pub(super) fn convert<'a>(
         };
         let draft = context.draft(&refused);
         let count = refused.len();
-        for error in
-            diagnostics(&draft.document).iter().filter(|one| one.severity == Severity::Error)
-        {
+        for error in diagnostics(&draft.document).iter().filter(|one| one.is_fatal()) {
             let position = error.pointer.strip_prefix("/tasks/").and_then(|p| p.split('/').next());
             let at = position.and_then(|at| graph.order.get(at.parse::<usize>().ok()?));
             if let Some(&at) = at {
@@ -256,7 +254,7 @@ impl Context<'_, '_> {
         map.set("paused", true);
         let probe = Map::new().with("timezone", timezone.unwrap_or("UTC")).with("run", "date");
         for found in diagnostics(&probe.with("schedule", map.clone())) {
-            if found.severity == Severity::Error {
+            if found.is_fatal() {
                 let (cron, why) = (&schedule.crontab, found.message);
                 self.needs_work(format!("the schedule {cron:?} was left out: {why}"));
                 return Map::new();

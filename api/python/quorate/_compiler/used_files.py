@@ -33,6 +33,7 @@ def find(
     used |= {
         Path(os.path.normpath(shipped.folder / it)): (line, "") for it in sorted(shipped.single)
     }
+    used |= {it: (line, "") for it in map(Path, shipped.modules) if it != path.resolve()}
     found = []
     for file, (at, pattern) in used.items():
         if is_project_file(file, shipped.root):

@@ -3,8 +3,11 @@
 //! A client adds them to the text of each workflow before it compiles or sends it. The stored text
 //! therefore has its meaning without the project. They go at the end, so that no line moves.
 
+use std::slice;
+
 use serde_json::{Value as Json, json};
 
+use crate::accepted::{self, AcceptedWarnings};
 use crate::document::{self, Value};
 use crate::report::Path;
 use crate::section::{Fields, Reader};
@@ -18,7 +21,11 @@ pub struct Inherited {
     pub edition: Option<u32>,
     /// The time zone of a workflow that names none.
     pub timezone: Option<String>,
+    /// The accepted mistakes, which the server would otherwise refuse.
+    pub accepted: AcceptedWarnings,
 }
+
+const ACCEPT: &str = "accept_warnings";
 
 impl Inherited {
     /// Reads the keys of a project file.
@@ -33,19 +40,22 @@ impl Inherited {
             return Ok(Self::default());
         };
         let mut reader = Reader::new(project);
-        let inherited = Self::read(&mut reader, &fields);
+        accepted::read(&mut reader, &fields);
+        let accepted = reader.report.accepted().mistakes();
+        let inherited = Self { accepted, ..Self::read(&mut reader, &fields) };
         if reader.report.has_errors() { Err(reader.report.finish()) } else { Ok(inherited) }
     }
 
     pub(super) fn read<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) -> Self {
         let timezone = fields.get("timezone").and_then(|item| workflow::timezone(reader, item));
         let edition = fields.get("edition").and_then(|item| edition::read(reader, item));
-        Self { edition, timezone: timezone.map(str::to_owned) }
+        Self { edition, timezone: timezone.map(str::to_owned), ..Self::default() }
     }
 
     /// Returns the text of a workflow with the keys that it lacks. Invalid text stays as it is.
     #[must_use]
     pub fn applied_to(&self, text: &str) -> String {
+        let text = &self.with_longer_list(text).unwrap_or_else(|| text.to_owned());
         let root = if *self == Self::default() { None } else { document::read(text).ok() };
         let Some((Value::Map(entries), place)) = root.map(|it| (it.value, it.place)) else {
             return text.to_owned();
@@ -55,6 +65,8 @@ impl Inherited {
         let zone = self.timezone.as_ref().filter(|_| lacks(&["timezone", "time_zone", "tz"]));
         let is_flow = text[place.from..].starts_with('{');
         let added = edition.into_iter().chain(zone.map(|it| ("timezone", json!(it))));
+        let list = self.accepted.to_value().filter(|_| lacks(&[ACCEPT]));
+        let added = added.chain(list.map(|it| (ACCEPT, it)));
         let added: Vec<String> = added.map(|(key, value)| entry(key, &value, is_flow)).collect();
         let (Some((first, _)), false) = (entries.first(), added.is_empty()) else {
             return text.to_owned();
@@ -73,9 +85,33 @@ impl Inherited {
         let newline = if body.ends_with('\n') { "" } else { "\n" };
         format!("{body}{newline}{}{rest}", lines.collect::<String>())
     }
+
+    /// Adds the accepted mistakes to the workflow's own list, if it has one that lacks any.
+    fn with_longer_list(&self, text: &str) -> Option<String> {
+        self.accepted.to_value()?;
+        let Value::Map(entries) = document::read(text).ok()?.value else { return None };
+        let (key, list) = entries.iter().find(|(key, _)| key.text == ACCEPT)?;
+        let (own, mut names, mut end) = (AcceptedWarnings::of(text), Vec::new(), list.place.to);
+        if own.union(&self.accepted) == own {
+            return None;
+        }
+        let items =
+            if let Value::List(items) = &list.value { &items[..] } else { slice::from_ref(list) };
+        for item in items {
+            let Value::Scalar(name) = &item.value else { return None };
+            names.push(name.json());
+            end = item.place.to;
+        }
+        names.extend(self.accepted.to_value()?.as_array()?.iter().cloned());
+        let is_flow = text.get(list.place.from..)?.starts_with('[');
+        let end = if is_flow { list.place.to } else { end };
+        // No line moves, so the positions of diagnostics stay right.
+        let lines = "\n".repeat(text.get(key.place.to..end)?.matches('\n').count());
+        Some(format!("{}: {}{lines}{}", &text[..key.place.to], json!(names), &text[end..]))
+    }
 }
 
-/// Writes `key: value` for a flow mapping or a block. The value is a number or a zone's name.
+/// Writes `key: value` for a flow mapping or a block. The value is a number, a zone or a list.
 fn entry(key: &str, value: &Json, is_flow: bool) -> String {
     let is_plain = |text: &&str| text.chars().all(|it| it.is_alphanumeric() || "_/".contains(it));
     match value.as_str().filter(is_plain) {

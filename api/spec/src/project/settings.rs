@@ -71,7 +71,7 @@ pub(crate) static PROJECT: Schema = Schema {
             "type": "object", "maxProperties": 100,
             "additionalProperties": {"$ref": "#/$defs/target"},
         },
-        /// Names of warnings and notes that the whole project accepts.
+        /// Names of the errors, warnings and notes that the whole project accepts.
         "accept_warnings": {
             "anyOf": [
                 {"$ref": "#/$defs/warning"}, {"type": "array", "items": {"$ref": "#/$defs/warning"}},

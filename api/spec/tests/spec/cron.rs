@@ -116,7 +116,7 @@ fn unambiguous_pattern_is_stored_as_written_without_warning() {
 }
 
 #[test]
-fn pattern_that_tools_read_differently_is_refused_or_gets_a_warning() {
+fn pattern_that_tools_read_differently_is_refused() {
     for (dialect, pattern, expected) in [
         ("", "0 0 12 ? * 2-6 *", "means TUE-SAT in the default dialect, but MON-FRI in Quartz"),
         ("", "0 0 12 ? * 6#3", "means SAT#3 in the default dialect, but FRI#3 in Quartz"),
@@ -132,9 +132,7 @@ fn pattern_that_tools_read_differently_is_refused_or_gets_a_warning() {
     ] {
         let found = parse(&in_dialect(dialect, pattern));
         let said = said(&found.map_or_else(|errors| errors, |parsed| parsed.warnings));
-        // A pattern that another dialect reads differently must name its own.
-        let level = if said.contains("`dialect: posix` keeps") { "error: " } else { "warning: " };
-        assert!(said.starts_with(level) && said.contains(expected), "{pattern}: {said}");
+        assert!(said.starts_with("error: ") && said.contains(expected), "{pattern}: {said}");
     }
 }
 

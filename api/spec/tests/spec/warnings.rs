@@ -118,7 +118,6 @@ fn text_beside_a_number_can_still_inject() {
 fn files_that_may_be_correct_draw_only_a_note() {
     for source in [
         "params: {rate: 0.10}\nrun: echo ${{ params.rate * 2 }}",
-        "timezone: Europe/Paris\nshare_timezone: false\nrun: echo ${{ ds | date('%FT%TZ') }}",
         "tasks: [{id: a, depends_on_past: true, run: ls}]",
     ] {
         let found = parse(source, Some("w")).unwrap().warnings;
@@ -131,11 +130,11 @@ fn files_that_may_be_correct_draw_only_a_note() {
 }
 
 #[test]
-fn only_a_file_that_the_script_needs_draws_a_warning() {
+fn only_a_file_that_the_script_needs_is_an_error() {
     for (script, expected) in [
-        ("chmod +x a.sh; ./a.sh", Some(Severity::Warning)),
-        ("echo start && bash a.sh", Some(Severity::Warning)),
-        ("echo $(cat a.sh)", Some(Severity::Warning)),
+        ("chmod +x a.sh; ./a.sh", Some(Severity::Error)),
+        ("echo start && bash a.sh", Some(Severity::Error)),
+        ("echo $(cat a.sh)", Some(Severity::Error)),
         ("aws s3 cp s3://b/a a.sh", Some(Severity::Note)),
         ("cd /opt/app && ./a.sh", None),
         ("ssh host ./a.sh", None),
@@ -145,5 +144,25 @@ fn only_a_file_that_the_script_needs_draws_a_warning() {
     ] {
         let found = project::mentioned_paths(&format!("run: {script}"));
         assert_eq!(found.first().map(|it| it.warning().severity), expected, "{script}");
+    }
+}
+
+#[test]
+fn project_passes_its_accepted_mistakes_to_each_workflow() {
+    let project = "accept_warnings: [literal-env-variable, other-key-spelling]";
+    let inherited = project::Inherited::of(project).unwrap();
+    for own in [
+        "",
+        "accept_warnings: []\n",
+        "accept_warnings: unused-bind # why\n",
+        "'accept_warnings': [unused-bind,\n  older-edition]\n",
+        "accept_warnings:\n- unused-bind\n# why\n- \"json-comment\"\n",
+    ] {
+        let before = format!("{own}{DOUBTFUL}");
+        let after = inherited.applied_to(&before);
+        let line = |text: &str| parse(text, Some("w")).unwrap().warnings[0].span;
+        assert_eq!((names(&after), line(&after)), (vec!["other-key-spelling"], line(&before)));
+        let has_own = AcceptedWarnings::of(&after).contains(Warning::UnusedBind);
+        assert_eq!(has_own, own.contains("unused-bind"), "{after}");
     }
 }

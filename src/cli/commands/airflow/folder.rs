@@ -16,7 +16,7 @@ use crate::render::stdio::eprint_text;
 use crate::session::accepted;
 use crate::session::document::{self, Document};
 use crate::session::exit::{Exit, Failure};
-use crate::session::project::{self, FileCache, LocalWorkflow};
+use crate::session::project::{self, FileCache, LocalWorkflow, Reach};
 use crate::session::python::{self, Runtime};
 use crate::session::python_file::PythonFile;
 
@@ -165,6 +165,7 @@ impl FolderArgs {
 
     /// Executes the DAG files, and compiles the workflows that they become.
     pub(super) fn parse(&self, request: &Request) -> anyhow::Result<Folder> {
+        let reach = if request.command == "run" { Reach::Local } else { Reach::Cluster };
         let mut request = serde_json::to_value(request)?;
         request["config"] = json!(self.airflow_config.as_ref().map(|it| it.to_string_lossy()));
         request["mounts"] = json!(self.mounts);
@@ -176,7 +177,7 @@ impl FolderArgs {
             python::run_with(&self.python(), "quorate._airflow", self.dir()?, input.into())?;
         let mut folder =
             result.map_err(|it| Failure::new(Exit::Error, it.message).hint(it.help))?;
-        let (mut cache, mut seen) = (FileCache::default(), BTreeSet::new());
+        let (mut cache, mut seen) = (FileCache::new(reach), BTreeSet::new());
         for dag in &mut folder.dags {
             let found = dag.compile(&self.dir, &mut cache).into_iter();
             let found = found.map(|found| Problem::new(found, &dag.id, &dag.file));
@@ -201,7 +202,8 @@ impl Dag {
             lines: take(&mut self.lines),
             imports: None,
         };
-        let document = Document::generated(shown(dir, &self.file), yaml, python);
+        let mut document = Document::generated(shown(dir, &self.file), yaml, python);
+        document.accept_own_mistakes();
         let (mut found, workflow) = match project::check(&document, cache) {
             Ok(workflow) => (self.review(&document, &workflow), Some(workflow)),
             Err(found) => (found, None),
@@ -219,10 +221,10 @@ impl Dag {
         let is_shipped =
             |path: &String| workflow.files.iter().any(|it| it.files.contains_key(path));
         let missing = self.reads.iter().filter(|path| !is_shipped(path)).map(|path| {
-            let message = format!("it needs {path}, which an ignore rule keeps from the workers");
+            let message = format!("it needs {path}, which is untracked or ignored");
             Diagnostic::error(Code::BadValue, message).with_help(format!(
-                "unless the file holds credentials, add `!{path}` to .quorateignore, and the same \
-                 for its folder if that is ignored"
+                "unless the file holds credentials, run `git add {path}`; or add `!{path}` to \
+                 .quorateignore, and the same for its folder if that is ignored"
             ))
         });
         missing

@@ -6,7 +6,7 @@ use quorate_wire::view::{PauseView, RunState};
 
 use crate::commands::workflows::schedule::report_backlogs;
 use crate::render::stdio::eprint_line;
-use crate::session::confirm::{confirm_attended, is_attended};
+use crate::session::confirm::confirm_effect;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
 use crate::session::{connect, namespace};
@@ -91,14 +91,10 @@ pub(super) async fn confirm_catch_up(
             dates += left;
         }
     }
-    let risk = "the old cluster may have run these dates after the backup";
-    if dates == 0 || is_dry || global.yes {
-        Ok(())
-    } else if is_attended() {
-        confirm_attended(global, &format!("{risk}; run them?"))
-    } else {
-        Err(Failure::new(Exit::Usage, risk).hint("pass --yes to run them").into())
+    if dates == 0 || is_dry {
+        return Ok(());
     }
+    confirm_effect(global, "the old cluster may have run these dates after the backup")
 }
 
 fn target(workflow: &Name) -> String {

@@ -13,7 +13,7 @@ use quorate_wire::view::{DeployedWorkflow, Preview, RunState, RunView, Started};
 
 use super::date_args::DateArgs;
 use super::logs;
-use crate::commands::workflows::{notices, target, workflow};
+use crate::commands::workflows::{notices, retention, target, workflow};
 use crate::render::display::{self, Display};
 use crate::render::output::{OutputArgs, print_id, print_list, print_one};
 use crate::render::rows::TaskRow;
@@ -21,7 +21,7 @@ use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::session::accepted;
 use crate::session::archive::{self, Upload};
-use crate::session::confirm::{confirm, has_terminal, is_attended};
+use crate::session::confirm::{confirm_effect, is_attended};
 use crate::session::connect::{self, now_ms};
 use crate::session::destination::{self, Destination, TargetArgs};
 use crate::session::exit::{Exit, ExitCodeOf, Failure};
@@ -177,14 +177,16 @@ async fn connect_for(global: &Global, args: &SubmitArgs) -> anyhow::Result<Clien
     Ok(client)
 }
 
-/// Warns if storing the file would remove a schedule or a trigger, and asks on a terminal.
+/// Asks if storing the file would remove a schedule or a trigger, or delete runs.
 fn confirm_removals(
     global: &Global,
     args: &SubmitArgs,
     parsed: &Parsed,
     before: Option<&DeployedWorkflow>,
 ) -> anyhow::Result<()> {
-    let Some(before) = before.filter(|_| notices::warn_about_removals(parsed, before)) else {
+    let has_removals = notices::warn_about_removals(parsed, before);
+    let Some(before) = before.filter(|it| retention::warn_about_change(parsed, it) || has_removals)
+    else {
         return Ok(());
     };
     let DeployedWorkflow { name, version, .. } = before;
@@ -192,10 +194,10 @@ fn confirm_removals(
         "hint: --no-save runs a file without storing it; `quorate restore {name} {version}` \
          undoes the change"
     ));
-    if has_terminal() && !args.follow_args.dry_run {
-        confirm(global, &format!("replace the stored workflow {name}?"))?;
+    if args.follow_args.dry_run {
+        return Ok(());
     }
-    Ok(())
+    confirm_effect(global, &format!("this changes the stored workflow {name}"))
 }
 
 /// Names a workflow with its version, such as `etl v3`.
@@ -288,7 +290,7 @@ async fn start(
 ) -> anyhow::Result<(Start, Option<LocalWorkflow>)> {
     let (what, workflow) = if document::is_file(&args.workflow) {
         let document = document::read(&args.workflow)?;
-        let mut workflow = project::load(&document)?;
+        let mut workflow = project::load(&document, project::Reach::Cluster)?;
         let (source, name) = (document.source, workflow.parsed.name.to_string());
         destination::place(&mut workflow.parsed, client.namespace());
         (WorkflowRef::Inline { source, name }, workflow)

@@ -18,10 +18,11 @@ use super::ownership::{self, Claim};
 use super::settings::Declarations;
 use super::target::Switch;
 use super::workflow::{delete_all, warn_about_dependents};
-use super::{missing, notices};
+use super::{missing, notices, retention};
 use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
+use crate::session::confirm::confirm_effect;
 use crate::session::connect::now_ms;
 use crate::session::destination::{self, Destination, Part, TargetArgs};
 use crate::session::discovery::{self, Found, Recursion};
@@ -141,6 +142,13 @@ pub(crate) async fn deploy_all(
         }
         let stored = deploy::look_up(&client, &one.workflows).await?;
         super::older::check(&client, &one.workflows, &stored).await?;
+        let files = one.workflows.iter().map(|it| &it.parsed);
+        let lowered = files.filter(|it| {
+            stored.get(&it.name).is_some_and(|before| retention::warn_about_change(it, before))
+        });
+        if lowered.count() > 0 && !args.dry_run {
+            confirm_effect(global, "this may delete runs")?;
+        }
         ready.push(Ready { one, client, switch, stored, is_dry: args.dry_run });
     }
     let owners = ready.iter().filter(|it| it.one.claim.is_owner && !args.dry_run);

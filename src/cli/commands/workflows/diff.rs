@@ -173,7 +173,7 @@ impl Side {
                 .hint(format!("use `quorate diff {word}`"))
                 .into());
         }
-        let mut workflow = project::load(&document::read(word)?)?;
+        let mut workflow = project::load(&document::read(word)?, project::Reach::Cluster)?;
         destination::place(&mut workflow.parsed, namespace);
         Listings::default().local(&workflow)
     }

@@ -21,4 +21,3 @@ pub(crate) mod template;
 mod upstreams;
 pub(crate) mod validate;
 pub(crate) mod workflow;
-mod zones;

@@ -24,8 +24,7 @@ const SINGLE_LOOKUPS_MAX: usize = 20;
 /// More paused schedules than this are summarized, so that they do not bury the warnings.
 const PAUSED_SHOWN_MAX: usize = 5;
 
-/// Warns about the schedules and triggers that a file removes, and about a change of its
-/// `retention`. Returns whether it warned.
+/// Warns about the schedules and triggers that a file removes. Returns whether it warned.
 pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&DeployedWorkflow>) -> bool {
     let (Some(before), definition) = (before, &parsed.definition) else { return false };
     let schedules = before
@@ -48,7 +47,7 @@ pub(crate) fn warn_about_removals(parsed: &Parsed, before: Option<&DeployedWorkf
             format_args!("this file removes {what}, which it does not define"),
         );
     }
-    super::retention::warn_about_change(parsed, before) || !removed.is_empty()
+    !removed.is_empty()
 }
 
 /// Reports when the schedules of some files run next, and which references are missing. Each file
@@ -65,7 +64,6 @@ pub(crate) async fn report(
     warn_missing_tasks(client, &all).await?;
     note_empty_windows(client, &all).await?;
     super::upstreams::report(client, &all).await?;
-    super::zones::note_other_days(client, &all).await;
     let has_starts =
         |it: &&Parsed| it.definition.schedules.len() + it.definition.triggers.len() > 0;
     if all.iter().any(has_starts) && !target::has_schedules_on(client).await? {

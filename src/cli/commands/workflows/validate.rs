@@ -65,11 +65,10 @@ enum ReportFormat {
 ///
 /// Fails if a file cannot be read or stdout cannot be written.
 pub(crate) fn validate(global: &Global, args: &ValidateArgs) -> anyhow::Result<Exit> {
-    let mut found = discovery::find(&args.files, args.recursion)?;
-    found.add_invalid_projects();
+    let found = discovery::find(&args.files, args.recursion)?;
     let mut checks = check_all(&found);
     if args.strict {
-        checks.iter_mut().for_each(|(_, check)| reject_warnings(check));
+        checks.iter_mut().for_each(|(_, check)| reject_from(check, Severity::Warning));
     }
     let mut out = stdout();
     match args.format {
@@ -153,6 +152,7 @@ fn check_all(found: &Found) -> Vec<(&Document, Check)> {
         }
         checks.push((document, check));
     }
+    checks.iter_mut().for_each(|(_, check)| reject_from(check, Severity::Error));
     checks
 }
 
@@ -164,12 +164,13 @@ fn namespaces_of(document: &Document) -> Option<BTreeSet<Namespace>> {
     (!all.is_empty()).then_some(all)
 }
 
-fn reject_warnings(check: &mut Check) {
-    let mut found = findings(check).to_vec();
-    for warning in found.iter_mut().filter(|found| found.severity == Severity::Warning) {
-        warning.severity = Severity::Error;
-    }
-    if found.iter().any(|found| found.severity == Severity::Error) {
+/// Fails a check that has a finding of this severity, or a graver one.
+fn reject_from(check: &mut Check, severity: Severity) {
+    if findings(check).iter().any(|found| found.severity <= severity) {
+        let mut found = findings(check).to_vec();
+        for grave in found.iter_mut().filter(|found| found.severity <= severity) {
+            grave.severity = Severity::Error;
+        }
         *check = Err(found);
     }
 }

@@ -45,8 +45,9 @@ pub(super) fn load(
             [] => {}
             [document] => {
                 // Not `load`, because only the caller accepts the warnings of the run.
-                let workflow = project::check(document, &mut project::FileCache::default())
-                    .map_err(|found| document.reject(&found, "workflow"))?;
+                let workflow =
+                    project::check(document, &mut project::FileCache::new(project::Reach::Local))
+                        .map_err(|found| document.reject(&found, "workflow"))?;
                 document.print_diagnostics(&workflow.parsed.warnings);
                 open.extend(calls(&workflow));
                 found.insert(name, workflow);
