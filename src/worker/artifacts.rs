@@ -92,8 +92,9 @@ pub(crate) fn protect(place: &AttemptDir, masks: &Masks) -> Saved {
         let _ = remove_all(&place.artifacts());
         Fault::new("cannot search the artifacts for secrets", &error)
     })?;
-    let note =
-        |name| format!("quorate: artifact {name:?} contains a secret, so only authors get it");
+    let note = |name| {
+        format!("quorate: warning: artifact {name:?} contains a secret, so only authors get it")
+    };
     Ok(marked.into_iter().map(note).collect())
 }
 

@@ -121,7 +121,7 @@ impl Podman {
         let (ledger, shared) = (self.rig.ledger(name), self.rig.shared());
         let script = Ledger::script_at(&format!("/shared/{name}"));
         let run = self.rig.submit(&format!(
-            "{keys}tasks:\n- id: job\n  artifacts: [early]\n  \
+            "{keys}tasks:\n- id: job\n  on_lost: retry\n  artifacts: [early]\n  \
              docker: {{{BOX}, mounts: ['{}:/shared'], \
              run: 'trap \"echo stopping; exit 0\" TERM; echo ::output a=1; echo kept > early; \
              echo b=2 > $QUORATE_OUTPUT; {script}'}}\n\
@@ -154,7 +154,8 @@ impl Podman {
 
     /// Runs a task that must fail, and returns everything that is said about it.
     fn failure(&self, task: &str) -> String {
-        let run = self.rig.submit(&format!("tasks: [{{id: job, {task}}}]"));
+        let accepted = "accept_warnings: secret-in-argument";
+        let run = self.rig.submit(&format!("{accepted}\ntasks: [{{id: job, {task}}}]"));
         assert_eq!(self.rig.finished(&run)["state"], "failed", "{task}");
         self.rig.why(&run) + &self.rig.logs(&run, "job")
     }

@@ -45,7 +45,8 @@ impl Scene {
         let (key, work) =
             if is_command { ("command", json!(["sh", "-c", run])) } else { ("run", json!(run)) };
         task["docker"] = json!({"image": image, "pull": "never", "mounts": mounts, key: work});
-        (self.rig.submit(&json!({"tasks": [task]}).to_string()), ledger)
+        let defaults = json!({"on_lost": "retry", "disconnect_grace": "0s"});
+        (self.rig.submit(&json!({"defaults": defaults, "tasks": [task]}).to_string()), ledger)
     }
 
     fn running(&self, name: &str, prelude: &str, task: Value) -> (String, Ledger) {

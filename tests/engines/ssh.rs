@@ -106,7 +106,8 @@ impl Host {
     fn workflow(&self, task: &str, script: &str) -> String {
         let known = fs::read_to_string(self.file("known")).unwrap();
         format!(
-            "tasks:\n- id: job\n  {task}\n  ssh:\n    host: 127.0.0.1\n    port: {}\n    \
+            "defaults: {{on_lost: retry}}\n\
+             tasks:\n- id: job\n  {task}\n  ssh:\n    host: 127.0.0.1\n    port: {}\n    \
              key: ${{{{ secrets.SSH_KEY }}}}\n    known_hosts: '{known}'\n    config: none\n    \
              options: {{IdentityFile: /dev/null}}\n    disconnect_timeout: 10m\n    \
              run: |\n      {script}\n\

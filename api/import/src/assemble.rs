@@ -32,7 +32,7 @@ pub(crate) fn project(mut output: Output, step: &mut dyn FnMut()) -> Project {
     let (mut project, mut needs) = (Project::default(), Needs::new());
     let root = output.settings.get("").map(|it| it.namespace.clone()).unwrap_or_default();
     for (folder, settings) in std::mem::take(&mut output.settings) {
-        project.add_settings(&folder, &settings.document());
+        project.add_settings(&folder, settings.document());
     }
     for mut draft in std::mem::take(&mut output.drafts) {
         if draft.namespace.is_empty() {
@@ -54,15 +54,23 @@ pub(crate) fn project(mut output: Output, step: &mut dyn FnMut()) -> Project {
 }
 
 impl Project {
-    fn add_settings(&mut self, folder: &str, document: &Map) {
+    fn add_settings(&mut self, folder: &str, mut document: Map) {
         if document.is_empty() {
             return;
         }
-        let (text, mut path) = (document.to_document(), within(folder, PROJECT_FILE));
-        if let Err(found) = project::read_project(&text) {
-            path.push_str(INVALID);
-            let problem = |reason| Problem { source: path.clone(), reason };
-            self.report.problems.extend(errors(&found).into_iter().map(problem));
+        let (mut text, mut path) = (document.to_document(), within(folder, PROJECT_FILE));
+        match project::read_project(&text) {
+            Ok(mut read) => {
+                read.warnings.retain(Diagnostic::is_mistake);
+                if accept(&mut document, read.warnings, &mut Notes::default()) {
+                    text = document.to_document();
+                }
+            }
+            Err(found) => {
+                path.push_str(INVALID);
+                let problem = |reason| Problem { source: path.clone(), reason };
+                self.report.problems.extend(errors(&found).into_iter().map(problem));
+            }
         }
         self.files.insert(path, File::new(text));
     }

@@ -214,17 +214,19 @@ def test_ignored_modules_and_globbed_data_are_named_and_src_is_importable(projec
     for name in ["data/a.txt", "data/b.csv", "local_settings.py", "src/pkg/job.py"]:
         project.add(name, "X = 1")
     project.add(".gitignore", "*.csv\nlocal_settings.py\nledger\n.cache\n.local\n")
-    log = project.run("""
+    source = """
         import importlib
         from pathlib import Path
         from quorate import flow
         try: from local_settings import X
         except ImportError: X = 0
-        @flow
+        @flow(accept_warnings=%r)
         def main(): note(X, importlib.import_module("pkg.job").X, len(list(Path("data").glob("*"))))
-    """)
-    assert project.notes() == ["0 1 1"]
+    """
+    log = project.run(source % [], code=1)
     assert "uses local_settings.py" in log and "uses data/*" in log
+    project.run(source % ["file-left-behind"])
+    assert project.notes() == ["0 1 1"]
 
 
 def test_a_flow_gets_the_project_without_keys_and_ignored_files(project: Project) -> None:
@@ -233,17 +235,19 @@ def test_a_flow_gets_the_project_without_keys_and_ignored_files(project: Project
     for name in [*kept, ".env", "id_rsa", "big.csv", "env/pyvenv.cfg", "env/lib/a.py"]:
         project.add(name, "x")
     project.add(".gitignore", "big.csv\nledger\n.cache\n.local\n")
-    log = project.run("""
+    source = """
         from pathlib import Path
         from quorate import flow
         def read(): return open("big.csv"), open(".env"), open("queries/a.sql")
-        @flow
+        @flow(accept_warnings=%r)
         def main():
             for file in Path().rglob("*"):
                 if file.is_file() and file.parts[0] != "_quorate": note(str(file))
-    """)
+    """
+    log = project.run(source % [], code=1)
+    project.run(source % ["file-left-behind"])
     assert project.notes() == sorted(map(ascii, [*kept, ".gitignore", FILE]))
-    assert log.count("[file-left-behind]") == 2
+    assert (log.count("[file-left-behind]"), log.count("[withheld-file]")) == (1, 1)
     assert "uses big.csv" in log and "uses .env" in log
 
 
@@ -259,7 +263,7 @@ def test_a_home_folder_is_not_shipped_and_the_used_files_are_named(project: Proj
         @workflow
         def main(): load()
     """)
-    log = project.cli("validate", "--strict", FILE)
+    log = project.cli("validate", FILE, code=1)
     assert "uses queries," in log and "uses .env," in log
 
 

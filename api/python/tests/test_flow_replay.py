@@ -236,7 +236,7 @@ def test_a_retry_does_not_reuse_a_call_whose_background_job_was_killed(project: 
         import subprocess
         @task(replay="reuse")
         def upload():
-            if once("slow"): subprocess.Popen(["sleep", "600"])
+            if once("slow"): subprocess.Popen(["sh", "-c", "sleep 600; :"])
             else: note("uploaded")
         @flow
         def main(): upload()
@@ -415,7 +415,7 @@ def test_another_worker_resumes_and_the_lost_one_starts_nothing(tmp_path: Path) 
         first = stack.enter_context(started(tmp_path / "a", "worker", f"--server={server.address}"))
         project = Project(tmp_path, server.address)
         source = """
-            @flow
+            @flow(disconnect_grace="0s")
             def main():
                 charge(1); charge(2)
                 if once("paused"):

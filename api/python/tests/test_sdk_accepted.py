@@ -69,15 +69,15 @@ CORRECT = {
 }
 
 SUSPECT = {
-    "try: n = count(1)\nfinally: say(n)": ("note", "does not run if"),
-    "try: say(int('1'))\nexcept Exception: rows()": ("note", "cannot catch"),
-    "try: say(1)\nexcept OSError: rows()": ("error", "cannot catch"),
-    "with lock:\n  say(1)": ("note", "before its tasks run"),
-    "say(default(top))": ("error", "cannot use `is`"),
-    "say(default(maybe()))": ("error", "cannot use `is`"),
-    "say(default(untyped()))": ("note", "sees a placeholder"),
-    "say(listed(rows()))": ("error", "cannot test the type"),
-    "say(datetime.now().timestamp())": ("error", "the clock"),
+    "try: n = count(1)\nfinally: say(n)": "does not run if",
+    "try: say(int('1'))\nexcept Exception: rows()": "cannot catch",
+    "try: say(1)\nexcept OSError: rows()": "cannot catch",
+    "with lock:\n  say(1)": "before its tasks run",
+    "say(default(top))": "cannot use `is`",
+    "say(default(maybe()))": "cannot use `is`",
+    "say(default(untyped()))": "sees a placeholder",
+    "say(listed(rows()))": "cannot test the type",
+    "say(datetime.now().timestamp())": "the clock",
 }
 
 
@@ -102,10 +102,10 @@ def test_correct_work_runs_without_a_remark(project: Project, body: str) -> None
     assert project.notes() == CORRECT[body].split()
 
 
-def test_an_incomplete_cleanup_is_noted_even_if_order_is_set(project: Project) -> None:
+def test_an_incomplete_cleanup_is_refused_even_if_order_is_set(project: Project) -> None:
     body = "with summed() as it:\n  it.append(count(1))\n  rows()"
     [(severity, message)] = remarks(project, body, "order='dag'")
-    assert severity == "note" and "does not wait for rows" in message
+    assert severity == "error" and "does not wait for rows" in message
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_a_cleanup_must_wait_for_its_block_in_a_dag(project: Project, body: str,
 @pytest.mark.parametrize("body", SUSPECT)
 def test_a_similar_mistake_is_reported(project: Project, body: str) -> None:
     [(severity, message)] = remarks(project, body)
-    assert severity == SUSPECT[body][0] and SUSPECT[body][1] in message
+    assert severity == "error" and SUSPECT[body] in message
 
 
 def test_a_lazy_global_of_a_task_is_not_loaded(project: Project) -> None:
@@ -140,9 +140,9 @@ def test_a_lazy_global_of_a_task_is_not_loaded(project: Project) -> None:
     assert project.notes() == ["'Lazy'"]
 
 
-def test_a_cleanup_that_a_failure_would_skip_is_noted(project: Project) -> None:
+def test_a_cleanup_that_a_failure_would_skip_is_refused(project: Project) -> None:
     found = remarks(project, "with summed():\n  count(1)")
-    assert found == [("note", "task total does not run if a task in its block fails")]
+    assert found == [("error", "task total does not run if a task in its block fails")]
 
 
 def test_correct_keys_draw_no_remark(project: Project) -> None:
@@ -151,23 +151,24 @@ def test_correct_keys_draw_no_remark(project: Project) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "severity"),
+    ("name", "value", "is_secret"),
     [
-        ("GOOGLE_APPLICATION_CREDENTIALS", "/on-workers/Loader-7f3a.json", "note"),
-        ("GOOGLE_APPLICATION_CREDENTIALS", "loader.json", "note"),
-        ("SSH_PRIVATE_KEY", "~/.ssh/id_ed25519", "note"),
-        ("DB_PASSWORD", "/run/secrets/db", "note"),
-        ("PARTITION_KEY", "customer_account_id", "note"),
-        ("GOOGLE_CREDENTIALS", '{"private_key": "made/up.json"}', "error"),
-        ("AWS_SECRET_ACCESS_KEY", "/mAdeUp7K/MDeNG/bPxRf1CY", "error"),
-        ("DB_PASSWORD", "correct-horse-battery", "error"),
+        ("GOOGLE_APPLICATION_CREDENTIALS", "/on-workers/Loader-7f3a.json", False),
+        ("GOOGLE_APPLICATION_CREDENTIALS", "loader.json", False),
+        ("SSH_PRIVATE_KEY", "~/.ssh/id_ed25519", False),
+        ("DB_PASSWORD", "/run/secrets/db", False),
+        ("PARTITION_KEY", "customer_account_id", False),
+        ("GOOGLE_CREDENTIALS", '{"private_key": "made/up.json"}', True),
+        ("AWS_SECRET_ACCESS_KEY", "/mAdeUp7K/MDeNG/bPxRf1CY", True),
+        ("DB_PASSWORD", "correct-horse-battery", True),
     ],
 )
-def test_only_a_credential_itself_is_refused(
-    project: Project, name: str, value: str, severity: str
+def test_only_a_credential_itself_counts_as_a_secret(
+    project: Project, name: str, value: str, is_secret: bool
 ) -> None:
     project.env[name] = value
-    assert [it[0] for it in remarks(project, f"say(os.environ[{name!r}])")] == [severity]
+    [(_, message)] = remarks(project, f"say(os.environ[{name!r}])")
+    assert ("looks like a secret" in message) == is_secret
 
 
 def test_a_difference_of_wall_times_is_named(project: Project) -> None:

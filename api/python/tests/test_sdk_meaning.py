@@ -73,8 +73,8 @@ def test_nothing_of_this_machine_is_stored_by_accident(project: Project) -> None
         "random.choice('ab')": clock,
         "os.getenv('API_TOKEN')[:4]": secret,
         "dict(os.environ)['DB']": secret,
-        "os.environ.get('OTHER_TOKEN', '')": ("note", "tasks get an empty value"),
-        "os.environ['REGION']": ("note", "variable REGION"),
+        "os.environ.get('OTHER_TOKEN', '')": ("error", "tasks get an empty value"),
+        "os.environ['REGION']": ("error", "variable REGION"),
         "at_deploy(far.DAY) + at_deploy(os.environ['API_TOKEN'])": None,
         "str(time.time() > 0 and 'API_TOKEN' in os.environ)": None,
     }
@@ -142,7 +142,7 @@ def test_a_worker_has_the_values_of_the_client_or_fails(project: Project) -> Non
             def load() -> dict: return {"zip": "007", "region": region}
             @task
             def say(text: str): note(text)
-            @workflow(order="dag")
+            @workflow(order="dag", accept_warnings="machine-variable")
             def flow():
                 found = load()
                 say.options(id="a", when=found["zip"] != "07")(found["region"])

@@ -107,6 +107,10 @@ fn write_diagnostic(
     if let Some(help) = help {
         writeln!(out, " {:margin$} {faint}={faint:#} help: {}", "", printable(help))?;
     }
+    if let Some(name) = diagnostic.name.filter(|it| it.severity() == Severity::Error) {
+        let help = format!("if you mean this, add {name} to `accept_warnings`");
+        writeln!(out, " {:margin$} {faint}={faint:#} help: {help}", "")?;
+    }
     Ok(())
 }
 

@@ -90,7 +90,8 @@ impl<'n> Reader<'n> {
                 Value::Scalar(_) | Value::List(_) | Value::Map(_) => self.text(item).unwrap_or(""),
             };
             self.template(item, text, role);
-            if let Some(reference) = shell_reference(text) {
+            // The worker runs the value of this variable as a script.
+            if let Some(reference) = shell_reference(text).filter(|_| key.text != "YARN_SETUP") {
                 let message = format!("`{reference}` is not expanded: `env` values are literal");
                 let found = Diagnostic::remark(Warning::LiteralEnvVariable, message);
                 let span = self.report.locate(node.place, reference);

@@ -232,7 +232,7 @@ catalog! {
         TestedPlaceholder = "tested-placeholder", Error, Conflict;
         /// A Python task subtracts two times of the run, which ignores a clock change between them.
         WallTimeDifference = "wall-time-difference", Note, Conflict;
-        /// Files that git does not track, or the keys of an imported package, stay on the client.
+        /// Untracked files, keys, or a file that the code may do without stay on the client.
         WithheldFile = "withheld-file", Note, Conflict;
         /// The code uses a module, a `.env` file or a data file that stays on the client.
         FileLeftBehind = "file-left-behind", Error, Conflict;

@@ -246,7 +246,7 @@ impl Document {
     }
 
     /// Returns the file as the compiler sees it without project files. It is parsed only once.
-    /// The mentioned paths are limited to those that exist.
+    /// The mentioned paths are limited to patterns, and those that exist.
     pub(crate) fn inspection(&self) -> &Inspection {
         self.inspection_from(None)
     }
@@ -265,7 +265,7 @@ impl Document {
                 None => project::inspect_beside(source, default_name, &exists),
             };
             // A large file has hundreds of candidates, and files are inspected in parallel.
-            found.mentioned.retain(|word| self.dir().join(&word.path).exists());
+            found.mentioned.retain(|it| it.is_pattern() || self.dir().join(&it.path).exists());
             found.mentioned.shrink_to_fit();
             if let Err(defect) = self.check_text() {
                 (found.declared, found.compiled) = (Vec::new(), Err(defect));

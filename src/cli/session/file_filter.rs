@@ -64,6 +64,11 @@ impl FileFilter {
         Ok(Self { rules: self.rules.enter(dir)?, tracked, is_ignored, reach: self.reach })
     }
 
+    /// Whether git tracks a folder as one entry.
+    pub(super) fn is_submodule(&self, real: &Path) -> bool {
+        self.tracked.as_ref().is_some_and(|it| it.contains(real))
+    }
+
     /// Judges an entry. `located` is its path with the links of its folder resolved.
     pub(super) fn judge(&self, path: &Path, located: &Path, is_dir: bool) -> Verdict {
         let is_tracked = self.tracked.as_ref().map(|it| {

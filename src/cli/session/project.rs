@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::bail;
 use quorate_runtime::text_file;
 use quorate_spec::project::{self, DeclaredFile, Inspection, Origin, ProjectFiles};
 use quorate_spec::{self as spec, Diagnostic, Parsed, Warning, uses};
@@ -13,7 +14,7 @@ use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 use super::credential_files::{self, has_private_key, is_credential_name};
 use super::document::Document;
 pub use super::file_filter::Reach;
-use super::selection::Selection;
+use super::selection::{SelectedFile, Selection};
 use super::{accepted, layout, python};
 use crate::render::output::size;
 
@@ -25,6 +26,10 @@ const LEFT_OUT_SHOWN: usize = 100;
 
 /// Files up to this size are searched for a private key.
 const KEY_BYTES_MAX: u64 = 16 * 1024;
+
+/// The start of the file that a checkout without Git LFS has in place of the data.
+const LFS_POINTER: &str = "version https://git-lfs.";
+const LFS_POINTER_BYTES_MAX: u64 = 200;
 
 /// A valid workflow and its project files.
 #[derive(Clone, Debug)]
@@ -88,6 +93,15 @@ impl Scan {
             }
             add(&mut files, &entry.pattern)?;
             Ok(files.files.keys().try_for_each(|path| bundle::check_path(path))?)
+        });
+        let is_pointer = |file: &SelectedFile| {
+            file.size <= LFS_POINTER_BYTES_MAX
+                && !file.is_incidental
+                && credential_files::read(&file.source).starts_with(LFS_POINTER)
+        };
+        let added = added.and_then(|()| match files.files.iter().find(|it| is_pointer(it.1)) {
+            Some((path, _)) => bail!("`{path}` is only a pointer to its data; run `git lfs pull`"),
+            None => Ok(()),
         });
         let uploaded = files.files.iter().filter(|_| reach == Reach::Cluster);
         let private = uploaded.filter(|(path, file)| {
@@ -316,9 +330,14 @@ fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> 
     };
     let in_code = used.filter(|(path, _)| !is_shipped(path));
     let in_code = in_code.map(|(path, it)| explained(path, it.clone(), Warning::FileLeftBehind));
-    let in_scripts = mentioned.filter(|found| !is_shipped(&found.path));
+    let (patterns, paths): (Vec<_>, Vec<_>) = mentioned.partition(|found| found.is_pattern());
+    let in_patterns = patterns.into_iter().filter_map(|found| {
+        let path = files?.untracked_match(&found.path)?.to_string_lossy();
+        Some(untracked(Warning::UnshippedFile, &path).at(found.span, &found.pointer))
+    });
+    let in_scripts = paths.into_iter().filter(|found| !is_shipped(&found.path));
     let in_scripts = in_scripts.map(|it| explained(&it.path, it.warning(), Warning::UnshippedFile));
-    in_scripts.chain(in_code).collect()
+    in_scripts.chain(in_patterns).chain(in_code).collect()
 }
 
 fn untracked(name: Warning, path: &str) -> Diagnostic {

@@ -210,6 +210,18 @@ impl Selection {
             && Path::new(key).ancestors().any(|it| self.untracked.contains(it))
     }
 
+    /// Returns an untracked path that a pattern in a script matches.
+    pub(crate) fn untracked_match(&self, pattern: &str) -> Option<&PathBuf> {
+        let key = self.key(pattern);
+        let (pattern, depth) = (Pattern::of_project(&key).ok()?, key.split('/').count());
+        self.untracked.iter().find(|path| {
+            let name = path.to_string_lossy();
+            let is_match = path.iter().count() <= depth && pattern.selects(&name, Hidden::Skip);
+            !self.files.contains_key(&*name)
+                && (is_match || Path::new(&key).parent().is_some_and(|it| it.starts_with(path)))
+        })
+    }
+
     /// Adds the entries of `dir` that match `glob`, or all of them without a glob.
     fn walk(
         &mut self,
@@ -226,6 +238,9 @@ impl Selection {
         let entries = fs::read_dir(&real).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let mut entries = entries.with_context(context)?;
         entries.sort_by_key(fs::DirEntry::file_name);
+        if entries.is_empty() && filter.is_submodule(&real) && !self.is_project() {
+            bail!("the submodule `{}` is empty; run `git submodule update --init`", dir.display());
+        }
         search.open.push(real.clone());
         for entry in entries.iter().filter(|entry| entry.file_name() != GIT) {
             let path = dir.join(entry.file_name());

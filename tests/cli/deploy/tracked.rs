@@ -56,6 +56,8 @@ fn use_of_an_untracked_file_stops_the_deploy() {
     for (text, advice) in [
         ("files: [.]\nrun: python3 new/c.py", "git add new/c.py"),
         ("files: [.]\nrun: python3 a.py --config profiles.yml", "git add profiles.yml"),
+        ("files: [.]\nrun: cat *.yml", "git add profiles.yml"),
+        ("files: [.]\nrun: cat new/*.py", "git add new"),
         ("files: [new]\nrun: 'true'", "git add new/c.py"),
     ] {
         repo.write("etl/w.yaml", text);
@@ -64,4 +66,21 @@ fn use_of_an_untracked_file_stops_the_deploy() {
     assert_eq!(repo.run("quorate api /v1/bundles").exits(0).out.matches("\"id\"").count(), 0);
     git(&repo, "add etl/new");
     repo.run("quorate apply etl/w.yaml").exits(0);
+}
+
+#[test]
+fn incomplete_checkout_is_refused() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
+    let pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 9\n";
+    let repo = Repo::new(&[("data/rows.csv", pointer), ("vendor/own.py", "")]);
+    std::fs::create_dir(repo.dir.join("vendor/lib")).unwrap();
+    git(&repo, "init");
+    git(&repo, "add .");
+    git(&repo, &format!("update-index --add --cacheinfo 160000,{},vendor/lib", "1".repeat(40)));
+    for (folder, advice) in [("data", "git lfs pull"), ("vendor", "git submodule update --init")] {
+        repo.write("w.yaml", &format!("files: [{folder}]\nrun: 'true'"));
+        repo.run("quorate validate w.yaml").exits(1).prints(advice);
+    }
 }

@@ -81,7 +81,9 @@ impl Database {
                 "run": r#"printf %s "$ALL" > "$FILE""#,
             }),
         ];
-        let path = user.file("w.yaml", &workflow(&tasks).to_string());
+        let mut workflow = workflow(&tasks);
+        workflow["accept_warnings"] = json!("unused-bind");
+        let path = user.file("w.yaml", &workflow.to_string());
         user.run(&format!("quorate run {path}")).exits(0);
         let all: [Value; 3] = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
         for (task, outputs) in ["task", "sensor", "loop"].into_iter().zip(all) {

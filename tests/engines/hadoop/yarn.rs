@@ -105,7 +105,7 @@ fn failure_keeps_its_code_while_yarn_is_down() {
 fn application_of_a_lost_worker_ends_before_the_next_attempt() {
     let rig = start();
     let mut first = rig.worker("first", &[], &[]);
-    let run = submit(&rig, "", "submit; [ $QUORATE_ATTEMPT != 1 ] || sleep 600");
+    let run = submit(&rig, "on_lost: retry", "submit; [ $QUORATE_ATTEMPT != 1 ] || sleep 600");
     await_record(&rig, &run);
     let _second = rig.worker("second", &[], &[]);
     first.kill();

@@ -93,7 +93,7 @@ fn scripts(owner: &str, folder: &str) -> Vec<Value> {
     let mut tasks = vec![
         json!({"run": format!("cat {folder}/marker.csv")}),
         json!({"run": format!("echo x >> {folder}/marker.csv")}),
-        json!({"run": format!("echo ${{{{ vars.OF_{owner} }}}}")}),
+        json!({"run": format!("echo ${{{{ vars.OF_{owner} | shell_quote }}}}")}),
         json!({"run": "true", "secrets": [format!("OF_{owner}")]}),
     ];
     if owner == "default" {

@@ -54,7 +54,8 @@ impl Yarn {
         let shared = self.rig.shared();
         let shared = shared.display();
         self.rig.submit(&format!(
-            "tasks:\n- id: job\n  env: {{SHARED: '{shared}', HADOOP_CONF_DIR: '{shared}', {env}}}\n  \
+            "accept_warnings: literal-env-variable\ntasks:\n- id: job\n  on_lost: retry\n  \
+             env: {{SHARED: '{shared}', HADOOP_CONF_DIR: '{shared}', {env}}}\n  \
              spark: {{master: yarn, {keys}}}\n"
         ))
     }

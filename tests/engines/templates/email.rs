@@ -140,11 +140,13 @@ fn retry_repeats_only_a_mail_that_nobody_has() {
 #[test]
 fn lost_worker_does_not_repeat_a_mail() {
     let Some((rig, mut worker, mailbox)) = start() else { return skipped() };
-    let run = submit(&rig, "", vec![task("a", json!({"to": "hang@example.com"}))]);
+    let mut mail = task("a", json!({"to": "hang@example.com"}));
+    mail["disconnect_grace"] = json!("0s");
+    let run = submit(&rig, "", vec![mail]);
     rig.until("the mail arrives", || mailbox.mails("a").pop());
     worker.kill();
     let _other = rig.worker("two", &[], &[]);
-    assert_eq!(rig.finished(&run)["state"], "failed");
+    rig.await_why(&run, "manual decision");
     assert_eq!((&rig.task(&run, "a")["state"], mailbox.mails("a").len()), (&json!("lost"), 1));
 }
 

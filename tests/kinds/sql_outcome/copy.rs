@@ -22,7 +22,8 @@ fn submit(rig: &Rig, name: &str) -> String {
     let to = json!({"connection": rig.url, "table": "paid", "replace": replace});
     let to = if name.ends_with("file") { json!({"csv": "paid.csv"}) } else { to };
     let copy = json!({"from": from, "to": to, "once": name.ends_with("once")});
-    let workflow = json!({"name": name, "tasks": [{"id": "pay", "copy": copy}]});
+    let task = json!({"id": "pay", "disconnect_grace": "0s", "copy": copy});
+    let workflow = json!({"name": name, "tasks": [task]});
     let file = rig.user.file("workflow.json", &workflow.to_string());
     rig.quorate(&format!("submit {file}")).word()
 }

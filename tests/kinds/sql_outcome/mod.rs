@@ -92,7 +92,7 @@ fn assert_broken_commits_are_resolved(rig: &Rig) {
         let run = rig.insert(name, &keys);
         trap.disconnect();
         let is_held = rig.ends(&run, state)["held"] == true;
-        assert_eq!(is_held, (name, state) == ("hold", "lost"));
+        assert_eq!(is_held, state == "lost" && keys["retry"].is_null());
         // The commit arrives late.
         trap.release();
         let described = rig.quorate(&format!("describe {run}")).out;

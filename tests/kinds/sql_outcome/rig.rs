@@ -185,6 +185,7 @@ impl Rig {
         task["sql"]["connection"] = json!(self.url);
         task["sql"]["query"] = json!(query);
         let concurrency = json!({"limit": 1, "on_conflict": "replace"});
+        task["disconnect_grace"] = json!("0s");
         let workflow = json!({"name": name, "concurrency": concurrency, "tasks": [task]});
         let file = self.user.file("workflow.json", &workflow.to_string());
         self.quorate(&format!("submit {file}")).word()

@@ -18,7 +18,7 @@ FILES_MAX = 1000
 MATCHES_MAX = 200
 
 SHIP_IT = "list it in `files`, if tasks need it"
-USE_SECRETS = "set its values with `env` and `secrets`; every viewer can read a file in `files`"
+USE_SECRETS = "set its values with `env` and `secrets`; every author can read a file in `files`"
 
 
 def find(
@@ -33,7 +33,9 @@ def find(
     used |= {
         Path(os.path.normpath(shipped.folder / it)): (line, "") for it in sorted(shipped.single)
     }
-    used |= {it: (line, "") for it in map(Path, shipped.modules) if it != path.resolve()}
+    modules = [it for it in map(Path, shipped.modules) if it.suffix == ".py"]
+    used |= {it: (line, "") for it in modules if it != path.resolve()}
+    optional = {name for module in modules for name in _optional_imports(module)}
     found = []
     for file, (at, pattern) in used.items():
         if is_project_file(file, shipped.root):
@@ -41,17 +43,42 @@ def find(
             advice = USE_SECRETS if file.name.startswith(ENV_FILE) else SHIP_IT
             message = f"the code uses {pattern or name}, which stays on this machine"
             message += ", in whole or in part" if pattern else ""
-            found.append((name, Finding("file-left-behind", message, advice, at)._asdict()))
+            # Without one of these, a task goes on with other data. Without any other, it fails.
+            is_silent = pattern or file.name.startswith(ENV_FILE) or file.is_dir()
+            is_needed = file.stem not in optional if file.suffix == ".py" else file in read
+            if is_silent or is_needed:
+                finding = Finding("file-left-behind", message, advice, at)
+            else:
+                finding = Finding("withheld-file", message, advice, at)
+            found.append((name, finding._asdict()))
     return found[:FILES_MAX]
+
+
+@functools.cache
+def _nodes(module: Path) -> list[ast.AST]:
+    try:
+        return list(ast.walk(ast.parse(module.read_bytes())))
+    except (SyntaxError, ValueError, OSError):
+        return []
+
+
+@functools.cache
+def _optional_imports(module: Path) -> set[str]:
+    """Return the last parts of the names that a module imports under `except ImportError`."""
+    names = set()
+    for node in _nodes(module):
+        caught = [ast.dump(it) for it in node.handlers] if isinstance(node, ast.Try) else []
+        if any("ImportError" in it or "ModuleNotFoundError" in it for it in caught):
+            for line in getattr(node, "body", ()):
+                names |= {getattr(line, "module", None) or ""}
+                names |= {it.name for it in getattr(line, "names", ()) if isinstance(it, ast.alias)}
+    return {name.rpartition(".")[2] for name in names}
 
 
 @functools.cache
 def _named(module: Path, folder: Path, root: Path) -> list[tuple[Path, int, str]]:
     """Each file comes with its line, and with the pattern if one has matched it."""
-    try:
-        nodes = list(ast.walk(ast.parse(module.read_bytes())))
-    except (SyntaxError, ValueError, OSError):
-        return []
+    nodes = _nodes(module)
     folders = list(dict.fromkeys([module.parent, folder]))
     found = []
     for text, line, may_be_folder in _paths(nodes):

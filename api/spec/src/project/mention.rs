@@ -49,6 +49,12 @@ pub struct MentionedPath {
 }
 
 impl MentionedPath {
+    /// Whether this is a pattern, which the shell expands.
+    #[must_use]
+    pub fn is_pattern(&self) -> bool {
+        self.path.contains('*')
+    }
+
     /// The warning for a path that exists beside the workflow file but is not in the bundle.
     #[must_use]
     pub fn warning(&self) -> Diagnostic {
@@ -102,7 +108,7 @@ pub(super) fn paths_in(
     found
 }
 
-/// The words of a script that look like relative paths, except those it has already written. Each
+/// The words of a script that look like relative paths, except those it has written or tested. Each
 /// comes with [`MentionedPath::is_needed`]. The search ends where the script changes its directory.
 fn read_paths(script: &str) -> Vec<(&str, bool)> {
     let is_separator = |c: char| c.is_whitespace() || SEPARATORS.contains(c);
@@ -117,7 +123,10 @@ fn read_paths(script: &str) -> Vec<(&str, bool)> {
                 break;
             }
             is_in_template |= word.contains("${{");
+            // A script that tests for a file can do without it.
+            let is_tested = previous == "-f" && (line.contains("[ -f ") || command == "test");
             if is_redirected
+                || is_tested
                 || matches!(previous, "-o" | "--output")
                 || matches!(command, "tee" | "touch" | "mkdir")
             {
@@ -153,11 +162,11 @@ fn read_paths(script: &str) -> Vec<(&str, bool)> {
     paths
 }
 
-/// Whether a word is a relative path that needs no expansion.
+/// Whether a word is a relative path, or a pattern of paths with `*`.
 fn is_literal(word: &str) -> bool {
     (1..=PATH_BYTES_MAX).contains(&word.len())
         && !word.starts_with(['/', '~', '-'])
-        && !word.contains(['$', '*', '?', '{', '}', ':', '\\'])
+        && !word.contains(['$', '?', '{', '}', ':', '\\'])
 }
 
 /// Resolves a word against the task's `workdir`. Returns `None` unless it is inside the project.

@@ -138,6 +138,7 @@ fn only_a_file_that_the_script_needs_is_an_error() {
         ("aws s3 cp s3://b/a a.sh", Some(Severity::Note)),
         ("cd /opt/app && ./a.sh", None),
         ("ssh host ./a.sh", None),
+        ("test -f a.sh && source a.sh", None),
         ("echo see a.sh", None),
         ("curl -o a.sh $URL; sh a.sh", None),
         ("date | tee a.sh; cat a.sh", None),

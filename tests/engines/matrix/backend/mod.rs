@@ -147,5 +147,9 @@ pub(super) fn submit(rig: &Rig, trial: &Trial, mut job: Value) -> String {
         tasks = vec![json!({"id": "job", "workflow": name})];
     }
     tasks.push(next);
-    rig.submit(&json!({"name": trial.name, "tasks": tasks}).to_string())
+    // Some jobs get a script through a variable.
+    let accepted = "literal-env-variable";
+    rig.submit(
+        &json!({"name": trial.name, "accept_warnings": accepted, "tasks": tasks}).to_string(),
+    )
 }
