@@ -304,11 +304,11 @@ async fn plans_of_a_caller_and_of_its_sub_workflow_warn_about_each_other() {
     let retry = format!("/runs/{}/retry", caller["runs"][0]["run"].as_str().unwrap());
     let plan = site.page(&retry).await;
     assert!(plan.contains("the caller of this run stays failed"), "{plan}");
-    assert!(!site.page(REPAIR).await.contains("already run again"));
+    assert!(!site.page(REPAIR).await.contains("already run for"));
     site.submit_form(&retry, &confirmation(&plan)).await;
     assert_eq!(work(&site, ""), ["b"]);
     for path in [REPAIR, &format!("/runs/{parent}/retry")] {
-        assert!(site.page(path).await.contains("child has already run again"), "{path}");
+        assert!(site.page(path).await.contains("child has already run for"), "{path}");
     }
     assert!(site.page(&retry).await.contains("has completed task b since"));
     let retry = format!("/v1/runs/{parent}/retry");
