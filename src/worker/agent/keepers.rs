@@ -106,6 +106,8 @@ impl Agent {
             let set = |known: &mut Option<_>| known.replace(containment) != Some(containment);
             self.setup.ready.send_if_modified(set);
         }
+        // Most tasks have a grace, and the first of them should not wait for its keeper to start.
+        self.setup.keepers.provide(OnMasterLoss::Continue);
         self.grant_waiting().await;
     }
 

@@ -1,6 +1,6 @@
 //! The keepers of one worker. The *leased* keeper runs tasks that end with the lease. The *lasting*
 //! keeper runs `on_master_loss: continue` tasks and those with a `disconnect_grace`, and starts
-//! with the first such task.
+//! once the leased one is ready.
 //!
 //! Two are needed because the kernel timer kills the leased keeper with all its tasks, without
 //! exception. The lasting keeper sets its timer only for graces. Once both have listed their tasks
