@@ -18,9 +18,14 @@ fn start(user: &mut User, flags: &str) -> Server {
     Server::of(user, &mut command)
 }
 
-/// Stops the server's keeper, so that only the kernel can enforce the lease.
+/// Stops the server's leased keeper, so that only the kernel can enforce the lease.
 fn freeze_keeper(server: &Server) {
-    let script = format!("kill -STOP $(cat /proc/{}/task/*/children)", server.child.id());
+    let script = format!(
+        "for pid in $(cat /proc/{}/task/*/children); do
+           grep -qa -e --lasting /proc/$pid/cmdline || kill -STOP $pid
+         done",
+        server.child.id()
+    );
     assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
 }
 

@@ -341,10 +341,11 @@ fn call_from_another_namespace_counts_for_no_date_and_replaces_no_run() {
 fn date_beside_the_schedule_gets_a_warning() {
     let team = Team::new();
     team.apply("up", &format!("{DAILY}\ntimezone: Asia/Shanghai\nrun: 'true'"));
-    for words in ["submit up --logical-time 2024-01-02", "backfill up --at 2024-01-02T09:00"] {
+    for words in ["submit up --logical-time 2024-01-02T00:00", "backfill up --at 2024-01-02T09:00"]
+    {
         team.run(words).exits(0).prints_stderr("use 2024-01-02T02:00:00+08:00");
     }
-    for words in ["submit up --logical-time 2024-01-03T02:00", "backfill up --at 2024-01-04"] {
+    for words in ["submit up --logical-time 2024-01-03", "backfill up --at 2024-01-04"] {
         assert!(!team.run(words).exits(0).err.contains("warning"), "{words}");
     }
 }

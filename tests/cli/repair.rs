@@ -222,7 +222,8 @@ fn schedules_that_share_a_time_are_each_repaired() {
 #[test]
 fn run_with_overridden_variables_neither_completes_nor_spoils_its_date() {
     let team = Team::new();
-    let sales = "vars: {stage: prod}\nrun: NOTE $S; test $S != bad\nenv: {S: '${{ vars.stage }}'}";
+    let sales =
+        "vars: {stage: prod}\nrun: S=${{ vars.stage | shell_quote }}; NOTE $S; test $S != bad";
     team.apply("sales", &format!("{DAILY}{sales}"));
     team.apply("caller", &format!("{DAILY}tasks: [{{id: call, workflow: sales}}]"));
     team.apply("report", &reader("sales", "same", "NOTE report"));

@@ -80,7 +80,7 @@ fn growing_queue_raises_one_alert() {
 fn catch_up_leaves_out_the_dates_that_a_backfill_has_done() {
     let mut user = User::new();
     let (_server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
-    let text = "schedule: {every: 1s}\ncatchup: all\nrun: echo $QUORATE_LOGICAL_TIME >> LEDGER";
+    let text = "schedule: {every: 1s}\ncatchup: all\nrun: echo ${{ run.logical_time }} >> LEDGER";
     apply(&user, "tick", text, &ledger);
     user.run("quorate pause workflow/tick").exits(0);
     let backlog = || user.run("quorate resume workflow/tick --dry-run").exits(0).err;
@@ -92,4 +92,43 @@ fn catch_up_leaves_out_the_dates_that_a_backfill_has_done() {
     let written = notes(&ledger, 8);
     let dates: BTreeSet<_> = written.split(' ').collect();
     assert_eq!(dates.len(), written.split(' ').count(), "{written}");
+}
+
+#[test]
+fn restored_cluster_asks_before_it_catches_up() {
+    let mut user = User::new();
+    let (server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
+    apply(&user, "tick", "schedule: {every: 1s}\ncatchup: all\nrun: echo x >> LEDGER", &ledger);
+    let home = user.home.path().display().to_string();
+    user.run(&format!("quorate snapshot save {home}/backup")).exits(0);
+    notes(&ledger, 2);
+    drop(server);
+    fs::rename(format!("{home}/data"), format!("{home}/old")).unwrap();
+    user.run(&format!("quorate snapshot restore {home}/backup --data {home}/data")).exits(0);
+    let _server = Server::start(&mut user);
+    let asked = user.run("quorate resume --restored").exits(2).prints_stderr("to start");
+    asked.prints_stderr("the old cluster may have run these dates");
+    user.run("quorate ls workflows").exits(0).prints("paused");
+    user.run("quorate resume --restored --yes").exits(0);
+}
+
+#[test]
+fn loop_that_must_keep_its_results_stops_if_they_have_moved() {
+    let mut user = User::new();
+    let (_server, ledger) = (Server::start(&mut user), user.file("ledger", ""));
+    let text = "on_failure: continue\ntasks:
+- {id: busy, run: 'sleep 600'}
+- id: each
+  for_each: ${{ vars.list | from_json }}
+  env: {ITEM: '${{ item }}'}
+  run: test $ITEM != us && echo $ITEM >> LEDGER";
+    user.run(r#"quorate variable set list ["eu","us"]"#).exits(0);
+    apply(&user, "shops", text, &ledger);
+    let run = user.run("quorate submit shops -q").exits(0).word();
+    let shown = || user.run(&format!("quorate get task/{run}/each")).out;
+    until("the loop fails", || shown().contains("failed").then_some(()));
+    user.run(r#"quorate variable set list ["af","eu","us"]"#).exits(0);
+    user.run(&format!("quorate retry {run} each")).exits(0);
+    until("the loop stops", || shown().contains("have moved").then_some(()));
+    assert_eq!(notes(&ledger, 1), "eu");
 }

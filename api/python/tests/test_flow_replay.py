@@ -231,6 +231,28 @@ def test_a_retry_keeps_the_successful_calls_for_the_same_values(project: Project
     assert project.notes() == ["'charge' 'last'", "'charge' 2", "'log'"]
 
 
+def test_a_retry_within_its_caller_needs_consent_to_repeat_a_call(project: Project) -> None:
+    source = """
+        @task
+        def pay(): note("paid")
+        @flow(name="paying")
+        def main():
+            pay()
+            assert not once("fails")
+    """
+    assert outcome(project, submit(project, source)) == "failed"
+    (project.folder / "fails").unlink()
+    tasks = "[{id: busy, run: sleep 600}, {id: call, workflow: paying}]"
+    project.add("caller.yaml", f"on_failure: continue\ntasks: {tasks}")
+    run = project.cli("submit", "caller.yaml", "-q").split()[0]
+    until(lambda: project.json("get", f"task/{run}/call")["state"] == "failed")
+    assert "calls of pay run again" in project.cli("retry", run, "call", code=7)
+    project.cli("retry", run, "call", "--yes")
+    until(lambda: project.json("get", f"task/{run}/call")["state"] == "succeeded")
+    project.cli("cancel", run)
+    assert project.notes() == ["'paid'"] * 3
+
+
 def test_a_retry_does_not_reuse_a_call_whose_background_job_was_killed(project: Project) -> None:
     source = """
         import subprocess

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use quorate_runtime::text_file;
-use quorate_spec::project::{self, DeclaredFile, Inspection, Origin, ProjectFiles};
+use quorate_spec::project::{self, DeclaredFile, Inspection, MentionedPath, Origin, ProjectFiles};
 use quorate_spec::{self as spec, Diagnostic, Parsed, Warning, uses};
 use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 
@@ -159,7 +159,7 @@ pub(crate) fn check(
     if !is_complete {
         return Err(to_report(document, found));
     }
-    found.extend(unshipped(document, files.as_deref()));
+    found.extend(unshipped(document, files.as_deref(), parsed.definition.origin.is_some()));
     parsed.warnings = to_report(document, found);
     if parsed.warnings.iter().any(Diagnostic::is_mistake) {
         return Err(parsed.warnings);
@@ -313,7 +313,8 @@ fn left_out(
 }
 
 /// Reports scripts and Python code that name a file beside the workflow which tasks will not have.
-fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> {
+/// An imported script lacked such a file in its origin too, so that is no mistake.
+fn unshipped(document: &Document, files: Option<&Selection>, is_imported: bool) -> Vec<Diagnostic> {
     let is_shipped = |path: &str| {
         let mut shipped = files.iter().flat_map(|files| files.files.keys());
         let path = files.map(|files| files.key(path)).unwrap_or_default();
@@ -336,7 +337,10 @@ fn unshipped(document: &Document, files: Option<&Selection>) -> Vec<Diagnostic> 
         Some(untracked(Warning::UnshippedFile, &path).at(found.span, &found.pointer))
     });
     let in_scripts = paths.into_iter().filter(|found| !is_shipped(&found.path));
-    let in_scripts = in_scripts.map(|it| explained(&it.path, it.warning(), Warning::UnshippedFile));
+    let in_scripts = in_scripts.map(|it| {
+        let found = MentionedPath { is_needed: it.is_needed && !is_imported, ..it.clone() };
+        explained(&it.path, found.warning(), Warning::UnshippedFile)
+    });
     in_scripts.chain(in_patterns).chain(in_code).collect()
 }
 
