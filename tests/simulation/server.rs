@@ -419,9 +419,9 @@ impl Servers {
         let mut alive = self.engine.busy_tasks();
         alive.extend(self.processes.alive().iter().map(|(_, dispatch)| dispatch.task));
         let (verdict, nth) = self.roll(|rng| (rng.pick(&VERDICTS), rng.index(5)));
-        let verdict_for = |task| match verdict {
-            ManualAction::Retry if self.oracle.is_plain(task) => ManualAction::Failed,
-            _ => verdict,
+        let verdict_for = |task| {
+            let would_repeat = verdict == ManualAction::Retry && self.oracle.is_plain(task);
+            if would_repeat { ManualAction::Failed } else { verdict }
         };
         node.with_state(|state| {
             let held = state.runs().iter().flat_map(|(&run, found)| {

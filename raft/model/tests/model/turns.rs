@@ -36,7 +36,10 @@ struct Cluster {
 }
 
 fn workflow(line: &str) -> Definition {
-    Definition { has_safe_defaults: Since(true), ..notation::workflow(line).unwrap() }
+    Definition {
+        has_safe_defaults: Since(true),
+        ..notation::workflow(line).expect("the workflow is valid")
+    }
 }
 
 impl Cluster {
@@ -64,17 +67,17 @@ impl Cluster {
         let entry = Entry { proposed_at, requests: vec![command.into()] };
         for effect in self.state.apply(LogIndex(index), entry).effects {
             let Effect::Start(dispatch) = effect else { continue };
-            if self.state.task_definition(dispatch.task).unwrap().poll.is_none() {
+            if self.state.task_definition(dispatch.task).expect("the task exists").poll.is_none() {
                 self.ledger.push(self.label(dispatch.task));
             }
             self.running.push(dispatch);
         }
-        self.state.check().unwrap();
+        self.state.check().expect("the state is consistent");
     }
 
     fn label(&self, task: TaskId) -> String {
         let day = self.state.runs()[&task.run].logical_time.0 / DAY;
-        format!("{}{day}", self.state.task_definition(task).unwrap().id)
+        format!("{}{day}", self.state.task_definition(task).expect("the task exists").id)
     }
 
     fn put(&mut self, workflow: &str, definition: Definition) {
@@ -113,10 +116,12 @@ impl Cluster {
         let time =
             |day: &u64| BackfillTime { at: UnixMs(day * DAY), since: UnixMs((day - 1) * DAY) };
         let mut segments = workflows.iter().map(|workflow| {
-            let (schedule, times) = (workflow.parse().unwrap(), days.iter().map(time).collect());
+            let (schedule, times) =
+                (workflow.parse().expect("the name is valid"), days.iter().map(time).collect());
             BackfillSegment::new(schedule, 1, times, Json::new(&json!({})))
         });
-        let (first, dependents) = (segments.next().unwrap(), segments.collect());
+        let (first, dependents) =
+            (segments.next().expect("there is a workflow"), segments.collect());
         let start = StartBackfill { first, dependents, parallel, word: Default::default() };
         self.apply(Command::StartBackfill(Box::new(start)));
     }
@@ -125,7 +130,7 @@ impl Cluster {
     fn lead(&mut self) {
         let state = &self.state;
         let source = MemoryDates { state, archived: &BTreeMap::new() };
-        let mut commands = Dates::new(&source).refresh_waits().unwrap();
+        let mut commands = Dates::new(&source).refresh_waits().expect("it reads no disk");
         commands.extend(plan::decisions(state, &state.workers().keys().copied().collect()));
         let params = |step: &plan::Step<'_>| Ok(step.due.backfill.params.clone().into());
         commands.extend(plan::steps(&plan::due_backfills(state), &params));

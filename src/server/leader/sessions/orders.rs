@@ -196,8 +196,7 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
         // A sensor's parameters depend on the conditions already met, so they are always rendered.
         (None, _) => return None,
     };
-    let slots = flight.rendered.as_ref().map(|rendered| rendered.secrets.clone());
-    let slots = slots.unwrap_or_default();
+    let slots = flight.rendered.as_ref().map(|it| it.secrets.clone()).unwrap_or_default();
     let secret = |slot: &SecretSlot| {
         (slot.secret.clone(), stored_secret(state, &run.workflow, &slot.secret))
     };
