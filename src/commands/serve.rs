@@ -132,7 +132,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
         // The flag also takes URLs.
         config.join = seeds.iter().map(|seed| connect::host_and_port(seed)).collect();
     }
-    let (is_dev, drain_timeout) = (config.dev, config.drain_timeout);
+    let drain_timeout = config.drain_timeout;
     let (folder, peers) = (config.data.clone(), config.join.clone());
     let mut stops = Stops::new()?;
     let server = tokio::select! {
@@ -151,7 +151,7 @@ pub(crate) async fn server(args: ServerArgs) -> anyhow::Result<Exit> {
         stop = stops.next() => stop,
     };
     systemd::stopping(drain_timeout);
-    shutdown::server(server, stop, stops, drain_timeout, is_dev).await
+    shutdown::server(server, stop, stops, drain_timeout).await
 }
 
 /// Prints how to connect to a server that has started.

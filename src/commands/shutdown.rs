@@ -30,7 +30,6 @@ pub(super) async fn server(
     stop: Stop,
     mut stops: Stops,
     drain_timeout: Option<Duration>,
-    is_dev: bool,
 ) -> anyhow::Result<Exit> {
     let is_drained = match drain_timeout.filter(|_| stop == Stop::Terminate) {
         Some(limit) => tokio::select! {
@@ -40,7 +39,7 @@ pub(super) async fn server(
         },
         None => false,
     };
-    let hands_over = stop == Stop::Terminate && !is_dev && hands_over_tasks(is_drained);
+    let hands_over = stop == Stop::Terminate && hands_over_tasks(is_drained);
     let mode = if hands_over { ShutdownMode::Return } else { ShutdownMode::Leave };
     tokio::select! {
         () = server.shutdown(mode) => Ok(Exit::Done),

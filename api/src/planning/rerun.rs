@@ -112,7 +112,7 @@ fn review(
     let (source, ArchivedRun { id, run, definition }) =
         (BackendDates(&*safeguard.app.backend), earlier);
     let date = Dates::new(&source).get(&run.workflow, run.logical_time);
-    let date = date.map_err(StoreError)?.like(*id);
+    let date = date.map_err(StoreError)?.continuing(*id);
     let mut review = Review::new(&source, definition);
     match scope {
         RerunScope::Failed => {}

@@ -230,6 +230,22 @@ impl Date {
         )
     }
 
+    /// Like [`like`](Self::like), with the runs that have the values of one of those. A repair takes
+    /// the parameters of a rerun, and so goes on with its work.
+    #[must_use]
+    pub fn continuing(&self, run: RunId) -> Self {
+        let alike = self.like(run);
+        let has_same_values = |it: &&RunRecord| {
+            let values = (it.params_hash, it.vars_hash);
+            alike.runs.iter().any(|own| {
+                let is_continued = own.rerun_of.is_some() && *it.is_requested;
+                own.run == it.run || is_continued && (own.params_hash, own.vars_hash) == values
+            })
+        };
+        let runs = self.runs_around(run).iter().filter(has_same_values).cloned().collect();
+        Self::fold_where((self.at, Vec::new()), runs, |_| true)
+    }
+
     /// Returns the list of runs that has `run`.
     fn runs_around(&self, run: RunId) -> &[RunRecord] {
         if self.other_runs.iter().any(|it| it.run == run) { &self.other_runs } else { &self.runs }
