@@ -146,8 +146,12 @@ await_jobs() {
 
 # run_tests TIMEOUT COMMAND...: runs tests once, and fails if none ran. A failed test is never
 # retried, because that could hide a real race. By the timeout, the output names any hung test.
+# The output goes to a file, because a process that a test leaves behind would keep a pipe open.
 run_tests() {
-    timeout "$@" 2>&1 | tee "$logs/$step.tests"
+    : >"$logs/$step.tests"
+    env --default-signal=INT,QUIT timeout "$@" >>"$logs/$step.tests" 2>&1 &
+    tail --lines +1 --follow --pid $! "$logs/$step.tests"
+    wait $!
     grep -aqE '^(test result: ok\.|tests:) [1-9]' "$logs/$step.tests" ||
         { echo "error: no test ran" >&2; return 1; }
 }

@@ -106,17 +106,15 @@ impl Agent {
             let set = |known: &mut Option<_>| known.replace(containment) != Some(containment);
             self.setup.ready.send_if_modified(set);
         }
-        // Most tasks have a grace, and the first of them should not wait for its keeper to start.
-        self.setup.keepers.provide(OnMasterLoss::Continue);
         self.grant_waiting().await;
     }
 
     /// Keeps an attempt with a grace away from a lasting keeper that would never stop it. An idle
     /// keeper is replaced. Returns `false` if the attempt moves to the leased keeper instead.
     pub(super) async fn fit_grace(&mut self, start: &mut StartTask) -> bool {
-        let (of, keepers) = (OnMasterLoss::Continue, &mut self.setup.keepers);
+        let (of, keepers) = (OnMasterLoss::Continue, &self.setup.keepers);
         if start.grace.is_none()
-            || !keepers.provide(of)
+            || !keepers.is_ready(of)
             || keepers.abilities(of).is_some_and(|abilities| *abilities.has_grace)
         {
             return true;

@@ -35,7 +35,7 @@ impl Agent {
             return self.start_job(start, *job).await;
         }
         let staged = if self.fit_grace(&mut start).await { staged } else { None };
-        if !self.setup.keepers.provide(start.on_master_loss)
+        if !self.setup.keepers.is_ready(start.on_master_loss)
             || !self.is_attached
             || self.setup.shortage.borrow().is_some()
         {

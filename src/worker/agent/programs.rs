@@ -57,7 +57,7 @@ impl Agent {
         let dispatch = context.dispatch();
         if self.setup.lease_handle.admits(&dispatch).is_err()
             || !self.is_attached
-            || !self.setup.keepers.provide(LEASED)
+            || !self.setup.keepers.is_ready(LEASED)
         {
             return;
         }

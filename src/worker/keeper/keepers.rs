@@ -1,6 +1,5 @@
 //! The keepers of one worker. The *leased* keeper runs tasks that end with the lease. The *lasting*
-//! keeper runs `on_master_loss: continue` tasks and those with a `disconnect_grace`, and starts
-//! once the leased one is ready.
+//! keeper runs `on_master_loss: continue` tasks and those with a `disconnect_grace`.
 //!
 //! Two are needed because the kernel timer kills the leased keeper with all its tasks, without
 //! exception. The lasting keeper sets its timer only for graces. Once both have listed their tasks
@@ -24,10 +23,10 @@ pub const LASTING: &str = "lasting";
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Keepers {
-    program: Program,
-    dir: PathBuf,
     leased: Respawner,
-    lasting: Option<Respawner>,
+    lasting: Respawner,
+    /// An earlier agent had a lasting keeper, which may have held tasks.
+    had_lasting: bool,
 }
 
 /// Which keeper sent a message, the message, and its attached descriptors.
@@ -36,35 +35,21 @@ pub(crate) type Received = (OnMasterLoss, KeeperEvent, Vec<OwnedFd>);
 impl Keepers {
     /// Manages the keepers in `dir`: those that an earlier agent left there, or new ones.
     pub(crate) fn new(program: Program, dir: PathBuf) -> Self {
-        let leased = Respawner::new(program.clone(), dir.clone());
-        // An earlier lasting keeper may still hold tasks, or may have left processes to kill.
         let had_lasting = Respawner::has_had_keeper(&dir.join(LASTING));
-        let mut new = Self { program, dir, leased, lasting: None };
-        if had_lasting {
-            new.provide_lasting();
-        }
-        new
+        let lasting = Program { is_lasting: true, ..program.clone() };
+        let lasting = Respawner::new(lasting, dir.join(LASTING));
+        Self { leased: Respawner::new(program, dir), lasting, had_lasting }
     }
 
-    /// Returns whether the keeper for such tasks is ready, and provides one if there is none. If it
-    /// is not ready, [`KeeperEvent::Ready`] arrives when it is.
-    pub(crate) fn provide(&mut self, on_master_loss: OnMasterLoss) -> bool {
-        match on_master_loss {
-            OnMasterLoss::Stop => self.leased.is_ready(),
-            OnMasterLoss::Continue => self.provide_lasting().is_ready(),
-        }
-    }
-
-    fn provide_lasting(&mut self) -> &mut Respawner {
-        self.lasting.get_or_insert_with(|| {
-            let program = Program { is_lasting: true, ..self.program.clone() };
-            Respawner::new(program, self.dir.join(LASTING))
-        })
+    /// Returns whether the keeper for `of` tasks is ready. If it is not, [`KeeperEvent::Ready`]
+    /// arrives when it is.
+    pub(crate) fn is_ready(&self, of: OnMasterLoss) -> bool {
+        self.get(of).is_ready()
     }
 
     /// Returns whether every keeper has listed its tasks.
     pub(crate) fn are_ready(&self) -> bool {
-        self.leased.is_ready() && self.lasting.as_ref().is_none_or(Respawner::is_ready)
+        self.leased.is_ready() && self.lasting.is_ready()
     }
 
     /// How tasks are contained, if that is known.
@@ -74,58 +59,45 @@ impl Keepers {
 
     /// Returns what the keeper for `of` tasks can do, or `None` if it is of an older release.
     pub(crate) fn abilities(&self, of: OnMasterLoss) -> Option<Abilities> {
-        self.get(of)?.abilities()
+        self.get(of).abilities()
     }
 
     /// Returns what every ready keeper can do, or `None` if one is of an older release.
     pub(crate) fn common_abilities(&self) -> Option<Abilities> {
         let leased = self.leased.abilities()?;
-        match self.lasting.as_ref().filter(|lasting| lasting.is_ready()) {
-            Some(lasting) => Some(leased.and(lasting.abilities()?)),
-            None => Some(leased),
-        }
+        Some(if self.lasting.is_ready() { leased.and(self.lasting.abilities()?) } else { leased })
     }
 
     /// Returns whether the keeper for `of` tasks is ready, and of an older release or setting.
     pub(crate) fn is_outdated(&self, of: OnMasterLoss) -> bool {
-        self.get(of).filter(|keeper| keeper.is_ready()).is_some_and(|keeper| {
-            keeper.abilities().is_none_or(|it| !*it.has_grace) || keeper.has_other_containment()
-        })
+        let keeper = self.get(of);
+        keeper.is_ready()
+            && (keeper.abilities().is_none_or(|it| !*it.has_grace) || keeper.has_other_containment())
     }
 
     /// Ends the keeper for `of` tasks, which must have none, and starts another.
     pub(crate) async fn replace(&mut self, of: OnMasterLoss) {
-        if let Some(respawner) = self.respawner(of) {
-            respawner.replace().await;
-        }
+        self.respawner(of).replace().await;
     }
 
     /// Returns the earlier agent's registration if this agent may resume it. It may not if a keeper
     /// has died since then, because that keeper's attempts would be started again.
     pub(crate) fn term(&self) -> Option<LeaseGrant> {
         let leased = self.leased.term()?;
-        let agrees =
-            |other: &Respawner| other.term().is_some_and(|term| term.epoch == leased.epoch);
-        self.lasting.as_ref().is_none_or(agrees).then_some(leased)
+        let agrees = self.lasting.term().is_some_and(|term| term.epoch == leased.epoch);
+        (agrees || !self.had_lasting).then_some(leased)
     }
 
     /// Returns a sender to all ready keepers.
     pub(crate) fn sender(&self) -> KeeperSender {
-        let lasting = self.lasting.as_ref().map(Respawner::sender).unwrap_or_default();
-        self.leased.sender().and(lasting)
+        self.leased.sender().and(self.lasting.sender())
     }
 
     /// Returns the next message from either keeper. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Received {
-        let lasting = async {
-            match &mut self.lasting {
-                Some(lasting) => lasting.next().await,
-                None => std::future::pending().await,
-            }
-        };
         let (of, (event, fds)) = tokio::select! {
             said = self.leased.next() => (OnMasterLoss::Stop, said),
-            said = lasting => (OnMasterLoss::Continue, said),
+            said = self.lasting.next() => (OnMasterLoss::Continue, said),
         };
         (of, event, fds)
     }
@@ -141,10 +113,7 @@ impl Keepers {
         request: &KeeperRequest,
         fds: &[BorrowedFd<'_>],
     ) -> io::Result<()> {
-        match self.respawner(of) {
-            Some(respawner) => respawner.send(request, fds).await,
-            None => Ok(()),
-        }
+        self.respawner(of).send(request, fds).await
     }
 
     /// Tells the keeper for `of` tasks to kill them all and forget the registration.
@@ -153,33 +122,25 @@ impl Keepers {
     ///
     /// If the keeper does not accept the orders.
     pub(crate) async fn clear(&mut self, of: OnMasterLoss) -> io::Result<()> {
-        match self.respawner(of) {
-            Some(respawner) => respawner.clear().await,
-            None => Ok(()),
-        }
+        self.respawner(of).clear().await
     }
 
     /// Tells both keepers to kill their tasks and exit, and waits for that.
     pub(crate) async fn end(self) {
-        let lasting = async {
-            if let Some(lasting) = self.lasting {
-                lasting.end().await;
-            }
-        };
-        tokio::join!(self.leased.end(), lasting);
+        tokio::join!(self.leased.end(), self.lasting.end());
     }
 
-    fn get(&self, of: OnMasterLoss) -> Option<&Respawner> {
+    fn get(&self, of: OnMasterLoss) -> &Respawner {
         match of {
-            OnMasterLoss::Stop => Some(&self.leased),
-            OnMasterLoss::Continue => self.lasting.as_ref(),
+            OnMasterLoss::Stop => &self.leased,
+            OnMasterLoss::Continue => &self.lasting,
         }
     }
 
-    fn respawner(&mut self, of: OnMasterLoss) -> Option<&mut Respawner> {
+    fn respawner(&mut self, of: OnMasterLoss) -> &mut Respawner {
         match of {
-            OnMasterLoss::Stop => Some(&mut self.leased),
-            OnMasterLoss::Continue => self.lasting.as_mut(),
+            OnMasterLoss::Stop => &mut self.leased,
+            OnMasterLoss::Continue => &mut self.lasting,
         }
     }
 }

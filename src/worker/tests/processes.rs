@@ -19,7 +19,7 @@ use serde_json::json;
 use super::fixture::*;
 use super::keeper::{note, start};
 use crate::attempt::memo_of;
-use crate::keeper::{Keeper, KeeperEvent};
+use crate::keeper::{Keeper, KeeperEvent, LASTING};
 use crate::{Worker, WorkerHandle, sys};
 
 /// The lease of a [`worker_process`](super::worker_process).
@@ -172,6 +172,11 @@ impl Drop for WorkerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        // An idle lasting keeper has no kill timer, and exits only if it runs.
+        let lasting = self.dir.path().canonicalize().unwrap().join("worker").join(LASTING);
+        for pid in processes_with(lasting.to_str().unwrap()) {
+            let _ = sys::signal_process(pid, libc::SIGCONT);
+        }
     }
 }
 
