@@ -1,5 +1,6 @@
 # Starts a run when `etl` succeeds, when a file arrives, or on a signed webhook request:
 #   quorate secret set ORDERS_HOOK
+#   quorate apply examples/etl.quorate.yaml examples/triggers.quorate.yaml
 #   curl -d "$BODY" "$SERVER/v1/workflows/triggers/triggers/main" -H "X-Hub-Signature-256: sha256=$(
 #     printf %s "$BODY" | openssl dgst -sha256 -hmac "$SECRET" -r | cut -d' ' -f1)"
 name: triggers

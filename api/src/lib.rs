@@ -42,7 +42,7 @@ pub use quorate_wire::header::{
 pub use quorate_wire::request::{BODY_BYTES_MAX, WAIT_DEFAULT, WAIT_MAX};
 pub use quorate_wire::worker_credential;
 pub use quorate_wire::{
-    bundle, diff, encoding, error, graph, page, pkce, request, time, token, view,
+    bundle, diff, encoding, error, graph, page, pkce, previews, request, time, token, view,
 };
 pub use server::auth_mode::AuthMode;
 pub use server::context::{STREAMS_MAX, WAITS_MAX};

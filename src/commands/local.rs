@@ -9,7 +9,6 @@ use anyhow::Context as _;
 use futures_util::StreamExt as _;
 use quorate_api::client::{Attribution, Client, RunQuery, Start, WorkflowRef};
 use quorate_api::request::UpdateNamespaceRequest;
-use quorate_api::spec::Warning;
 use quorate_api::view::{ArtifactView, RunState, RunView};
 use quorate_cli::commands::airflow::run::LocalDags;
 use quorate_cli::commands::runs::describe::plain;
@@ -19,7 +18,7 @@ use quorate_cli::commands::runs::submit::exit_as;
 use quorate_cli::commands::workflows::settings::Declarations;
 use quorate_cli::render::display::{self, Display};
 use quorate_cli::render::output::{OutputArgs, print_list, print_one};
-use quorate_cli::render::stdio::{eprint_line, eprint_warning, stdout};
+use quorate_cli::render::stdio::{eprint_line, eprint_note, stdout};
 use quorate_cli::session::connect::now_ms;
 use quorate_cli::session::destination::{Destination, TargetArgs};
 use quorate_cli::session::exit::{Exit, ExitCodeOf};
@@ -243,10 +242,7 @@ fn config(dir: &Path, env: &BTreeMap<String, String>) -> anyhow::Result<Config> 
     config.disconnect_grace = Some(std::time::Duration::ZERO);
     for (name, value) in env {
         if name.starts_with("LD_") || name.starts_with("QUORATE_") {
-            eprint_warning(
-                Warning::ReservedVariable,
-                format_args!("tasks do not get {name}; LD_* and QUORATE_* are reserved"),
-            );
+            eprint_note(format_args!("tasks do not get {name}; LD_* and QUORATE_* are reserved"));
         } else {
             config.task_env.insert(name.clone(), value.clone());
         }
@@ -320,10 +316,7 @@ async fn on_node(
     }
     let finish = async {
         if let Err(error) = Box::pin(local.save(client, id)).await {
-            eprint_warning(
-                Warning::UnsavedResults,
-                format_args!("could not save the results for later runs: {error:#}"),
-            );
+            eprint_note(format_args!("could not save the results for later runs: {error:#}"));
         }
         if cancelled { Ok(()) } else { await_detached(client, shows_logs, is_dag).await }
     };
@@ -423,10 +416,7 @@ async fn collect(
         }
     }
     if let Some(dir) = dir.filter(|_| all.is_empty()) {
-        eprint_warning(
-            Warning::NoArtifacts,
-            format_args!("the run has no artifacts to save in {}", dir.display()),
-        );
+        eprint_note(format_args!("the run has no artifacts to save in {}", dir.display()));
     }
     Ok(all)
 }

@@ -56,6 +56,14 @@ pub(super) struct Producer {
     folder: String,
 }
 
+/// An artifact of a producer. The fields are those of [`InputFile`].
+#[derive(Debug, Default)]
+pub(super) struct Listed {
+    pub(super) path: String,
+    pub(super) checksum: Option<Checksum>,
+    pub(super) secrets: Vec<std::ops::Range<u64>>,
+}
+
 impl Producer {
     pub(super) fn artifact(&self, path: String) -> ArtifactId {
         ArtifactId { task: self.task, attempt: self.attempt, worker: self.worker, path }
@@ -110,7 +118,11 @@ impl ResolvedInput {
 
 fn compile_filter(path: Option<&str>) -> Result<Option<(String, Pattern)>, ReadError> {
     let path = path.map(|path| join("", path)).filter(|path| !path.is_empty());
-    let compiled = path.as_deref().map(|path| Pattern::new(path, Directories::Always));
+    let compiled = path.as_deref().map(|path| {
+        // This asks for all that the producer has kept of a folder, including its hidden files.
+        let folder = path.strip_suffix("/**/*").filter(|it| !it.contains('*'));
+        Pattern::new(folder.unwrap_or(path), Directories::Always)
+    });
     Ok(path.zip(compiled.transpose().map_err(ReadError::NotFound)?))
 }
 
@@ -351,11 +363,11 @@ impl Placement {
         &mut self,
         input: &ResolvedInput,
         producer: &Producer,
-        paths: Vec<(String, Option<Checksum>)>,
+        artifacts: Vec<Listed>,
     ) -> Result<usize, ReadError> {
         let mut selected = 0;
-        let paths = paths.into_iter().map(|(path, checksum)| (join("", &path), checksum));
-        for (path, checksum) in paths.filter(|(path, _)| input.selects(path)) {
+        let all = artifacts.into_iter().map(|it| Listed { path: join("", &it.path), ..it });
+        for Listed { path, checksum, secrets } in all.filter(|it| input.selects(&it.path)) {
             selected += 1;
             let destination = join(&producer.folder, &path);
             let file = InputFile {
@@ -364,6 +376,7 @@ impl Placement {
                 artifact: producer.artifact(path),
                 destination: destination.clone(),
                 checksum: Since(checksum),
+                secrets: Since(secrets),
             };
             match self.files.get(&destination) {
                 Some(known) if known.artifact == file.artifact => continue,
@@ -430,7 +443,10 @@ mod tests {
         let place = || {
             let (mut placement, mut count) = (Placement::default(), 0);
             for producer in &input.producers {
-                let paths = producer.declared.iter().map(|path| (path.clone(), None));
+                let paths = producer
+                    .declared
+                    .iter()
+                    .map(|path| Listed { path: path.clone(), ..Listed::default() });
                 count += placement.add(&input, producer, paths.collect())?;
             }
             input.check_match(count)?;

@@ -498,8 +498,15 @@ mod tests {
         let (from, wait) = (ReadFrom::Offset(0), DurationMs(0));
         let mut kept = Vec::new();
         for copies in &nodes.copies {
-            let read =
-                Read { task, attempt: Attempt(1), artifact: None, from, bytes_max: 100, wait };
+            let read = Read {
+                task,
+                attempt: Attempt(1),
+                artifact: None,
+                from,
+                bytes_max: 100,
+                wait,
+                fetched: Default::default(),
+            };
             let chunk = copies.read(read).await;
             kept.push(chunk.map(|chunk| String::from_utf8(chunk.bytes).unwrap()));
         }

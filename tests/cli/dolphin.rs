@@ -127,7 +127,9 @@ fn dependent_task_follows_the_runs_of_its_period() {
     user.run(&format!("quorate why {waiting}"))
         .exits(0)
         .prints("waiting for publish in conditions");
-    assert_outcomes(&user, &[(&format!("conditions {}", on(2)), "succeeded repair:skipped")]);
+    let again =
+        user.run(&format!("quorate retry {failed} --all -p prepare_exit=0")).exits(0).word();
+    assert_eq!(outcome(&user, &again), "succeeded repair:skipped");
     assert_eq!(outcome(&user, &waiting), "succeeded");
 }
 

@@ -31,12 +31,11 @@ fn local_run_saves_the_artifacts_of_every_item() {
 }
 
 #[test]
-fn validate_warns_about_an_input_that_leaves_out_hidden_files() {
+fn input_of_everything_in_a_folder_has_its_hidden_files() {
     let user = User::new();
-    let text = "tasks:\n- {id: a, run: x, artifacts: out}\n\
-                - {id: b, needs: a, run: x, inputs: {task: a, path: out/**/*}}\n";
-    let ran = user.run(&format!("quorate validate {}", user.file("w.yaml", text))).exits(0);
-    assert!(format!("{}{}", ran.out, ran.err).contains("use `path: out`"), "{}", ran.err);
+    let text = "tasks:\n- {id: a, run: mkdir out; touch out/.crc out/rows, artifacts: out}\n\
+                - {id: b, needs: a, run: cat out/.crc out/rows, inputs: {task: a, path: out/**/*}}\n";
+    user.run(&format!("quorate run {}", user.file("w.yaml", text))).exits(0);
 }
 
 #[test]

@@ -192,11 +192,11 @@ fn a_secret_reaches_only_the_task_that_declares_it() {
 fn a_trigger_loop_is_stopped() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
-    for (name, other) in [("ping", "pong"), ("pong", "ping")] {
-        let begins = format!("name: {name}\ntriggers: {{workflow: {other}}}\n");
-        let file = user.file("each.yaml", &format!("{begins}tasks: [{{id: a, noop: true}}]\n"));
-        user.run(&format!("quorate apply -f {file}")).exits(0);
-    }
+    let files = [("ping", "pong"), ("pong", "ping")].map(|(name, other)| {
+        let text = format!("triggers: {{workflow: {other}}}\ntasks: [{{id: a, noop: true}}]\n");
+        user.file(&format!("{name}.yaml"), &text)
+    });
+    user.run(&format!("quorate apply {}", files.join(" "))).exits(0);
     user.run("quorate submit ping").exits(0);
     let has_stopped = |name: &&str| {
         let view = user.run(&format!("quorate get workflow/{name} -o json")).exits(0).out;
@@ -344,7 +344,7 @@ fn each_trigger_event_starts_one_run() {
     let text = std::fs::read_to_string("examples/triggers.quorate.yaml").unwrap();
     let text = text.replace("/tmp/quorate-inbox", inbox.to_str().unwrap());
     let file = user.file("triggers.yaml", &text);
-    user.run(&format!("quorate apply -f {file}")).exits(0);
+    user.run(&format!("quorate apply {file} examples/etl.quorate.yaml")).exits(0);
     user.run("quorate describe workflow/triggers").exits(0).prints("signed with ORDERS_HOOK");
 
     // Three triggers: a finished run, a file, and a webhook request that is sent twice.

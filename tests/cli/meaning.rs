@@ -83,8 +83,10 @@ fn wait_that_had_nothing_to_wait_for_says_so() {
   - {id: never, wait: {workflow: source, logical_time: same_hour}}
   - {id: night, wait: '02:00'}
   - {id: usual, disabled: true, wait: {workflow: source}}";
-    let applied = user.run(&format!("quorate apply {}", user.file("waiter.yaml", waiter))).exits(0);
+    let applied = user.run(&format!("quorate apply {}", user.file("waiter.yaml", waiter))).exits(1);
     assert_eq!(applied.err.matches("never holds a scheduled time").count(), 1, "{applied:#?}");
+    let accepting = format!("accept_warnings: [empty-wait-window]\n{waiter}");
+    user.run(&format!("quorate apply {}", user.file("waiter.yaml", &accepting))).exits(0);
     user.run("quorate submit waiter --logical-time 2026-10-25T04:30 --wait").exits(0);
     let tasks = user.run("quorate ls tasks @last -o json").exits(0);
     tasks

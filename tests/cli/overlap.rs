@@ -190,7 +190,7 @@ fn deleting_a_failed_rerun_leaves_its_date_failed() {
     team.apply("load", &format!("{DAILY}\n{LOAD}"));
     team.run(&format!("submit load {DATE} --wait")).exits(0);
     let failed = team.run(&format!("submit load {DATE} -p then=false --wait")).exits(3).word();
-    let dry = team.run(&format!("submit load {DATE} --dry-run")).exits(0);
+    let dry = team.run(&format!("submit load {DATE} --dry-run")).exits(7);
     dry.prints_stderr("failed this date with other parameters");
     team.run(&format!("delete run/{failed} --yes")).exits(0);
     team.run(&format!("describe {failed}")).exits(6);
@@ -384,8 +384,8 @@ fn results_that_a_trigger_passes_are_data_of_the_date() {
     assert!(retried.err.contains("the trigger has fired again"), "{retried:?}");
     assert_eq!(team.read("log"), "in 10\nin 20\nin 20\n");
     for words in [format!("submit down {DATE}"), "backfill down --at 2024-01-01".to_owned()] {
-        let started = team.run(&words).exits(0);
-        assert!(started.err.contains("parameter rows has its default"), "{started:?}");
+        team.run(&words).exits(7).prints_stderr("parameter rows would get its default");
+        team.run(&format!("{words} -p rows=20")).exits(0);
     }
 }
 

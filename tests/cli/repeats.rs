@@ -93,7 +93,6 @@ fn added_variable_repeats_nothing() {
         let retried = office.run(&format!("retry {run} --wait")).exits(0);
         assert_eq!(office.executed(), "archive", "{file}");
         assert!(!retried.err.contains("warning"), "{retried:?}");
-        retried.prints_stderr("environment prod only gained ARCHIVE, ZONE");
     }
 }
 

@@ -161,11 +161,9 @@ fn a_schedule_starts_runs_and_explains_them() {
     user.run(&ask).exits(0).prints_stderr("this file removes schedule beat");
     let waits = "name: waits\ntriggers: {webhook: NOBODY}\n\
         tasks:\n  - {id: a, wait: {workflow: beat, task: b}}\n";
-    let waits = user.file("waits.yaml", waits);
-    let applied = user.run(&format!("quorate apply -f {waits}")).exits(0);
-    applied
-        .prints_stderr("task b of beat, which does not exist")
-        .prints_stderr("quorate secret set NOBODY");
+    let apply = |text: &str| user.run(&format!("quorate apply {}", user.file("waits.yaml", text)));
+    apply(waits).exits(1).prints_stderr("task b of beat, which does not exist");
+    apply(&waits.replace(", task: b", "")).exits(0).prints_stderr("quorate secret set NOBODY");
     user.run("quorate schedule trigger beat").exits(1).prints_stderr("--logical-time last");
     user.run("quorate submit beat --logical-time last").exits(0);
     user.run("quorate wait @last").exits(0);

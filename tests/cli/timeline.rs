@@ -19,6 +19,12 @@ fn file(user: &User, name: &str, text: &str) -> String {
     user.file(&format!("{name}.yaml"), &format!("{env}\n{text}"))
 }
 
+fn refusal(user: &User, name: &str, text: &str) -> Ran {
+    let ran = user.run(&format!("quorate apply {}", file(user, name, text)));
+    assert_ne!(ran.code, Some(0), "{ran:?}");
+    ran
+}
+
 fn apply(user: &User, name: &str, text: &str) -> Ran {
     user.run(&format!("quorate apply {}", file(user, name, text))).exits(0)
 }
@@ -71,7 +77,7 @@ fn triggered_date_has_one_interval_and_zone_however_it_starts() {
     user.run("quorate describe @last").prints("2025-03-30 00:30:00");
 
     let two = "share_intervals: false\ntriggers: [{workflow: now}, {workflow: typo}]";
-    apply(&user, "export", &format!("{two}\n{SHOW}"))
+    refusal(&user, "export", &format!("{two}\n{SHOW}"))
         .prints_stderr("workflow typo, which does not exist");
     apply(
         &user,
@@ -212,8 +218,9 @@ fn wait_for_a_workflow_with_several_calls_names_its_caller() {
     apply(&user, "part", "run: x");
     apply(&user, "both", "tasks: [{id: eu, workflow: part}]");
     apply(&user, "reader", reader).has_no_remark();
-    apply(&user, "both", "tasks: [{id: eu, workflow: part}, {id: us, workflow: part}]");
-    apply(&user, "reader", reader).prints_stderr("wait for its caller instead: both");
+    let twice = "tasks: [{id: eu, workflow: part}, {id: us, workflow: part}]";
+    apply(&user, "both", &format!("{BERLIN}\n{twice}"));
+    refusal(&user, "reader", reader).prints_stderr("wait for its caller instead: both");
 }
 
 #[test]
@@ -267,8 +274,9 @@ fn trigger_whose_task_is_skipped_or_removed() {
     let often = "schedule: '* * * * * *'\ntasks: [{id: ID, run: 'true'}]";
     apply(&user, "ticks", &often.replace("ID", "load"));
     apply(&user, "copy", "triggers: {workflow: ticks, task: load}\nfresh_within: 2s\nrun: 'true'");
-    apply(&user, "ticks", &often.replace("ID", "other"))
-        .prints_stderr("copy is triggered by task load of ticks, which is removed");
+    let renamed = often.replace("ID", "other");
+    refusal(&user, "ticks", &renamed).prints_stderr("copy is triggered by task load of ticks");
+    apply(&user, "ticks", &format!("accept_warnings: [missing-upstream]\n{renamed}"));
     until("the cause is named", || {
         user.run("quorate describe workflow/copy")
             .out
@@ -340,8 +348,8 @@ fn trigger_follows_a_task_that_is_marked_in_a_retry_and_then_renamed() {
     let expected = ["report 2025-03-31 2025-03-30T00:30:00+01:00"];
     assert_eq!(take(&user, 1), expected);
 
-    apply(&user, "sales", &sales("publish"));
-    apply(&user, "report", &report("publish"));
+    let both = [file(&user, "sales", &sales("publish")), file(&user, "report", &report("publish"))];
+    user.run(&format!("quorate apply {}", both.join(" "))).exits(0);
     user.run("quorate backfill report --at 2025-03-31 --wait").exits(0);
     assert_eq!(take(&user, 1), expected);
 }

@@ -71,7 +71,7 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, fields: &Fields<'n, '_>) {
         let Some(text) = reader.fixed(item) else { return };
         if let Some(warning) = Warning::named(text) {
             accepted.insert(warning);
-        } else if !RETIRED.contains(&text) {
+        } else if RETIRED.split(' ').all(|name| name != text) {
             let (message, place) =
                 (format!("no warning or note is named {text:?}"), item.node.place);
             reader.report.error_with_help(Code::BadValue, place, &item.path, message, advice(text));

@@ -19,7 +19,7 @@ fn format_of<'n>(node: &'n Node<'_>) -> Option<(&'n str, bool)> {
     }
 }
 
-/// Rejects invalid date formats, and warns about those that are probably mistakes.
+/// Rejects invalid date formats, and those that are certain mistakes.
 pub(crate) fn check(reader: &mut Reader<'_>, template: &Template<'_>, timezone: Option<&str>) {
     // The middle of January and of July 2027.
     let has_offset = || {
@@ -39,15 +39,11 @@ pub(crate) fn check(reader: &mut Reader<'_>, template: &Template<'_>, timezone: 
             Ok(None) => continue,
             // One directive, such as `%G`, is a part that the author combines elsewhere.
             Ok(Some(_)) if matches!(format.as_bytes(), [b'%', _]) => continue,
+            Ok(Some(mistake)) if !mistake.is_certain => continue,
             Ok(Some(mistake)) => {
-                let name = if mistake.is_certain {
-                    Warning::WrongDateFormat
-                } else {
-                    Warning::UnusualDateFormat
-                };
                 let message = format!("this date format {}", mistake.problem);
                 let help = mistake.suggestion.map(|format| format!("use {format:?}"));
-                Diagnostic { help, ..Diagnostic::remark(name, message) }
+                Diagnostic { help, ..Diagnostic::remark(Warning::WrongDateFormat, message) }
             }
             Err(reason) => Diagnostic::error(Code::TemplateSyntax, reason),
         };

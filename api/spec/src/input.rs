@@ -197,7 +197,7 @@ fn check(
     } else {
         let path = input.path.as_deref().filter(|_| !is_call)?;
         if producer.artifacts.iter().any(|artifact| may_overlap(artifact, path)) {
-            return hidden_files(producer, path);
+            return None;
         }
         let message = format!("{path:?} matches no artifact of `{from}`");
         let help = format!("its artifacts are: {}", producer.artifacts.join(", "));
@@ -205,17 +205,6 @@ fn check(
         return Some(found.with_help(help));
     };
     Some(Diagnostic::error(code, message).with_help(help))
-}
-
-/// Warns about a path such as `out/**/*`, which seems to take all of a folder that the producer keeps.
-fn hidden_files(producer: &TaskDefinition, path: &str) -> Option<Diagnostic> {
-    let folder = ["/**/*", "/**"].iter().find_map(|end| path.strip_suffix(end))?;
-    let mut kept = producer.artifacts.iter().filter(|entry| !entry.contains(['*', '?']));
-    kept.any(|entry| std::path::Path::new(folder).starts_with(entry)).then(|| {
-        let message = format!("{path:?} leaves out the hidden files in {folder:?}");
-        let found = Diagnostic::remark(Warning::InputSkipsHiddenFiles, message);
-        found.with_help(format!("use `path: {folder}` to take the whole folder"))
-    })
 }
 
 /// Whether two globs may match the same file. Compares only the parts before the first wildcard.

@@ -146,14 +146,7 @@ pub(crate) fn resolve(
             }
         }
         needs.sort_unstable();
-        let listed = needs.len();
         needs.dedup();
-        if needs.len() < listed {
-            let message = format!("`{}` lists the same task twice in `needs`", draft.id);
-            let found = Diagnostic::remark(Warning::DuplicateNeed, message);
-            let need = &draft.needs[0];
-            reader.report.add(found.at(need.place.span, need.pointer.clone()));
-        }
         edges += needs.len();
         task.needs = needs;
     }

@@ -2,7 +2,7 @@
 //!
 //! YAML reads them as numbers, which print as `7`, `3.1` and `1000.0`. Most of them are codes or
 //! versions, so they become strings. They stay numbers where the workflow needs a number, which
-//! [`crate::usage`] finds out, and validation then warns. Numbers such as `5` and `1.5` print as
+//! [`crate::usage`] finds out. Numbers such as `5` and `1.5` print as
 //! they are written, and are never affected.
 
 use quorate_expression::loses_digits;
@@ -77,8 +77,8 @@ fn has_respelled(node: &Node<'_>) -> bool {
 }
 
 impl Reader<'_> {
-    /// Restores the spelling of the numbers in `value`, which was read from `item`. Warns about
-    /// those that have to stay numbers.
+    /// Restores the spelling of the numbers in `value`, which was read from `item`. Reports those
+    /// that have to stay numbers and would be rounded.
     pub(crate) fn keep_spelling(&mut self, item: Item<'_, '_>, value: &mut Json, of: Subject<'_>) {
         if has_respelled(item.node) {
             let usage = self.usages.get_or_init(|| Usages::of_source(self.source)).get(of);
@@ -90,7 +90,7 @@ impl Reader<'_> {
         match &node.value {
             Value::Scalar(scalar) => match scalar.respelled() {
                 Some(_) if usage.keeps(&scalar.text) => *value = scalar.text.as_ref().into(),
-                Some(number) if usage != Usage::Declared => {
+                Some(number) if usage != Usage::Declared && loses_digits(&scalar.text) => {
                     let found = warning(&scalar.text, &number, usage);
                     self.report.add(found.at(node.place.span, path.to_string()));
                 }
@@ -121,8 +121,7 @@ fn warning(text: &str, number: &Number, usage: Usage) -> Diagnostic {
     };
     let message = format!("`{text}` is read as the number {number}{reason}");
     let help = format!("write {number}, or write \"{text}\" to keep the spelling{fix}");
-    let name = if loses_digits(text) { Warning::RoundedNumber } else { Warning::RespelledNumber };
-    Diagnostic::remark(name, message).with_help(help)
+    Diagnostic::remark(Warning::RoundedNumber, message).with_help(help)
 }
 
 /// Returns the value of a top-level key of a YAML document as JSON text, with numbers spelled as in

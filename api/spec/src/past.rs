@@ -7,17 +7,15 @@ use quorate_model::workflow::{
     Definition, Dependency, ExpectedResult, Node, OnWaitTimeout, Term, Wait,
 };
 
-use crate::diagnostic::{Code, Diagnostic};
-use crate::document::{Place, Value};
+use crate::diagnostic::Code;
+use crate::document::Value;
 use crate::section::{Fields, Reader};
 use crate::task::Draft;
 use crate::wait::TIMEOUT_DEFAULT;
-use crate::warning::Warning;
 
 /// A `depends_on_past` that is not false.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Past {
-    place: Place,
     is_last_run: bool,
 }
 
@@ -27,19 +25,18 @@ pub(crate) fn read<'n>(
     fields: &Fields<'n, '_>,
     default: Option<Past>,
 ) -> Option<Past> {
-    let place = match fields.get("depends_on_past") {
+    let past = match fields.get("depends_on_past") {
         Some(item) => {
             let is_last_run =
                 matches!(&item.node.value, Value::Scalar(it) if it.text == "last_run");
-            (is_last_run || reader.flag(item))
-                .then_some(Past { place: item.node.place, is_last_run })
+            (is_last_run || reader.flag(item)).then_some(Past { is_last_run })
         }
         None => default,
     };
     if !fields.has("wait") {
-        return place;
+        return past;
     }
-    if let Some(item) = fields.get("depends_on_past").filter(|_| place.is_some()) {
+    if let Some(item) = fields.get("depends_on_past").filter(|_| past.is_some()) {
         let message =
             "`depends_on_past` does not apply to a `wait`; set it on the task that follows";
         reader.bad_value(item, Code::Conflict, message.to_owned());
@@ -48,24 +45,9 @@ pub(crate) fn read<'n>(
 }
 
 /// Gives each task with the key its wait.
-pub(crate) fn resolve(
-    reader: &mut Reader<'_>,
-    workflow: &Name,
-    drafts: &[Draft<'_>],
-    definition: &mut Definition,
-) {
-    let has_dates = !definition.schedules.is_empty()
-        || definition.triggers.iter().any(|trigger| !trigger.source.upstreams().is_empty());
-    if let Some(Past { place, .. }) =
-        drafts.iter().find_map(|draft| draft.past).filter(|_| !has_dates)
-    {
-        let message = "`depends_on_past` has no effect on a run without a data interval";
-        let help = "add a `schedule`, unless another workflow or a backfill starts this one";
-        let found = Diagnostic::remark(Warning::PastWithoutSchedule, message).with_help(help);
-        reader.report.add(found.at(place.span, ""));
-    }
+pub(crate) fn resolve(workflow: &Name, drafts: &[Draft<'_>], definition: &mut Definition) {
     for (draft, task) in drafts.iter().zip(&mut definition.tasks) {
-        let Some(Past { is_last_run, .. }) = draft.past else { continue };
+        let Some(Past { is_last_run }) = draft.past else { continue };
         task.conduct.0.awaits_last_run = is_last_run;
         let previous = Dependency {
             workflow: workflow.clone(),

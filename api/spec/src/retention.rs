@@ -1,8 +1,7 @@
 //! The `retention` key: how long a workflow's finished runs, logs and artifacts are kept.
 
-use quorate_model::plan::{Retention, Ticks};
-use quorate_model::workflow::{RETAINED_RUNS_MAX, Resources, RetentionSpec, ScheduleDefinition};
-use quorate_model::{DurationMs, UnixMs};
+use quorate_model::DurationMs;
+use quorate_model::workflow::{RETAINED_RUNS_MAX, Resources, RetentionSpec};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::Value;
@@ -48,9 +47,6 @@ pub(crate) static RETENTION: Schema = Schema {
     ],
 };
 
-/// The time from which scheduled runs are counted, 2026-01-01. Compiling reads no clock.
-const COUNT_FROM: UnixMs = UnixMs(1_767_225_600_000);
-
 /// Parses a retention age, in a workflow file or in a server's settings.
 ///
 /// # Errors
@@ -79,11 +75,7 @@ pub fn parse_retention_age(text: &str) -> Result<DurationMs, String> {
 }
 
 /// Reads `retention: 30d`, or a mapping.
-pub(crate) fn read<'n>(
-    reader: &mut Reader<'n>,
-    item: Item<'n, '_>,
-    schedules: &[ScheduleDefinition],
-) -> RetentionSpec {
+pub(crate) fn read<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> RetentionSpec {
     let spec = if let Value::Scalar(_) = item.node.value {
         RetentionSpec { age: age(reader, item), ..RetentionSpec::default() }
     } else {
@@ -99,7 +91,7 @@ pub(crate) fn read<'n>(
         }
     };
     if !reader.report.has_errors() {
-        check(reader, item, spec, schedules);
+        check(reader, item, spec);
     }
     spec
 }
@@ -133,45 +125,15 @@ fn size<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<u64> {
 }
 
 /// Warns about an age that another limit cuts short.
-fn check(
-    reader: &mut Reader<'_>,
-    item: Item<'_, '_>,
-    spec: RetentionSpec,
-    schedules: &[ScheduleDefinition],
-) {
+fn check(reader: &mut Reader<'_>, item: Item<'_, '_>, spec: RetentionSpec) {
     let Some(age) = spec.age else { return };
     let place = item.key.map_or(item.node.place, |key| key.place);
-    let mut warn = |name, message: String, help: &str| {
-        let found = Diagnostic::remark(name, message).with_help(help);
-        reader.report.add(found.at(place.span, item.path.to_string()));
-    };
     for (key, files) in [("log_age", spec.log_age), ("artifact_age", spec.artifact_age)] {
         if files.is_some_and(|files| files > age) {
             let message = format!("`{key}` is longer than `age`");
-            warn(Warning::FilesOutliveRun, message, "files are deleted with their run");
+            let found = Diagnostic::remark(Warning::FilesOutliveRun, message);
+            let found = found.with_help("files are deleted with their run");
+            reader.report.add(found.at(place.span, item.path.to_string()));
         }
     }
-    let default = Retention::default().keep_count;
-    let fired = schedules.iter().flat_map(|schedule| scheduled_times(schedule, age));
-    if spec.runs.is_none() && fired.take(default + 1).count() > default {
-        warn(
-            Warning::RetentionCutShort,
-            format!(
-                "the schedule starts more than {default} runs within the retention age, but by \
-                 default only the latest {default} are kept"
-            ),
-            "set the number too, such as `retention: {age: 30d, runs: 50000}`",
-        );
-    }
-}
-
-/// Returns the times at which a schedule fires within one `span`.
-fn scheduled_times(
-    schedule: &ScheduleDefinition,
-    span: DurationMs,
-) -> impl Iterator<Item = UnixMs> {
-    let ticks = Ticks::of(schedule, None).ok();
-    let first = ticks.as_ref().and_then(|ticks| ticks.next(COUNT_FROM));
-    std::iter::successors(first, move |&at| ticks.as_ref()?.next(at))
-        .take_while(move |&at| first.is_some_and(|first| at.since(first) < span))
 }

@@ -291,7 +291,11 @@ fn worker_settings<'n>(
         allows_background: Since(
             fields.get("allow_background").map_or(defaults.allows_background, |it| reader.flag(it)),
         ),
-        tracks_yarn: fields.get("yarn").is_some_and(|item| reader.flag(item)),
+        tracks_yarn: match (fields.get("yarn"), fields.get("uses").map(|it| &it.node.value)) {
+            (Some(item), _) => reader.flag(item),
+            (None, Some(Value::Scalar(name))) => crate::uses::ON_YARN.contains(&&*name.text),
+            (None, _) => false,
+        },
         has_typed_outputs: fields.get("typed_outputs").is_some_and(|item| reader.flag(item)),
         ..Conduct::default()
     });

@@ -20,7 +20,6 @@ use crate::table::{Schema, Tag, keys, shape};
 use crate::task::Draft;
 use crate::task_keys::TASK;
 use crate::template::Role;
-use crate::warning::Warning;
 use crate::{duration, name};
 
 /// Default timeout for a condition that may never hold.
@@ -250,12 +249,6 @@ fn check<'n>(
     if sensor_count > SENSORS_MAX {
         let message = format!("too many sensors in one wait (limit {SENSORS_MAX})");
         reader.bad_value(item, Code::Limit, message);
-    }
-    if let Some(item) = fields.get("poll").filter(|_| sensor_count == 0) {
-        let message =
-            "`poll` has no effect here: the cluster detects this condition without polling";
-        let found = Diagnostic::remark(Warning::UnusedPoll, message);
-        reader.report.add(found.at(item.node.place.span, item.path.to_string()));
     }
     let has_runs = wait.dependencies().next().is_some();
     if has_runs || sensor_count > 0 {

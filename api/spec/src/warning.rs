@@ -2,6 +2,7 @@
 //!
 //! A mistake is an error that `accept_warnings` lifts. The file still compiles, because a stored
 //! workflow must, so whoever takes a new file refuses it. No warning may predict a wrong result.
+//! A line that only reports what a command does or finds has no row.
 //!
 //! Workflow files refer to the names, so a released row is never renamed, and the name of a deleted
 //! row goes to [`RETIRED`].
@@ -12,19 +13,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Code, Severity};
 
-/// Names that nothing reports. `accept_warnings` ignores them.
-pub(crate) const RETIRED: [&str; 10] = [
-    "changed-expression",
-    "completed-since",
-    "empty-interval",
-    "ignored-committed-file",
-    "missing-edition",
-    "older-edition",
-    "schedule-zone-differs",
-    "sub-workflow-zone-differs",
-    "superseded-results",
-    "unordered-tasks",
-];
+/// The names that nothing reports, between spaces. `accept_warnings` ignores them.
+pub(crate) const RETIRED: &str = "\
+    added-variable airflow-imported-setting airflow-skipped-dag ambiguous-cron ambiguous-run-id \
+    artifacts-in-child-runs backfill-overlaps-run changed-expression completed-since \
+    deleted-artifacts duplicate-need empty-interval ignored-committed-file ignored-upstream \
+    ignored-version importable-file ineligible-worker input-skips-hidden-files kept-sensor \
+    missing-edition newer-event no-artifacts no-reserved-worker no-result-for-version \
+    older-edition overridden-context overrides-left-out partial-apply past-without-schedule \
+    paused-schedule repair-starts-runs replaced-workflow reserved-variable respelled-number \
+    retention-cut-short running-date-left-out schedule-zone-differs script-only-connection \
+    skipped-file skipped-hooks skipped-python-file sub-workflow-zone-differs superseded-results \
+    target-switches-schedules unavailable-artifacts unchecked-dates unchecked-workers \
+    uneven-link unlisted-files unordered-tasks unreadable-child-run unrecorded-commit \
+    unreported-cleanup unsaved-results unused-poll unusual-date-format wait-needs-cluster \
+    waits-for-same-date waits-for-upstream";
 
 struct Row {
     name: &'static str,
@@ -130,8 +133,6 @@ catalog! {
         DerivedId = "derived-id", Note, OtherSpelling;
         /// `needs` refers to a task by its name, not by its id.
         NeedByName = "need-by-name", Note, OtherSpelling;
-        /// `needs` lists a task twice.
-        DuplicateNeed = "duplicate-need", Warning, Conflict;
         /// All `steps` start together, because none has `needs`.
         UnorderedSteps = "unordered-steps", Error, OtherSpelling;
         /// A task can never start.
@@ -142,14 +143,10 @@ catalog! {
         JsonComment = "json-comment", Error, Syntax;
         /// A value has an invisible character, or one that looks like punctuation.
         LookalikeCharacter = "lookalike-character", Warning, Syntax;
-        /// A number such as `1.10` loses its spelling.
-        RespelledNumber = "respelled-number", Note, BadValue;
         /// A number has more digits than can be kept.
         RoundedNumber = "rounded-number", Error, BadValue;
         /// A date format has a mistake, such as minutes in place of the month.
         WrongDateFormat = "wrong-date-format", Error, BadValue;
-        /// A date format may have a mistake.
-        UnusualDateFormat = "unusual-date-format", Note, BadValue;
         /// A date format marks a local time as UTC.
         LocalTimeAsUtc = "local-time-as-utc", Error, BadValue;
         /// An expression reads the outputs of a disabled task.
@@ -178,14 +175,8 @@ catalog! {
         UnusedBind = "unused-bind", Error, UnknownReference;
         /// An input's path matches no artifact of its task.
         UnmatchedInput = "unmatched-input", Error, UnknownReference;
-        /// An input's glob leaves out the hidden files of a folder.
-        InputSkipsHiddenFiles = "input-skips-hidden-files", Note, BadValue;
-        /// `depends_on_past` has no effect on runs without a data interval.
-        PastWithoutSchedule = "past-without-schedule", Note, Conflict;
         /// Every scheduled run starts after the time that a task waits for.
         IdleWait = "idle-wait", Note, Conflict;
-        /// `poll` is set on a wait that needs no polling.
-        UnusedPoll = "unused-poll", Note, Conflict;
         /// A cron step exceeds the range of its field.
         OversizedCronStep = "oversized-cron-step", Error, BadValue;
         /// Quartz gives a cron pattern an unexpected meaning.
@@ -196,8 +187,6 @@ catalog! {
         ExpiredSchedule = "expired-schedule", Warning, BadValue;
         /// `log_age` or `artifact_age` is longer than `age`.
         FilesOutliveRun = "files-outlive-run", Warning, Conflict;
-        /// The default number of kept runs is reached before the retention age.
-        RetentionCutShort = "retention-cut-short", Warning, Conflict;
         /// Two files define the same workflow.
         DuplicateWorkflow = "duplicate-workflow", Error, Conflict;
         /// There are more warnings than can be shown.
@@ -231,7 +220,7 @@ catalog! {
         /// `is` or a type test is applied to a task's result that has no annotation.
         TestedPlaceholder = "tested-placeholder", Error, Conflict;
         /// A Python task subtracts two times of the run, which ignores a clock change between them.
-        WallTimeDifference = "wall-time-difference", Note, Conflict;
+        WallTimeDifference = "wall-time-difference", Error, Conflict;
         /// Untracked files, keys, or a file that the code may do without stay on the client.
         WithheldFile = "withheld-file", Note, Conflict;
         /// The code uses a module, a `.env` file or a data file that stays on the client.
@@ -250,18 +239,10 @@ catalog! {
         SharedObject = "shared-object", Error, Conflict;
     }
     "Finding and applying workflows" {
-        /// A folder has YAML or JSON files, but no workflow.
-        SkippedFile = "skipped-file", Note;
-        /// The command does not handle Python workflows.
-        SkippedPythonFile = "skipped-python-file", Note;
-        /// A file is in another scheduler's format.
-        ImportableFile = "importable-file", Note;
         /// A path could not be searched for workflows.
         UnreadablePath = "unreadable-path", Warning;
         /// A subdirectory has workflows, and `-R` is not given.
         SkippedSubdirectory = "skipped-subdirectory", Warning;
-        /// The git commit could not be read.
-        UnrecordedCommit = "unrecorded-commit", Warning;
         /// A workflow uses a secret, a pool or another setting that does not exist.
         MissingSetting = "missing-setting", Warning;
         /// A schedule uses a calendar that does not exist.
@@ -269,17 +250,17 @@ catalog! {
         /// A webhook rejects all requests, because its secret does not exist.
         MissingWebhookSecret = "missing-webhook-secret", Warning;
         /// A task waits for a task that the other workflow does not have.
-        MissingAwaitedTask = "missing-awaited-task", Warning;
+        MissingAwaitedTask = "missing-awaited-task", Error;
         /// A grant names something that does not exist yet.
         MissingGrantSubject = "missing-grant-subject", Warning;
         /// The window of a wait never holds a scheduled time of the other workflow.
-        EmptyWaitWindow = "empty-wait-window", Note;
+        EmptyWaitWindow = "empty-wait-window", Error;
         /// A triggered workflow has another time zone than its upstream, and so gets another day.
         TriggerZoneDiffers = "trigger-zone-differs", Note;
         /// A trigger names a workflow or a task that does not exist.
-        MissingUpstream = "missing-upstream", Warning;
+        MissingUpstream = "missing-upstream", Error;
         /// A task waits for a sub-workflow that is called several times for a date.
-        WaitForSubWorkflow = "wait-for-sub-workflow", Note;
+        WaitForSubWorkflow = "wait-for-sub-workflow", Error;
         /// A changed schedule leaves a day without a run.
         DayWithoutRun = "day-without-run", Warning;
         /// A changed schedule runs a day twice.
@@ -290,46 +271,32 @@ catalog! {
         RemovedTrigger = "removed-trigger", Warning;
         /// The file changes the retention, which may delete runs.
         ChangedRetention = "changed-retention", Warning;
-        /// An imported workflow or a DAG replaces a workflow of another origin.
-        ReplacedWorkflow = "replaced-workflow", Warning;
-        /// A target also turns the schedules of other workflows on or off.
-        TargetSwitchesSchedules = "target-switches-schedules", Warning;
         /// Another workflow uses one that is being deleted.
-        WorkflowInUse = "workflow-in-use", Warning;
-        /// Only some of the workflows were applied.
-        PartialApply = "partial-apply", Note;
+        WorkflowInUse = "workflow-in-use", Error;
     }
     "Starting runs" {
         /// A concurrency limit would refuse the run now.
         WouldNotStart = "would-not-start", Warning;
-        /// The run starts as requested, although an upstream date is incomplete.
-        IgnoredUpstream = "ignored-upstream", Warning;
-        /// The run waits for an upstream date.
-        WaitsForUpstream = "waits-for-upstream", Warning;
         /// A run reads an upstream date that is incomplete.
         IncompleteUpstream = "incomplete-upstream", Warning;
         /// A parameter has its default, not the value that the trigger passes.
-        DefaultInsteadOfEvent = "default-instead-of-event", Warning;
+        DefaultInsteadOfEvent = "default-instead-of-event", Error;
         /// The run's success would hide a failure of that date with other parameters.
-        HiddenFailure = "hidden-failure", Warning;
+        HiddenFailure = "hidden-failure", Error;
         /// The logical date is not a scheduled time, so it becomes a separate date.
         UnscheduledDate = "unscheduled-date", Warning;
-        /// The run waits for another run with the same date and values.
-        WaitsForSameDate = "waits-for-same-date", Warning;
         /// Another run works on the same date with other values.
         OverlappingRun = "overlapping-run", Warning;
         /// An unsaved run, or one for another namespace, works on the same date.
         OverlappingGuestRun = "overlapping-guest-run", Warning;
-        /// A run is working on a date of the backfill.
-        BackfillOverlapsRun = "backfill-overlaps-run", Warning;
         /// A backfill does not follow the waits for triggered runs.
         UnfollowedWait = "unfollowed-wait", Warning;
         /// A parameter file is empty.
-        EmptyParamsFile = "empty-params-file", Warning;
+        EmptyParamsFile = "empty-params-file", Error;
         /// The workflow does not use a variable of `--env-file`.
         UnusedEnvFileVariable = "unused-env-file-variable", Warning;
         /// `$NAME` in an environment file is not expanded.
-        LiteralEnvFileVariable = "literal-env-file-variable", Warning;
+        LiteralEnvFileVariable = "literal-env-file-variable", Error;
     }
     "Retries and repairs" {
         /// A rerun uses an older version than the latest.
@@ -338,78 +305,46 @@ catalog! {
         RetryWithoutCaller = "retry-without-caller", Warning;
         /// A task keeps a result whose inputs have changed.
         OutdatedResult = "outdated-result", Warning;
-        /// A task keeps its result, because its environment has only gained variables.
-        AddedVariable = "added-variable", Note;
         /// Work that has succeeded runs again or is overwritten, although it was not selected.
         RepeatedSuccess = "repeated-success", Warning;
         /// The latest version changes the time zone of work that is partly done.
-        ChangedPartialWork = "changed-partial-work", Warning;
+        ChangedPartialWork = "changed-partial-work", Error;
         /// A rerun repeats work whose result was lost, and which may be complete.
         RepeatedLostWork = "repeated-lost-work", Warning;
-        /// A rerun takes a parameter from a later event of its trigger.
-        NewerEvent = "newer-event", Warning;
-        /// A task has no result that fits the chosen version, so it runs.
-        NoResultForVersion = "no-result-for-version", Warning;
         /// A repair leaves out a failed run that had other parameters or variables.
         FailureLeftOut = "failure-left-out", Warning;
-        /// A repair leaves out a date that is running.
-        RunningDateLeftOut = "running-date-left-out", Warning;
-        /// A repair ignores the runs that override variables.
-        OverridesLeftOut = "overrides-left-out", Warning;
         /// Other dates or workflows read the repaired dates, and `--downstream` is not given.
         ReadersLeftOut = "readers-left-out", Warning;
-        /// The repaired dates start runs of another workflow.
-        RepairStartsRuns = "repair-starts-runs", Warning;
         /// A repair cannot tell which dates a task waits for.
         UnfollowedLink = "unfollowed-link", Warning;
-        /// A repair may repeat dates that read nothing new.
-        UnevenLink = "uneven-link", Warning;
         /// A repair keeps the result of a task that has changed.
         ChangedTaskKept = "changed-task-kept", Warning;
         /// A remote job was given up, and may still be running.
         AbandonedJob = "abandoned-job", Warning;
     }
     "Local runs" {
-        /// The results cannot be kept for later local runs.
-        UnsavedResults = "unsaved-results", Warning;
-        /// A call of a numbered version runs the local file.
-        IgnoredVersion = "ignored-version", Warning;
-        /// Hooks do not run with `--only`, `--from` or `--until`.
-        SkippedHooks = "skipped-hooks", Note;
-        /// A task waits for runs on a cluster.
-        WaitNeedsCluster = "wait-needs-cluster", Note;
         /// No local file defines a workflow that a task calls.
         MissingSubWorkflow = "missing-sub-workflow", Warning;
-        /// `--skip-waits` keeps a sensor, because its result is used.
-        KeptSensor = "kept-sensor", Note;
         /// The version of a reused run could not be read.
         UnreadableVersion = "unreadable-version", Warning;
         /// The saved result of an upstream task is missing or may not fit.
         DoubtfulUpstreamResult = "doubtful-upstream-result", Warning;
-        /// Tasks do not get variables named `LD_*` or `QUORATE_*`.
-        ReservedVariable = "reserved-variable", Warning;
-        /// The run has no artifacts to save.
-        NoArtifacts = "no-artifacts", Warning;
     }
     "Airflow" {
-        /// A DAG with errors is left out.
-        AirflowSkippedDag = "airflow-skipped-dag", Warning;
         /// The tasks lose the environment of an earlier apply.
-        AirflowLostEnvironment = "airflow-lost-environment", Warning;
+        AirflowLostEnvironment = "airflow-lost-environment", Error;
         /// An export replaces a setting of the project file.
         AirflowOverriddenSetting = "airflow-overridden-setting", Warning;
-        /// An exported setting is changed or left out.
-        AirflowImportedSetting = "airflow-imported-setting", Note;
         /// A manual run counts for the data interval that ends at its date.
         AirflowIntervalDate = "airflow-interval-date", Warning;
         /// A DAG has Airflow 3's defaults for dates and catch-up.
         AirflowDateDefaults = "airflow-date-defaults", Note;
         /// A plugin's `task_instance_mutation_hook` is not called.
-        AirflowMutationHook = "airflow-mutation-hook", Warning;
+        AirflowMutationHook = "airflow-mutation-hook", Error;
         /// A file seems to call Airflow's REST API.
         AirflowRestApi = "airflow-rest-api", Warning;
         /// A file imports a module that workers do not get.
-        AirflowOutsideImport = "airflow-outside-import", Warning;
+        AirflowOutsideImport = "airflow-outside-import", Error;
         /// DAG files and tasks do not get an option of Airflow.
         AirflowLostOption = "airflow-lost-option", Warning;
         /// Airflow has DAG bundles that are not parsed.
@@ -419,13 +354,13 @@ catalog! {
         /// Repairs cannot follow a triggered DAG that has data intervals.
         AirflowTriggeredInterval = "airflow-triggered-interval", Warning;
         /// A sensor waits for a task that does not exist.
-        AirflowMissingTask = "airflow-missing-task", Warning;
+        AirflowMissingTask = "airflow-missing-task", Error;
         /// A schedule waits for an asset that no task updates.
         AirflowAssetEvent = "airflow-asset-event", Warning;
         /// A new DAG reads earlier runs, which Quorate lacks until they are imported.
         AirflowMissingPast = "airflow-missing-past", Note;
         /// A DAG waits for one that is left out, or starts it.
-        AirflowLeftOutUpstream = "airflow-left-out-upstream", Warning;
+        AirflowLeftOutUpstream = "airflow-left-out-upstream", Error;
         /// Tasks see the folder's files at a path that the code names.
         AirflowMount = "airflow-mount", Note;
         /// An absolute path seems to name a file of the folder, and is not mounted.
@@ -433,11 +368,11 @@ catalog! {
         /// A sensor waits for a DAG that the namespace lacks.
         AirflowMissingDag = "airflow-missing-dag", Warning;
         /// A file reads a variable of your shell, which tasks do not inherit.
-        AirflowShellVariable = "airflow-shell-variable", Warning;
+        AirflowShellVariable = "airflow-shell-variable", Error;
         /// A file reads an environment variable that is not set.
         AirflowUnsetVariable = "airflow-unset-variable", Warning;
         /// An Airflow variable or connection is set only in your shell.
-        AirflowShellSetting = "airflow-shell-setting", Warning;
+        AirflowShellSetting = "airflow-shell-setting", Error;
         /// A secret hides a variable of the project.
         AirflowHiddenVariable = "airflow-hidden-variable", Warning;
         /// A file reads an Airflow variable or connection that is not set.
@@ -445,7 +380,7 @@ catalog! {
         /// A DAG file is outside the DAG folder.
         AirflowStrayDag = "airflow-stray-dag", Warning;
         /// Plugins or settings are outside the folder that you named.
-        AirflowOutsideFolder = "airflow-outside-folder", Warning;
+        AirflowOutsideFolder = "airflow-outside-folder", Error;
         /// A param can be set only through `conf`.
         AirflowConfOnlyParam = "airflow-conf-only-param", Warning;
         /// A tag gets no label.
@@ -464,44 +399,14 @@ catalog! {
         AirflowChangedTimetable = "airflow-changed-timetable", Warning;
     }
     "Other commands" {
-        /// A word is both a workflow's name and a part of a run ID.
-        AmbiguousRunId = "ambiguous-run-id", Warning;
-        /// The pattern of `--cron` has several readings, so a workflow file must name its `dialect`.
-        AmbiguousCron = "ambiguous-cron", Note;
-        /// The listed times belong to a paused schedule.
-        PausedSchedule = "paused-schedule", Warning;
-        /// There are too many upstream dates to find all stale ones.
-        UncheckedDates = "unchecked-dates", Warning;
-        /// The project files could not be listed.
-        UnlistedFiles = "unlisted-files", Warning;
-        /// Sub-workflows keep their artifacts in child runs.
-        ArtifactsInChildRuns = "artifacts-in-child-runs", Note;
         /// Some artifacts could not be listed.
         UnlistedArtifacts = "unlisted-artifacts", Warning;
-        /// Some artifacts have expired, or their worker is unreachable.
-        UnavailableArtifacts = "unavailable-artifacts", Note;
-        /// Some artifacts were deleted with an earlier run.
-        DeletedArtifacts = "deleted-artifacts", Warning;
         /// The logs of a run were not searched completely.
         IncompleteSearch = "incomplete-search", Warning;
-        /// A child run was deleted, or you may not read it.
-        UnreadableChildRun = "unreadable-child-run", Note;
         /// The file with a value is empty.
-        EmptyValueFile = "empty-value-file", Warning;
+        EmptyValueFile = "empty-value-file", Error;
         /// A value from a file ends with whitespace.
         TrailingWhitespace = "trailing-whitespace", Warning;
-        /// No task kind takes the URL of a connection.
-        ScriptOnlyConnection = "script-only-connection", Warning;
-        /// Another setting overrides the namespace of the context.
-        OverriddenContext = "overridden-context", Warning;
-        /// A namespace needs a reserved worker, and none is live.
-        NoReservedWorker = "no-reserved-worker", Warning;
-        /// A worker still cannot take tasks.
-        IneligibleWorker = "ineligible-worker", Warning;
-        /// A worker has not reported the result of a cleanup.
-        UnreportedCleanup = "unreported-cleanup", Warning;
-        /// The health of the workers could not be read.
-        UncheckedWorkers = "unchecked-workers", Warning;
         /// A worker has little memory available.
         LowMemory = "low-memory", Warning;
         /// The disk or network of a server is slow enough that a failover may restart tasks.

@@ -88,7 +88,7 @@ pub(crate) fn read<'n>(
     let on_failure = fields.get("on_failure").map(|it| on_failure(reader, it)).unwrap_or_default();
     let alerts = fields.get("alerts").and_then(|item| alerts::read(reader, item));
     let priority = fields.get("priority").map_or(0, |item| placement::priority(reader, item));
-    let retention = fields.get("retention").map(|item| retention::read(reader, item, &schedules));
+    let retention = fields.get("retention").map(|item| retention::read(reader, item));
     #[rustfmt::skip]
     let mut definition = Definition {
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
@@ -105,7 +105,7 @@ pub(crate) fn read<'n>(
     crate::timeline::resolve(reader, &fields, &mut definition);
     crate::type_check::check_all(reader, &definition);
     safeguard::check(reader, &fields, &definition);
-    past::resolve(reader, name.as_ref()?, &drafts, &mut definition);
+    past::resolve(name.as_ref()?, &drafts, &mut definition);
     concurrency::resolve(&mut definition);
     schedule::pacing::check(reader, &fields, &definition);
     crate::idle_wait::check_times(reader, &drafts, &definition);

@@ -9,7 +9,7 @@ use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 
 use super::date_check::{default_for_event, guest_warning, off_schedule};
-use super::issue::{refused, warning};
+use super::issue::{note, refuse_mistakes, refused, warning};
 use super::link::{Link, LinkKind};
 use super::params::with_params;
 use super::timeline::check_interval;
@@ -21,17 +21,21 @@ use crate::server::request::RequestContext;
 /// Only this many dates are examined. Each reads the history.
 const DATES_MAX: usize = 100;
 
-/// Refuses a date that must read a data interval and has none.
-pub(crate) async fn interval(
+/// Refuses dates that lack a value of their trigger, or a data interval that they must read.
+pub(crate) async fn values(
     context: &RequestContext,
     segment: &BackfillSegment,
 ) -> Result<(), ApiError> {
     let (name, version) = (segment.schedule.workflow.clone(), segment.version);
     let definition = context.app.with_state(|state| state.version_definition(&name, version));
-    let empty = segment.instants.iter().find(|time| time.since == time.at);
-    let Some((definition, time)) = definition.zip(empty) else { return Ok(()) };
-    let start = StartRun { trigger: Trigger::Manual, ..segment.start_at(*time) };
+    let Some(definition) = definition else { return Ok(()) };
     let given = segment.params.value().as_object().cloned().unwrap_or_default();
+    let default = default_for_event(&name, &definition, |name, _| given.contains_key(name));
+    refuse_mistakes(default.filter(|_| segment.vars.is_empty()), &definition.source)?;
+    let Some(time) = segment.instants.iter().find(|time| time.since == time.at) else {
+        return Ok(());
+    };
+    let start = StartRun { trigger: Trigger::Manual, ..segment.start_at(*time) };
     let start = with_params(&context.app, start, &definition, &given).map_err(refused)?;
     check_interval(&context.app, &start, &definition, "--at").await
 }
@@ -41,12 +45,10 @@ pub(crate) async fn warnings(
     context: &RequestContext,
     segment: &BackfillSegment,
 ) -> Vec<ValidationIssue> {
-    let BackfillSegment { schedule, version, instants, params, vars, options, .. } =
-        segment.clone();
+    let BackfillSegment { schedule, version, instants, vars, options, .. } = segment.clone();
     let workflow = schedule.workflow;
     let definition = context.app.with_state(|state| state.version_definition(&workflow, version));
     let Some(definition) = definition else { return Vec::new() };
-    let default = default_for_event(&workflow, &definition, &params).filter(|_| vars.is_empty());
     let call = context.app.with_state(|state| {
         let times: BTreeSet<_> = instants.iter().map(|time| time.at).collect();
         let mut calls = state.runs().iter().filter(|(_, run)| *run.is_foreign_call);
@@ -82,7 +84,7 @@ pub(crate) async fn warnings(
         let message = format!(
             "run {run} is working on {date}; the backfill {effect} only if both have the same values"
         );
-        warning(Warning::BackfillOverlapsRun, message, format!("to stop it in any case, run `quorate cancel {run}`"))
+        note(message, format!("to stop it in any case, run `quorate cancel {run}`"))
     });
     let gap = gap.filter(|gap| context.caller.may_read(&gap.workflow));
     let gap = gap.map(|Gap { workflow, local, state, .. }| {
@@ -94,7 +96,7 @@ pub(crate) async fn warnings(
             format!("run `quorate repair {workflow}` first, or pass --ignore-upstream"),
         )
     });
-    [default, separate, active, call, gap].into_iter().flatten().collect()
+    [separate, active, call, gap].into_iter().flatten().collect()
 }
 
 /// Names the workflows that wait for runs which a backfill starts only through a trigger. A

@@ -3,11 +3,12 @@
 //! Retries, repairs, backfills and manual runs of a date all pass here, with the result of their
 //! [`Review`](quorate_model::plan::Review).
 
-use quorate_model::UnixMs;
 use quorate_model::workflow::Definition;
+use quorate_model::{Name, UnixMs};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 
+use super::issue::warning;
 use crate::resource::schedule::workflow_zone;
 use crate::server::error::ApiError;
 
@@ -43,6 +44,23 @@ impl Consent {
             return Ok(warnings);
         };
         Err(ApiError::new(Code::RepeatsSuccess, detail).with_errors(warnings))
+    }
+
+    /// Like [`check`](Self::check), for a task whose outcome is unknown.
+    pub(crate) fn check_lost(self, task: Option<&Name>) -> Result<Vec<ValidationIssue>, ApiError> {
+        let Some(id) = task else { return Ok(Vec::new()) };
+        let message =
+            format!("the outcome of task {id} is unknown, so this rerun may repeat its work");
+        let help = "if the work is complete, use `quorate mark-success --rerun` instead";
+        let detail = format!(
+            "{message}; {help}, or else pass --from {id} or --yes (in the API, repeat_successes)"
+        );
+        let found = vec![warning(Warning::RepeatedLostWork, message, help.to_owned())];
+        if self.allows {
+            Ok(found)
+        } else {
+            Err(ApiError::new(Code::RepeatsSuccess, detail).with_errors(found))
+        }
     }
 }
 

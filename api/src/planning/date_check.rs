@@ -9,13 +9,12 @@ use quorate_expression::Zone;
 use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{Dates, Reader, event_params, window_ranges};
 use quorate_model::workflow::{Definition, Graph};
-use quorate_model::{
-    DateOptions, DateState, Gap, Json, Name, RunId, State, TaskEnd, Trigger, UnixMs,
-};
+use quorate_model::{DateOptions, DateState, Gap, Name, RunId, State, TaskEnd, Trigger, UnixMs};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
+use serde_json::Value;
 
-use super::issue::warning;
+use super::issue::{note, refuse_mistakes, warning};
 use super::timeline::check_interval;
 use crate::resource::date;
 use crate::server::error::ApiError;
@@ -59,40 +58,42 @@ async fn check_date(
     let (own, spec) = (start.clone(), Arc::clone(&definition));
     let found = date::read(&context.app, move |dates| {
         let is_new_date = is_manual && is_dated && is_stored;
-        let note =
+        let separate =
             is_new_date.then(|| off_schedule(dates, own.source.name(), &spec, own.logical_time));
         let earlier =
             (is_stored && is_manual).then(|| hidden_failure(dates, &own)).transpose()?.flatten();
-        let notes = note.transpose()?.flatten().into_iter().chain(earlier).collect::<Vec<_>>();
-        Ok((dates.gaps(&Reader::of_start(&own, &spec))?, notes))
+        let warnings = Vec::from_iter(separate.transpose()?.flatten());
+        Ok((dates.gaps(&Reader::of_start(&own, &spec))?, warnings, earlier))
     });
-    let (gaps, mut warnings) = match found.await {
+    let (gaps, mut warnings, hidden) = match found.await {
         // The history may be under repair. The leader's own check waits for it.
-        Err(_) if is_stored || start.head_start.ended.is_empty() => (Vec::new(), Vec::new()),
+        Err(_) if is_stored || start.head_start.ended.is_empty() => Default::default(),
         found => found?,
     };
     if let Trigger::Retry { of, .. } = start.trigger {
         warnings.extend(check_callers(context, of, *start.options).await?);
     }
     if is_manual && is_dated && is_stored && start.vars.is_empty() {
-        warnings.extend(default_for_event(start.source.name(), &definition, &start.params));
+        let params = start.params.value();
+        let is_given = |name: &str, default: Value| {
+            params.get(name).is_some_and(|it| *it != default)
+                || start.explicit_defaults.iter().any(|it| it.as_str() == name)
+        };
+        let default = default_for_event(start.source.name(), &definition, is_given);
+        refuse_mistakes(default, &definition.source)?;
+    }
+    // A run that is gone cannot be retried.
+    if let Some(failed) = hidden.map(|run| context.app.run(run)).transpose()?.flatten() {
+        refuse_mistakes([hides(failed.id)], &definition.source)?;
     }
     for gap in gaps.iter().filter(|gap| has_reader(start, &definition, gap)) {
         let problem = Problem { gap, start, definition: &definition };
         let may_read = context.caller.may_read(&gap.workflow);
         let message = problem.describe(may_read);
         warnings.push(if start.options.ignores_upstream {
-            warning(
-                Warning::IgnoredUpstream,
-                message,
-                "the run starts anyway, as requested".to_owned(),
-            )
+            note(message, "the run starts anyway, as requested".to_owned())
         } else if gap.state == DateState::Running && is_stored && problem.is_binding() {
-            warning(
-                Warning::WaitsForUpstream,
-                message,
-                "its tasks start when that date is complete".to_owned(),
-            )
+            note(message, "its tasks start when that date is complete".to_owned())
         } else if problem.is_binding() && !(is_manual && problem.is_early()) {
             return Err(ApiError::new(Code::Conflict, format!("{message}; {}", problem.help())));
         } else {
@@ -125,11 +126,7 @@ async fn check_callers(
         }
         let message = format!("its caller {name} reads {workflow}, which is {state} for {local}");
         if options.ignores_upstream {
-            return Ok(Some(warning(
-                Warning::IgnoredUpstream,
-                message,
-                "the run starts anyway, as requested".to_owned(),
-            )));
+            return Ok(Some(note(message, "the run starts anyway, as requested".to_owned())));
         }
         let help = format!("retry run {} instead, or pass --ignore-upstream", task.run);
         return Err(ApiError::new(Code::Conflict, format!("{message}; {help}")));
@@ -137,34 +134,36 @@ async fn check_callers(
     Ok(None)
 }
 
-/// Warns if a date that usually gets a value from its trigger runs with the default.
+/// Finds a parameter that only a trigger could fill, and that would get its default. `is_given`
+/// takes its name and that default.
 pub(crate) fn default_for_event(
     workflow: &Name,
     definition: &Definition,
-    params: &Json,
+    is_given: impl Fn(&str, Value) -> bool,
 ) -> Option<ValidationIssue> {
-    let params = params.value();
     let name = event_params(definition).into_iter().find(|name| {
         let default = definition.params.get(name.as_str()).and_then(|it| it.default.as_ref());
-        default.is_some_and(|default| params.get(name).is_none_or(|it| *it == default.value()))
+        definition.schedules.is_empty() && default.is_some_and(|it| !is_given(name, it.value()))
     })?;
     let message =
-        format!("parameter {name} has its default, not the value that the trigger passes");
-    let help = format!("to use the trigger's value, run `quorate repair {workflow}` with --task");
+        format!("parameter {name} would get its default, not the value that the trigger passes");
+    let help =
+        format!("pass --param {name}=VALUE, or run `quorate repair {workflow}` for the trigger's");
     Some(warning(Warning::DefaultInsteadOfEvent, message, help))
 }
 
-/// Warns if a manual run would hide a failure that it does not repeat.
-fn hidden_failure(dates: &Dates<'_>, start: &StartRun) -> Result<Option<ValidationIssue>, String> {
+/// Returns the failed run that a manual run would hide without repeating it.
+fn hidden_failure(dates: &Dates<'_>, start: &StartRun) -> Result<Option<RunId>, String> {
     let date = dates.get(start.source.name(), start.logical_time)?;
-    let failed = date.failure_hidden_by(&start.params).filter(|_| start.vars.is_empty());
-    Ok(failed.map(|run| {
-        let message = format!(
-            "run {run} failed this date with other parameters; if this run succeeds, the date counts \
-             as succeeded"
-        );
-        warning(Warning::HiddenFailure, message, format!("if that work is still needed, run `quorate retry {run}`"))
-    }))
+    Ok(date.failure_hidden_by(&start.params).filter(|_| start.vars.is_empty()))
+}
+
+fn hides(run: RunId) -> ValidationIssue {
+    let message = format!(
+        "run {run} failed this date with other parameters, and a success of this run would hide that"
+    );
+    let help = format!("run `quorate retry {run}`, with --param to correct a value");
+    warning(Warning::HiddenFailure, message, help)
 }
 
 struct Problem<'a> {
@@ -297,14 +296,10 @@ pub(crate) fn off_schedule(
     Ok(Some(warning(Warning::UnscheduledDate, message, help)))
 }
 
-/// Warns that a run waits for `writer`.
+/// Says that a run waits for `writer`.
 pub(crate) fn waits_for(writer: RunId) -> ValidationIssue {
     let message = format!("the run waits for run {writer}, which has the same date and values");
-    warning(
-        Warning::WaitsForSameDate,
-        message,
-        format!("to skip the wait, run `quorate cancel {writer}`, or use --replace"),
-    )
+    note(message, format!("to skip the wait, run `quorate cancel {writer}`, or use --replace"))
 }
 
 /// Warns that a run does not wait for `guest`, which counts for no date.

@@ -38,3 +38,22 @@ pub(crate) fn drop_accepted_from_plan(warnings: &mut Vec<ValidationIssue>, sourc
 pub(crate) fn warning(name: Warning, message: String, help: String) -> ValidationIssue {
     ValidationIssue { help: Some(help), ..ValidationIssue::remark(name, message) }
 }
+
+pub(crate) fn note(message: String, help: String) -> ValidationIssue {
+    ValidationIssue { help: Some(help), ..ValidationIssue::note(message) }
+}
+
+/// Refuses a request for the first of its `mistakes` that a workflow file does not accept.
+pub(crate) fn refuse_mistakes(
+    mistakes: impl IntoIterator<Item = ValidationIssue>,
+    source: &str,
+) -> Result<(), ApiError> {
+    let mut mistakes = Vec::from_iter(mistakes);
+    drop_accepted(&mut mistakes, source);
+    let Some(ValidationIssue { message, help, name, .. }) = mistakes.first().cloned() else {
+        return Ok(());
+    };
+    let (help, name) = (help.unwrap_or_default(), name.unwrap_or_default());
+    let detail = format!("{message}; {help}, or add {name} to the workflow's `accept_warnings`");
+    Err(ApiError::new(Code::Conflict, detail).with_errors(mistakes))
+}

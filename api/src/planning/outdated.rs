@@ -31,8 +31,6 @@ pub(super) struct Outdated {
     pub(super) causes: BTreeMap<u32, String>,
     /// The tasks whose environment was edited in an unknown way. A doubt repeats no success.
     doubts: BTreeMap<u32, String>,
-    /// The tasks whose environment has only gained variables, by environment and variables.
-    added: BTreeMap<(String, BTreeSet<String>), Vec<u32>>,
 }
 
 impl Outdated {
@@ -74,7 +72,7 @@ impl Outdated {
                 Staleness::Upstream(workflow, _) => Some(format!("the data of {workflow}")),
                 Staleness::Task(_) => None,
             };
-            let Difference { changed, unknown, added, .. } = changes.difference(id);
+            let Difference { changed, unknown, .. } = changes.difference(id);
             let mut cause = changed.or_else(upstream).map(|value| format!("{value} has changed"));
             let has_child = origin.is_none() && task.journal.is_none();
             if let Some(child) = task.origin.filter(|_| has_child && cause.is_none()) {
@@ -86,8 +84,6 @@ impl Outdated {
                 // The task did no work that the user could expect to see again.
             } else if let Some(value) = unknown {
                 found.doubts.insert(task.task, format!("{value} has changed"));
-            } else {
-                added.into_iter().for_each(|it| found.added.entry(it).or_default().push(task.task));
             }
         }
         Ok(found)
@@ -97,7 +93,6 @@ impl Outdated {
     pub(super) fn except(&mut self, task: u32) {
         self.causes.remove(&task);
         self.doubts.remove(&task);
-        self.added.values_mut().for_each(|tasks| tasks.retain(|&it| it != task));
     }
 
     pub(super) fn tasks(&self) -> Vec<u32> {
@@ -154,23 +149,8 @@ impl Outdated {
             };
             warning(Warning::OutdatedResult, message, format!("to rerun it too, retry from {id}"))
         });
-        let added = self.added.iter().filter_map(|((environment, names), tasks)| {
-            let tasks: Vec<_> = tasks.iter().filter(|at| kept.contains(at)).map(id).collect();
-            let names: Vec<_> = names.iter().map(String::as_str).collect();
-            let (tasks, names) = (shortened(&tasks), shortened(&names));
-            let message = format!(
-                "the results of {tasks} are reused, because environment {environment} only gained \
-                 {names}"
-            );
-            (!tasks.is_empty()).then(|| ValidationIssue::remark(Warning::AddedVariable, message))
-        });
-        changed.chain(added).collect()
+        changed.collect()
     }
-}
-
-fn shortened(names: &[&str]) -> String {
-    let more = (names.len() > WARNINGS_MAX).then_some("...");
-    names.iter().copied().take(WARNINGS_MAX).chain(more).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes a run that may have overwritten the finished `items` of a loop. A date keeps no record

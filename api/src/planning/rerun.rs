@@ -8,7 +8,7 @@ use quorate_model::command::{StartRun, WorkflowSource};
 use quorate_model::plan::{self, DateSource as _, Dates, RerunScope, Review};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    ArchivedRun, Json, OUTPUT_BYTES_MAX, ReusedTasks, RunId, Task, TaskEnd, Trigger,
+    ArchivedRun, Json, Name, OUTPUT_BYTES_MAX, ReusedTasks, RunId, Task, TaskEnd, Trigger,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::consent::Consent;
-use super::issue::{refused, warning};
+use super::issue::{note, refuse_mistakes, refused, warning};
 use super::outdated::{Outdated, UNFIT, vars_of};
 use super::params::{self, read};
 use super::safeguard::{Marks, Safeguard};
@@ -78,10 +78,11 @@ pub(crate) fn checked_rerun(
     warnings.extend(outdated.explain_kept(&start, &earlier.definition));
     if is_other {
         start.source = source_of(app, earlier);
-        warnings.extend(changed_tasks(earlier, &start)?);
-        let help = "to keep the old date, retry with the run's own version".to_owned();
+        check_changed_tasks(earlier, &start)?;
+        let help = "retry with the run's own version".to_owned();
         let moved = latest::changed_date(original, &earlier.definition);
-        warnings.extend(moved.map(|message| warning(Warning::ChangedPartialWork, message, help)));
+        let moved = moved.map(|message| warning(Warning::ChangedPartialWork, message, help));
+        refuse_mistakes(moved, &earlier.definition.source)?;
         // Overrides that were accepted for the old version may have another effect in this one.
         safeguard.check_start(&start, &earlier.definition, None)?;
     } else if let Some(newer) = latest::newer_than(app, &original.run).filter(|_| version.is_none())
@@ -91,11 +92,11 @@ pub(crate) fn checked_rerun(
         let help = "to use it, retry with --version latest".to_owned();
         warnings.push(warning(Warning::NewerVersion, message, help));
     }
-    warnings.extend(repeated_lost_task(earlier, &start));
     warnings.extend(without_caller(original));
     safeguard.check_marks(&marks, earlier, &start)?;
     safeguard.check_start(&start, &earlier.definition, Some(earlier))?;
     warnings.splice(..0, consent.check(repeats)?);
+    warnings.extend(consent.check_lost(repeated_lost_task(earlier, &start, scope))?);
     plan::claim_date(&mut start, &earlier.definition);
     Ok((start, warnings))
 }
@@ -163,7 +164,7 @@ fn followed(app: &AppState, earlier: &ArchivedRun, marked: impl Iterator<Item = 
     })
 }
 
-/// Adds to `overrides` the values that the run's trigger has passed since, and warns about each.
+/// Adds to `overrides` the values that the run's trigger has passed since, and names each.
 fn follow_trigger(
     app: &AppState,
     original: &ArchivedRun,
@@ -178,11 +179,7 @@ fn follow_trigger(
     let warnings = values.keys().map(|name| {
         let message =
             format!("the trigger has fired again, so parameter {name} has the value of run {run}");
-        warning(
-            Warning::NewerEvent,
-            message,
-            format!("to use another value, pass --param {name}=VALUE"),
-        )
+        note(message, format!("to use another value, pass --param {name}=VALUE"))
     });
     let warnings = warnings.collect();
     overrides.append(&mut values);
@@ -225,48 +222,44 @@ fn source_of(app: &AppState, ArchivedRun { run, definition, .. }: &ArchivedRun) 
     }
 }
 
-/// Warns about the tasks that run because the latest version has no result for them. Fails if the
-/// rerun depends on such a task and leaves it out.
-fn changed_tasks(moved: &ArchivedRun, start: &StartRun) -> Result<Vec<ValidationIssue>, ApiError> {
+/// Fails if the rerun leaves out a task that it needs, and whose result does not fit the version.
+fn check_changed_tasks(moved: &ArchivedRun, start: &StartRun) -> Result<(), ApiError> {
     let (tasks, version) = (&moved.definition.tasks, moved.run.version);
     let mut runs: Vec<bool> = tasks.iter().map(|task| task.hook.is_none()).collect();
     for kept in &start.head_start.ended {
         runs[kept.task as usize] = kept.end == TaskEnd::Cancelled;
     }
     let mut open: Vec<usize> = (0..tasks.len()).filter(|&at| runs[at]).collect();
-    let (mut seen, mut warnings) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
     while let Some(at) = open.pop() {
         if !seen.insert(at) {
             continue;
         }
         open.extend(tasks[at].needs.iter().map(|&need| need as usize));
-        if moved.run.tasks[at].end().is_none() {
+        if moved.run.tasks[at].end().is_none() && !runs[at] {
             let id = &tasks[at].id;
             let message = format!("task {id} has no result that fits version {version}");
-            if !runs[at] {
-                return Err(ApiError::new(Code::Conflict, format!("{message}; retry from {id}")));
-            }
-            warnings.push(warning(
-                Warning::NoResultForVersion,
-                message,
-                "the rerun includes this task".to_owned(),
-            ));
+            return Err(ApiError::new(Code::Conflict, format!("{message}; retry from {id}")));
         }
     }
-    Ok(warnings)
+    Ok(())
 }
 
-/// Names a task that runs again although its outcome is unknown.
-fn repeated_lost_task(earlier: &ArchivedRun, start: &StartRun) -> Option<ValidationIssue> {
+/// Finds a task that runs again although its outcome is unknown, and the request does not name it.
+fn repeated_lost_task<'a>(
+    earlier: &'a ArchivedRun,
+    start: &StartRun,
+    scope: RerunScope,
+) -> Option<&'a Name> {
     let kept = start.head_start.ended.iter().filter(|it| it.end != TaskEnd::Cancelled);
-    let kept: BTreeSet<u32> = kept.map(|it| it.task).collect();
+    let mut settled: BTreeSet<u32> = kept.map(|it| it.task).collect();
+    if let RerunScope::From(named) | RerunScope::Only(named) = scope {
+        settled.insert(named);
+    }
     let mut tasks = (0..).zip(earlier.run.tasks.iter().zip(&earlier.definition.tasks));
     let (_, (_, spec)) =
-        tasks.find(|(at, (task, spec))| task.is_lost(spec) && !kept.contains(at))?;
-    let id = &spec.id;
-    let message = format!("the outcome of task {id} is unknown, so this rerun may repeat its work");
-    let help = "if the work is complete, use `quorate mark-success --rerun` instead";
-    Some(warning(Warning::RepeatedLostWork, message, help.to_owned()))
+        tasks.find(|(at, (task, spec))| task.is_lost(spec) && !settled.contains(at))?;
+    Some(&spec.id)
 }
 
 /// Resolves the selected tasks.

@@ -11,7 +11,7 @@ use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
 
-use super::issue::{drop_accepted, warning};
+use super::issue::{drop_accepted, refuse_mistakes, warning};
 use super::params::with_params;
 use crate::resource::date;
 use crate::resource::schedule::{dates_zone, point, zone_named};
@@ -183,30 +183,33 @@ pub(crate) async fn moved_days(
     warnings
 }
 
-/// Warns about the triggers whose task a new version removes, unless their workflow `is_replaced` too.
-pub(crate) fn orphaned_triggers(
+/// Refuses a version that removes the task of a trigger, unless its workflow `is_replaced` too.
+pub(crate) fn check_triggers(
     app: &AppState,
     (name, definition): (&Name, &Definition),
     is_replaced: impl Fn(&Name) -> bool,
-) -> Vec<ValidationIssue> {
-    let mut warnings = app.with_state(|state| {
+) -> Result<(), ApiError> {
+    let mistakes = app.with_state(|state| {
         let has = |version: &Definition, task: &Name| version.position(task.as_str()).is_some();
         let is_removed = |task: &&Name| {
             !has(definition, task) && state.latest_definition(name).is_some_and(|it| has(it, task))
         };
         let orphans = state.triggers_on(name).filter(|(other, _)| !is_replaced(other));
-        let warnings = orphans.filter_map(|(other, spec)| {
+        let mistakes = orphans.filter_map(|(other, spec)| {
             let task = spec.task.as_ref().filter(is_removed)?;
             let is_own = other.is_in(&definition.namespace);
             let other = if is_own { other.as_str() } else { "a workflow of another namespace" };
             let message =
-                format!("{other} is triggered by task {task} of {name}, which is removed");
-            Some(warning(Warning::MissingUpstream, message, "correct that trigger".to_owned()))
+                format!("{other} is triggered by task {task} of {name}, which this file removes");
+            Some(warning(
+                Warning::MissingUpstream,
+                message,
+                "apply both workflows together".to_owned(),
+            ))
         });
-        warnings.collect::<Vec<_>>()
+        mistakes.collect::<Vec<_>>()
     });
-    drop_accepted(&mut warnings, &definition.source);
-    warnings
+    refuse_mistakes(mistakes, &definition.source)
 }
 
 fn describe(name: &Name, MovedDay { day, at, schedule, doubled, .. }: MovedDay) -> ValidationIssue {

@@ -44,7 +44,17 @@ impl Source {
         wait: DurationMs,
     ) -> Result<Chunk, ReadError> {
         let Self { task, attempt, artifact } = self.clone();
-        app.backend.read(Read { task, attempt, artifact, from, bytes_max, wait }).await
+        app.backend
+            .read(Read {
+                task,
+                attempt,
+                artifact,
+                from,
+                bytes_max,
+                wait,
+                fetched: Default::default(),
+            })
+            .await
     }
 
     /// Returns the current size of the file.

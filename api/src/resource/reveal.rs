@@ -1,10 +1,14 @@
 //! Variables and connections as a task with `api_access` sees them: decrypted, and including those
 //! that are shared with its namespace. Authentication has already caught up with the leader.
 
+use quorate_model::format::Since;
 use quorate_model::plan::{self, SECRET_VARIABLE_PREFIX};
-use quorate_model::{Json, Name, Sealed, Setting, SettingKind, SettingValue};
-use quorate_spec::connection::Credentials;
+use quorate_model::{
+    DurationMs, Feature, Fence, Json, Name, Sealed, Setting, SettingKind, SettingValue,
+};
+use quorate_spec::connection::{Credentials, sensitive_fields};
 use quorate_wire::error::Code;
+use quorate_wire::read::{Fetched, Read, ReadFrom};
 use quorate_wire::view::{ConnectionView, CredentialsView, SettingView, Variable};
 
 use crate::server::caller::AttemptCaller;
@@ -29,6 +33,20 @@ fn forbidden(detail: String) -> ApiError {
     ApiError::new(Code::Forbidden, detail)
 }
 
+/// Makes the attempt's worker mask values before the task gets them. A word of the workflow's file
+/// is public anyway, and its tasks may need it in an output.
+async fn mask(app: &AppState, of: &AttemptCaller, mut values: Vec<String>) -> Result<(), ApiError> {
+    let Fence { task, attempt, .. } = of.fence;
+    let run = app.run(task.run)?.filter(|_| app.with_state(|it| it.has(Feature::Credentials)));
+    values.retain(|it| run.as_ref().is_some_and(|run| !run.definition.source.contains(it)));
+    if !values.is_empty() {
+        let (from, wait, fetched) = (ReadFrom::Offset(0), DurationMs(0), Since(Fetched(values)));
+        let read = Read { task, attempt, artifact: None, from, bytes_max: 0, wait, fetched };
+        app.backend.read(read).await?;
+    }
+    Ok(())
+}
+
 /// Responds with the encrypted variable of a name, or else with the plain one.
 pub(crate) async fn variable(
     context: &RequestContext,
@@ -49,6 +67,7 @@ pub(crate) async fn variable(
         app.load_secret(&stored).await?;
         let value = app.backend.unseal(&stored, &sealed)?;
         attempt.audit_read(app, &context.caller.asker, (SettingKind::Secret, &stored)).await?;
+        mask(app, attempt, vec![value.clone()]).await?;
         setting.value = SettingValue::Variable(Json::new(&serde_json::Value::String(value)));
     }
     Ok(found(setting.changed.index, &SettingView::<Variable>::of(&stored, &setting)))
@@ -85,6 +104,8 @@ pub(crate) async fn connection(context: &RequestContext, name: &Name) -> ApiResu
     }
     if !open.is_empty() {
         attempt.audit_read(app, &context.caller.asker, (kind, &stored)).await?;
+        let extra = open.extra.clone().map(|text| sensitive_fields(&text).unwrap_or(vec![text]));
+        mask(app, attempt, [open.secrets(), extra.unwrap_or_default()].concat()).await?;
     }
     let url = open.reveal(&pinned.connection.endpoint.url);
     let view = ConnectionView {

@@ -38,6 +38,6 @@ pub(crate) enum Selection {
 /// An attempt that was running when its request arrived.
 #[derive(Debug)]
 pub(crate) struct AttemptCaller {
-    pub(super) fence: Fence,
+    pub(crate) fence: Fence,
     pub(crate) workflow: Name,
 }

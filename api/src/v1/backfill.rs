@@ -105,7 +105,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     })
     .await?;
     if let Ok(start) = &planned
-        && let Err(refusal) = backfill_check::interval(&write.context, &start.first).await
+        && let Err(refusal) = backfill_check::values(&write.context, &start.first).await
     {
         planned = Err(refusal);
     }

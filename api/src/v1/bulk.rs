@@ -365,15 +365,11 @@ impl Batch {
         is_dry: bool,
         warnings: &mut Vec<ValidationIssue>,
     ) -> Result<Command, ApiError> {
-        use Warning::{AddedVariable, OutdatedResult, RepeatedLostWork};
         let command = self.command(found, is_dry, warnings)?;
         if let Command::StartRun(start) = &command {
             warnings.extend(date_check::check(&self.write.context, start).await?);
         }
-        warnings.retain(|it| {
-            it.repeats_success()
-                || matches!(it.warning(), Some(AddedVariable | OutdatedResult | RepeatedLostWork))
-        });
+        warnings.retain(|it| it.repeats_success() || it.warning() == Some(Warning::OutdatedResult));
         let filter = if is_dry { drop_accepted_from_plan } else { drop_accepted };
         filter(warnings, &found.definition.source);
         Ok(command)

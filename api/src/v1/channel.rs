@@ -5,19 +5,22 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use axum::Json;
+use quorate_model::format::Since;
 use quorate_model::{
-    AlertKind, Audience, AuditAction, Channel, DurationMs, Name, Rejection, Reply, Setting,
-    SettingKind, SettingValue, State,
+    AlertKind, Audience, AuditAction, Channel, DurationMs, Feature, Name, Rejection, Reply, Sealed,
+    Setting, SettingKind, SettingValue, State,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, PutChannelRequest};
 use quorate_wire::time::Span;
 use quorate_wire::view::{self, ChannelTested, ChannelView};
+use serde_json::json;
 
 use crate::channel::{Kind, secrets_of};
 use crate::resource::setting;
 use crate::server::body::invalid;
+use crate::server::context::AppState;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
 use crate::server::long_poll::READ_PARAMETERS;
@@ -94,6 +97,37 @@ fn no_such(name: &Name) -> ApiError {
     ApiError::new(Code::NoSuchSetting, detail)
 }
 
+/// Returns a stored channel with its options decrypted. One whose key is gone can only be replaced.
+fn opened(app: &AppState, name: &Name) -> Option<Channel> {
+    let mut channel = app.with_state(|state| state.channel(name.as_str()).cloned())?;
+    if let Some(sealed) = channel.sealed.as_ref() {
+        channel.options = serde_json::from_str(&app.backend.unseal(name, sealed).ok()?).ok()?;
+    }
+    Some(channel)
+}
+
+/// Encrypts options that hold a credential, and masks it in them.
+fn seal(
+    app: &AppState,
+    name: &Name,
+    options: &mut BTreeMap<String, String>,
+    stored: Option<Channel>,
+) -> Result<Option<Sealed>, ApiError> {
+    // The body of an older channel keeps its meaning only as long as its stored text is the same.
+    let is_too_early = app.with_state(|state| {
+        let found = state.settings(SettingKind::Channel).get(name).is_some_and(Setting::is_older);
+        found || !state.has(Feature::Credentials)
+    });
+    let has_none = options.iter().all(|(name, it)| view::Channel::credentials(name, it).is_empty());
+    if has_none || is_too_early {
+        return Ok(None);
+    }
+    let kept = stored.filter(|it| it.options == *options).and_then(|it| it.sealed.0);
+    let sealed = kept.map_or_else(|| app.backend.seal(name, &json!(options).to_string()), Ok)?;
+    view::Channel::mask(options);
+    Ok(Some(sealed))
+}
+
 /// Replaces masked credentials with the stored ones. A stored credential is never sent to a new
 /// destination.
 fn unmasked(
@@ -129,6 +163,7 @@ fn unmasked(
 }
 
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let write = write.without_body_hash()?;
     let PutChannelRequest { kind, options, when, every } = write.read()?;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
     // Such a channel runs a program on the servers.
@@ -136,8 +171,8 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
         write.context.caller.check_cluster_admin("set a script channel outside default")?;
     }
     write.context.app.backend.catch_up().await?;
-    let stored = write.context.app.with_state(|state| state.channel(name.as_str()).cloned());
-    let options = unmasked(options, kind.name, stored.as_ref())?;
+    let stored = opened(&write.context.app, &name);
+    let mut options = unmasked(options, kind.name, stored.as_ref())?;
     kind.check(&options).map_err(|reason| invalid("options", reason))?;
     let trouble = || AlertKind::ALL.into_iter().filter(|kind| kind.is_problem()).collect();
     let pace = match every {
@@ -163,7 +198,8 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     }
     let (when, notices_max) = (when.unwrap_or_else(trouble), kind.notices_max);
     let kind = kind.name.parse().map_err(|error| invalid("kind", error))?;
-    let channel = Channel { kind, options, when, pace, notices_max };
+    let sealed = Since(seal(&write.context.app, &name, &mut options, stored)?);
+    let channel = Channel { kind, options, when, pace, notices_max, sealed };
     setting::put(&write, name, Ok(SettingValue::Channel(channel))).await
 }
 

@@ -220,7 +220,7 @@ async fn check(
     let (app, bundle) = (&write.context.app, definition.bundle.0);
     warnings.extend(timeline::moved_days(app, &name, &definition).await);
     let is_replaced = |other: &_| all.iter().any(|it| it.name == *other);
-    warnings.extend(timeline::orphaned_triggers(app, (&name, &definition), is_replaced));
+    timeline::check_triggers(app, (&name, &definition), is_replaced)?;
     references::check(app, &definition).await?;
     let expected = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
     let stored_bundle = latest.as_ref().and_then(|latest| latest.definition.bundle.0);

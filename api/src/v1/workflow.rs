@@ -23,7 +23,7 @@ use quorate_wire::view::{
 
 use crate::planning::document::{Document, validity};
 use crate::planning::references::check;
-use crate::planning::timeline::{moved_days, orphaned_triggers};
+use crate::planning::timeline::{check_triggers, moved_days};
 use crate::resource::listing::{Labels, labels, labels_match};
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::resource::{recent, workflow};
@@ -139,7 +139,8 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
         return Err(ApiError::new(Code::Validation, detail).with_errors(vec![fault]));
     }
     let expected = expected(precondition, &write.context, &name).await;
-    commit(&write, document, None, expected).await
+    let triggers = check_triggers(&write.context.app, (&name, &document.definition), |_| false);
+    commit(&write, document, None, triggers.and(expected)).await
 }
 
 /// Returns the version that must be the latest for the write to succeed.
@@ -164,7 +165,6 @@ async fn commit(
 ) -> ApiResult {
     let Document { name, definition, mut warnings } = document;
     warnings.extend(moved_days(&write.context.app, &name, &definition).await);
-    warnings.extend(orphaned_triggers(&write.context.app, (&name, &definition), |_| false));
     let command = check(&write.context.app, &definition).await.and(expected).map(|expected| {
         let name = name.clone();
         Command::PutWorkflow(PutWorkflow { name, definition, expected, commit: Since(git_commit) })

@@ -526,7 +526,12 @@ impl Backend for Bare {
         let settings = self.inner().state.settings(SettingKind::Secret);
         let wrapped =
             settings.iter().map(|(name, found)| (name.clone(), (found.changed.index, vec![2])));
-        Ok(RewrapSecrets { key, wrapped: wrapped.collect(), connections: Default::default() })
+        Ok(RewrapSecrets {
+            key,
+            wrapped: wrapped.collect(),
+            connections: Default::default(),
+            channels: Default::default(),
+        })
     }
 
     fn has_key(&self, key: KeyId) -> bool {

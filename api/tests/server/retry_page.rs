@@ -69,6 +69,11 @@ async fn run(site: &Site, mut body: Value, failing: &str) -> RunId {
     started["id"].as_str().unwrap().parse().unwrap()
 }
 
+/// Lets a manual run with other parameters follow a failure.
+fn lenient(file: &str) -> String {
+    format!("accept_warnings: [hidden-failure]\n{file}")
+}
+
 fn between<'a>(page: &'a str, start: &str, end: &str) -> &'a str {
     page.split_once(start).unwrap_or_else(|| panic!("{page}")).1.split_once(end).unwrap().0
 }
@@ -124,7 +129,7 @@ async fn both_plans_say_that_a_changed_variable_restarts_a_loop() {
 
 #[tokio::test]
 async fn repair_names_the_failed_runs_with_other_values_until_they_are_retried() {
-    let site = site(LOOP).await;
+    let site = site(&lenient(LOOP)).await;
     let others = [
         run(&site, json!({}), "each.1").await,
         run(&site, json!({"vars": {"stage": "dev"}}), "each.1").await,
@@ -147,9 +152,10 @@ async fn repair_names_the_failed_runs_with_other_values_until_they_are_retried()
 
 #[tokio::test]
 async fn run_of_a_newer_version_with_other_parameters_is_not_called_a_repair() {
-    let site = site(LOOP).await;
+    let site = site(&lenient(LOOP)).await;
     let failed = run(&site, json!({}), "each.1").await;
-    let stored = site.put_yaml("/v1/workflows/w", &[], &LOOP.replace("run: x", "run: z")).await;
+    let file = lenient(&LOOP.replace("run: x", "run: z"));
+    let stored = site.put_yaml("/v1/workflows/w", &[], &file).await;
     assert!(stored.status.is_success(), "{}", stored.text);
     run(&site, json!({"params": {"r": "B"}}), "").await;
     let page = site.page(&format!("/runs/{failed}")).await;
@@ -203,11 +209,13 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
 
     let moved = format!("timezone: America/Lima\nshare_timezone: false\n{file}");
     site.put_yaml("/v1/workflows/w", &[], &moved).await;
-    let repair = site.page("/workflows/w/repair?cell=2024-01-05T00:00:00Z").await;
-    let plan = site.page(&retry).await;
-    for page in [&repair, &plan] {
-        assert!(page.contains("is now 2024-01-04"), "{page}");
+    for path in ["/workflows/w/repair?cell=2024-01-05T00:00:00Z", &retry] {
+        let page = site.get(path).await.text;
+        assert!(page.contains("is now 2024-01-04") && !page.contains("name=\"digest"), "{page}");
     }
+    let accepting = format!("accept_warnings: [changed-partial-work]\n{moved}");
+    site.put_yaml("/v1/workflows/w", &[], &accepting).await;
+    let plan = site.page(&retry).await;
     site.submit_form(&retry, &format!("{}&version=latest", confirmation(&plan))).await;
     assert_eq!(work(&site, ""), ["first", "each.0", "each.1"]);
     let form = site.page(&format!("/workflows/w/run?from={run}")).await;
@@ -217,15 +225,14 @@ async fn plans_name_a_changed_time_zone_and_a_changed_list() {
 }
 
 #[tokio::test]
-async fn start_form_warns_of_a_run_that_would_hide_a_failure() {
+async fn start_form_refuses_a_run_that_would_hide_a_failure() {
     let site = site(LOOP).await;
     let failed = run(&site, json!({}), "each.1").await;
     let page = site.submit_form("/workflows/w/run", "params.r=B&logical_time=2024-01-05").await;
     let warning = format!("run {failed} failed this date with other parameters");
     assert!(page.text.contains(&warning), "{}: {}", page.status, page.text);
-    let link = page.text.split("class=\"button main\" href=\"").nth(1).unwrap();
-    let started = site.get(&format!("/v1{}", link.split('"').next().unwrap())).await.is(200);
-    assert_eq!(started["params"]["r"], "B");
+    let runs = site.get("/v1/runs").await.is(200);
+    assert_eq!(runs["items"].as_array().unwrap().len(), 1);
 }
 
 const CHILD: &str = "tasks: [{id: a, run: x}, {id: b, needs: a, run: x}]";
@@ -272,7 +279,7 @@ async fn plans_say_that_a_new_version_restarts_a_sub_workflow() {
 #[tokio::test]
 async fn repair_with_a_new_version_does_not_hide_a_failure_with_other_parameters() {
     for file in [LOOP.replace("run: x", "run: z"), LOOP.replace("r: A", "r: A, added: 1")] {
-        let site = site(LOOP).await;
+        let site = site(&lenient(LOOP)).await;
         let other = run(&site, json!({}), "each.1").await;
         let newest = run(&site, json!({"params": {"r": "B"}}), "each.1").await;
         site.put_yaml("/v1/workflows/w", &[], &file).await;
@@ -317,18 +324,6 @@ async fn plans_of_a_caller_and_of_its_sub_workflow_warn_about_each_other() {
     assert_eq!(work(&site, ""), [""; 0]);
     let kept = site.get(&format!("/v1/runs/{}", kept["id"].as_str().unwrap())).await.is(200);
     assert_eq!(kept["state"], "succeeded");
-}
-
-#[tokio::test]
-async fn repair_warns_about_a_link_whose_distance_varies() {
-    let site = site("{schedule: 0 0 * * *, run: x}").await;
-    for (first, is_uneven) in [(-3_600, false), (-172_800, true)] {
-        let link = format!("{{relation: waits_for, workflow: w, seconds: [{first}, 0]}}");
-        let file = format!("{{schedule: 0 0 * * *, tasks: [{{id: a, run: x, links: [{link}]}}]}}");
-        site.put_yaml("/v1/workflows/reader", &[], &file).await;
-        let plan = site.page(&format!("{REPAIR}&downstream=true")).await;
-        assert_eq!(plan.contains("dates of reader and w varies"), is_uneven, "{plan}");
-    }
 }
 
 #[tokio::test]

@@ -218,10 +218,16 @@ impl ValidationIssue {
         Self { severity, name, message: message.into(), ..Self::default() }
     }
 
-    /// Whether the warning says that a rerun repeats work that has succeeded.
+    /// Creates a note that has no name, because it only says what a request does.
+    #[must_use]
+    pub fn note(message: impl Into<String>) -> Self {
+        Self { severity: "note".to_owned(), message: message.into(), ..Self::default() }
+    }
+
+    /// Whether the warning says that a rerun repeats work that has succeeded, or may have.
     #[must_use]
     pub fn repeats_success(&self) -> bool {
-        self.warning() == Some(Warning::RepeatedSuccess)
+        matches!(self.warning(), Some(Warning::RepeatedSuccess | Warning::RepeatedLostWork))
     }
 
     /// The row of the catalog, unless this is an error or its name is unknown to this release.

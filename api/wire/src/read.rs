@@ -1,5 +1,6 @@
 //! Reads of an attempt's log or artifact. Nodes and workers of all releases exchange these types.
 
+use quorate_model::format::Since;
 use quorate_model::{Attempt, DurationMs, TaskId};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,19 @@ pub struct Read {
     /// How long to wait for the first byte if the attempt still runs; never longer than
     /// [`READ_WAIT_MAX`].
     pub wait: DurationMs,
+    /// Secrets that the running attempt is about to get. Its worker answers once it masks them.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub fetched: Since<6, Fetched>,
+}
+
+/// The values of secrets. The `Debug` output is redacted.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetched(pub Vec<String>);
+
+impl std::fmt::Debug for Fetched {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Fetched({})", self.0.len())
+    }
 }
 
 /// Where a read begins.

@@ -287,6 +287,11 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self { io, buffer: Vec::new(), format: FormatVersion::V1, key_removed: None }
     }
 
+    /// As [`Connection::format`].
+    pub fn format(&self) -> FormatVersion {
+        self.format
+    }
+
     /// Sends a message and flushes it.
     ///
     /// # Errors

@@ -26,6 +26,11 @@ pub fn eprint_warning(name: Warning, line: impl fmt::Display) {
     eprint_issue(&ValidationIssue::remark(name, line.to_string()));
 }
 
+/// Like [`eprint_line`], for a fact about the command's result that is easy to miss.
+pub fn eprint_note(line: impl fmt::Display) {
+    eprint_unfiltered(&ValidationIssue::note(line.to_string()));
+}
+
 /// Prints a warning or a note and its hint, unless it is accepted.
 pub(crate) fn eprint_issue(issue: &ValidationIssue) {
     if !issue.warning().zip(IS_ACCEPTED.get()).is_some_and(|(name, accepts)| accepts(name)) {

@@ -15,6 +15,7 @@ use quorate_spec::{AcceptedWarnings, Code, Diagnostic, Warning};
 use quorate_wire::error::ValidationIssue;
 
 use super::document::{self, Document, ENDINGS};
+use super::exit::{Exit, Failure};
 use super::layout::project_root;
 use crate::render::stdio::{IS_ACCEPTED, eprint_unfiltered};
 
@@ -122,5 +123,36 @@ fn by_each<'a>(
 pub(crate) fn warn_about(workflow: &Name, warning: Warning, line: impl fmt::Display) {
     if !is_accepted_for(workflow, warning) {
         eprint_unfiltered(&ValidationIssue::remark(warning, line.to_string()));
+    }
+}
+
+/// Fails because of a mistake about the whole command, unless it is accepted.
+pub(crate) fn refuse(mistake: Warning, message: impl fmt::Display) -> Result<(), Failure> {
+    let mut all = Mistakes::default();
+    all.0.extend((!is_accepted(mistake)).then(|| format!("{message} [{mistake}]")));
+    all.refuse()
+}
+
+/// The mistakes that a command has found, so that one error can report all.
+#[derive(Default)]
+pub(crate) struct Mistakes(Vec<String>);
+
+impl Mistakes {
+    /// Adds a mistake of one workflow, unless it is accepted.
+    pub(crate) fn add(&mut self, workflow: &Name, mistake: Warning, message: impl fmt::Display) {
+        if !is_accepted_for(workflow, mistake) {
+            self.0.push(format!("{message} [{mistake}]"));
+        }
+    }
+
+    /// Fails if there is a mistake.
+    pub(crate) fn refuse(self) -> Result<(), Failure> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let hint = format!(
+            "if you mean it, add the name in brackets to `accept_warnings` in {PROJECT_FILE}"
+        );
+        Err(Failure::new(Exit::Error, self.0.join("\n")).hint(hint))
     }
 }

@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use quorate_spec::text::decode_lossy;
+use quorate_wire::token;
+use quorate_wire::worker_credential::WorkerKeys;
 use serde_json::Value;
 
 use super::der;
@@ -55,7 +57,14 @@ pub(crate) fn is_key<B: AsRef<[u8]>>(path: &str, contents: impl FnOnce() -> Opti
     // A document may show the header of a key, but does not begin with it.
     let is_header = |line: &str| line.starts_with("-----BEGIN ") && line.contains("PRIVATE KEY");
     let is_harmless = bytes.len() < KEY_BYTES_MIN || der::is_public(bytes) || is_public(&text);
+    let is_cluster_key = |line: &str| line.len() == 64 && hex::decode(line).is_ok();
+    let is_own = |line: &str| {
+        is_cluster_key(line) && name.contains("key")
+            || token::is_well_formed(line)
+            || WorkerKeys::parse(line).is_some()
+    };
     is_named_key && !is_harmless
+        || text.lines().next().map(str::trim).is_some_and(is_own)
         || der::is_private_key(bytes)
         || has_private_key(&text)
         || text.trim_start().lines().next().is_some_and(is_header)
@@ -104,7 +113,7 @@ pub(super) fn read(file: &Path) -> String {
     decode_lossy(&bytes(file).unwrap_or_default()).into_owned()
 }
 
-pub(super) fn is_credential_name(path: &str) -> bool {
+fn is_credential_name(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_template = ["example", "sample", "template", "dist"]
         .iter()
@@ -115,7 +124,7 @@ pub(super) fn is_credential_name(path: &str) -> bool {
 }
 
 /// Finds PEM and OpenSSH keys, also inside the JSON key of a service account.
-pub(super) fn has_private_key(text: &str) -> bool {
+fn has_private_key(text: &str) -> bool {
     text.split("PRIVATE KEY-----").skip(1).any(|rest| {
         let body = rest.trim_start_matches("\\n").trim_start();
         let is_base64 = |c: &char| c.is_ascii_alphanumeric() || "+/".contains(*c);

@@ -22,7 +22,7 @@ use super::document::{self, Document};
 use super::exit::{Exit, Failure};
 use super::ignore_rules::{GIT, IgnoreRules};
 use super::{parallel, python_file, transfer};
-use crate::render::stdio::eprint_warning;
+use crate::render::stdio::{eprint_note, eprint_warning};
 
 /// How many skipped files or directories a message lists.
 const PATHS_SHOWN: usize = 5;
@@ -87,10 +87,7 @@ pub(crate) fn find_yaml(paths: &[String], recursion: Recursion) -> anyhow::Resul
         .cloned()
         .partition(|path| python_file::is_workflow(Path::new(python_file::split_name(path).0)));
     for path in python {
-        eprint_warning(
-            Warning::SkippedPythonFile,
-            format_args!("skipped {path}: not YAML or JSON"),
-        );
+        eprint_note(format_args!("skipped {path}: not YAML or JSON"));
     }
     find_into(Found { skips_python: true, ..Found::default() }, &others, recursion)
 }
@@ -258,17 +255,11 @@ impl Found {
 
     fn report(&self) {
         if self.workflows.is_empty() && !self.skips_python && !self.unrelated.is_empty() {
-            eprint_warning(
-                Warning::SkippedFile,
-                format_args!("skipped {}: not a workflow", listed(&self.unrelated)),
-            );
+            eprint_note(format_args!("skipped {}: not a workflow", listed(&self.unrelated)));
         }
         if let Some((path, format)) = &self.foreign {
             let path = path.display();
-            eprint_warning(
-                Warning::ImportableFile,
-                format_args!("{path} is {format}; convert it with `quorate import`"),
-            );
+            eprint_note(format_args!("{path} is {format}; convert it with `quorate import`"));
         }
         if !self.unreadable.is_empty() {
             let paths = listed(&self.unreadable);

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use quorate_spec::Warning;
 
+use super::accepted::refuse;
 use super::exit::{Exit, Failure};
 use super::text_file;
-use crate::render::stdio::eprint_warning;
 
 /// One assignment.
 #[derive(PartialEq, Eq)]
@@ -40,13 +40,13 @@ pub(crate) fn assignments(path: &Path, text: &str) -> anyhow::Result<Vec<(String
         Failure::new(Exit::Usage, format!("{file}:{line}: {problem}"))
     })?;
     for Entry { name, line, .. } in entries.iter().filter(|entry| entry.has_reference) {
-        eprint_warning(
+        refuse(
             Warning::LiteralEnvFileVariable,
             format_args!(
-                "{file}:{line}: `$` in the value of {name} is not expanded; put the value in \
-                 single quotes if that is intended"
+                "{file}:{line}: `$` in the value of {name} is not expanded; write the whole \
+                 value, in single quotes if it has a `$`"
             ),
-        );
+        )?;
     }
     Ok(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
 }

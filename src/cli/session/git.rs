@@ -6,11 +6,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_spec::Warning;
-
 use super::ignore_rules::GIT;
 use super::selection::Selection;
-use crate::render::stdio::eprint_warning;
+use crate::render::stdio::eprint_note;
 
 /// Runs git in `dir`. Returns its output, or the first line of its error.
 fn run(dir: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
@@ -92,12 +90,7 @@ impl<'a> Commits<'a> {
         let file = file.canonicalize().ok()?;
         let root = file.ancestors().find(|dir| is_top(dir))?;
         let checkout = self.checkouts.entry(root.to_owned()).or_insert_with(|| {
-            let warn = |reason| {
-                eprint_warning(
-                    Warning::UnrecordedCommit,
-                    format_args!("no git commit is recorded: {reason}"),
-                )
-            };
+            let warn = |reason| eprint_note(format_args!("no git commit is recorded: {reason}"));
             Checkout::read(root).map_err(warn).ok()?
         });
         let checkout = checkout.as_ref()?;

@@ -32,8 +32,29 @@ pub(crate) struct IgnoreRules(Vec<Arc<IgnoreFile>>);
 #[derive(Debug)]
 struct IgnoreFile {
     rules: Gitignore,
-    /// Whether this is a `.quorateignore`.
-    is_own: bool,
+    /// For a `.quorateignore`, its rules without `!`.
+    own_exclusions: Option<Gitignore>,
+}
+
+impl IgnoreFile {
+    fn new(dir: &Path, text: &str, is_own: bool) -> Result<Self, ignore::Error> {
+        let build = |keeps: fn(&&str) -> bool| {
+            let mut builder = GitignoreBuilder::new(dir);
+            for line in text.lines().filter(keeps) {
+                // Like git, treat a malformed pattern as one that matches nothing.
+                builder.add_line(None, line).ok();
+            }
+            builder.build()
+        };
+        let own_exclusions = is_own.then(|| build(|line| !line.starts_with('!'))).transpose()?;
+        Ok(Self { rules: build(|_| true)?, own_exclusions })
+    }
+
+    /// Whether a `!` only takes back a rule of this file. Such a list of exceptions is meant to ship
+    /// less, so it does not ask for what git leaves out.
+    fn is_exception(&self, path: &Path, is_dir: bool) -> bool {
+        self.own_exclusions.as_ref().is_some_and(|it| it.matched(path, is_dir).is_ignore())
+    }
 }
 
 impl IgnoreRules {
@@ -48,11 +69,7 @@ impl IgnoreRules {
 
     /// Adds the lines of `text` as rules of `dir` that all others override.
     pub(crate) fn with_defaults(mut self, dir: &Path, text: &str) -> anyhow::Result<Self> {
-        let mut builder = GitignoreBuilder::new(dir);
-        for line in text.lines() {
-            builder.add_line(None, line)?;
-        }
-        self.0.insert(0, Arc::new(IgnoreFile { rules: builder.build()?, is_own: true }));
+        self.0.insert(0, Arc::new(IgnoreFile::new(dir, text, true)?));
         Ok(self)
     }
 
@@ -64,14 +81,9 @@ impl IgnoreRules {
     pub(crate) fn enter(&self, dir: &Path) -> anyhow::Result<Self> {
         let mut rules = self.clone();
         for path in FILES.iter().map(|name| dir.join(name)).filter(|path| path.is_file()) {
-            let mut builder = GitignoreBuilder::new(dir);
-            for line in text_file::read_lossy(&path)?.lines() {
-                // Like git, treat a malformed pattern as one that matches nothing.
-                builder.add_line(None, line).ok();
-            }
-            let built =
-                builder.build().with_context(|| format!("could not use {}", path.display()))?;
-            rules.0.push(Arc::new(IgnoreFile { rules: built, is_own: path.ends_with(OWN) }));
+            let file = IgnoreFile::new(dir, &text_file::read_lossy(&path)?, path.ends_with(OWN));
+            let file = file.with_context(|| format!("could not use {}", path.display()))?;
+            rules.0.push(Arc::new(file));
         }
         Ok(rules)
     }
@@ -84,15 +96,21 @@ impl IgnoreRules {
 
     /// Returns whether a `.quorateignore` asks for a path with `!`.
     pub(super) fn is_kept_on_purpose(&self, path: &Path, is_dir: bool) -> bool {
-        let mut own = self.0.iter().filter(|it| it.is_own && path.starts_with(it.rules.path()));
-        own.any(|file| file.rules.matched(path, is_dir).is_whitelist())
+        let mut own = self.own().filter(|it| path.starts_with(it.rules.path()));
+        own.any(|it| {
+            it.rules.matched(path, is_dir).is_whitelist() && !it.is_exception(path, is_dir)
+        })
+    }
+
+    fn own(&self) -> impl DoubleEndedIterator<Item = &Arc<IgnoreFile>> {
+        self.0.iter().filter(|file| file.own_exclusions.is_some())
     }
 
     /// Returns whether a `.quorateignore` keeps an entry or leaves it out, if one matches it.
     pub(super) fn own_verdict(&self, path: &Path, is_dir: bool) -> Option<bool> {
-        let own = self.0.iter().rev().filter(|file| file.is_own);
-        let mut matches = own.map(|file| file.rules.matched(path, is_dir));
-        matches.find(|found| !found.is_none()).map(|found| found.is_whitelist())
+        let mut matches = self.own().rev().map(|file| (file, file.rules.matched(path, is_dir)));
+        let (file, found) = matches.find(|(_, found)| !found.is_none())?;
+        (found.is_ignore() || !file.is_exception(path, is_dir)).then(|| found.is_whitelist())
     }
 
     /// Returns whether the directory itself, or a folder above it, is ignored.

@@ -10,9 +10,9 @@ use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde_json::Value;
 
+use super::accepted::refuse;
 use super::exit::{Exit, Failure};
 use super::{env_file, text_file};
-use crate::render::stdio::eprint_warning;
 
 /// Returns each parameter with its value as it would be written after `-p NAME=`.
 ///
@@ -39,11 +39,11 @@ pub(crate) fn read(path: &Path, definition: &Definition) -> anyhow::Result<Vec<(
         Failure::new(Exit::Usage, message).hint(hint)
     })?;
     // `{}` says that there are none, but a blank file may be the result of a failed command.
-    if is_blank(&text) {
-        eprint_warning(
+    if is_blank(&text) && path != Path::new("/dev/null") {
+        refuse(
             Warning::EmptyParamsFile,
-            format_args!("{} sets no parameters", path.display()),
-        );
+            format_args!("{} is empty; to set no parameters, write {{}} in it", path.display()),
+        )?;
     }
     Ok(params)
 }

@@ -11,7 +11,7 @@ use quorate_spec::project::{self, DeclaredFile, Inspection, MentionedPath, Origi
 use quorate_spec::{self as spec, Diagnostic, Parsed, Warning, uses};
 use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 
-use super::credential_files::{self, has_private_key, is_credential_name};
+use super::credential_files;
 use super::document::Document;
 pub use super::file_filter::Reach;
 use super::selection::{SelectedFile, Selection};
@@ -23,9 +23,6 @@ const FILES_SHOWN: usize = 5;
 
 /// How many files a warning about files that are not shipped lists.
 const LEFT_OUT_SHOWN: usize = 100;
-
-/// Files up to this size are searched for a private key.
-const KEY_BYTES_MAX: u64 = 16 * 1024;
 
 /// The start of the file that a checkout without Git LFS has in place of the data.
 const LFS_POINTER: &str = "version https://git-lfs.";
@@ -105,9 +102,7 @@ impl Scan {
         });
         let uploaded = files.files.iter().filter(|_| reach == Reach::Cluster);
         let private = uploaded.filter(|(path, file)| {
-            is_credential_name(path)
-                || file.size <= KEY_BYTES_MAX
-                    && has_private_key(&credential_files::read(&file.source))
+            credential_files::is_key(path, || credential_files::bytes(&file.source))
         });
         Self {
             error: added.err().map(|error| format!("{error:#}")),
@@ -331,17 +326,33 @@ fn unshipped(document: &Document, files: Option<&Selection>, is_imported: bool) 
     };
     let in_code = used.filter(|(path, _)| !is_shipped(path));
     let in_code = in_code.map(|(path, it)| explained(path, it.clone(), Warning::FileLeftBehind));
-    let (patterns, paths): (Vec<_>, Vec<_>) = mentioned.partition(|found| found.is_pattern());
-    let in_patterns = patterns.into_iter().filter_map(|found| {
-        let path = files?.untracked_match(&found.path)?.to_string_lossy();
+    let paths = mentioned.clone().filter(|found| !found.is_pattern());
+    let in_patterns = mentioned.filter_map(|found| {
+        let path = untracked_behind(files?, &found.path)?.to_string_lossy();
         Some(untracked(Warning::UnshippedFile, &path).at(found.span, &found.pointer))
     });
-    let in_scripts = paths.into_iter().filter(|found| !is_shipped(&found.path));
+    let in_scripts = paths.filter(|found| !is_shipped(&found.path));
     let in_scripts = in_scripts.map(|it| {
         let found = MentionedPath { is_needed: it.is_needed && !is_imported, ..it.clone() };
         explained(&it.path, found.warning(), Warning::UnshippedFile)
     });
     in_scripts.chain(in_patterns).chain(in_code).collect()
+}
+
+/// Returns an untracked file that a pattern matches, or a pattern in the shell scripts behind a path.
+fn untracked_behind<'f>(files: &'f Selection, start: &str) -> Option<&'f PathBuf> {
+    let (mut open, mut seen) = (vec![start.to_owned()], BTreeSet::new());
+    while let Some(path) = open.pop().filter(|_| !files.untracked.is_empty()) {
+        if let found @ Some(_) = path.contains('*').then(|| files.untracked_match(&path)).flatten()
+        {
+            return found;
+        }
+        let script = files.files.get(&files.key(&path)).filter(|_| path.ends_with("sh"));
+        if let Some(script) = script.filter(|_| seen.insert(path)) {
+            open.extend(project::paths_in_script(&credential_files::read(&script.source)));
+        }
+    }
+    None
 }
 
 fn untracked(name: Warning, path: &str) -> Diagnostic {

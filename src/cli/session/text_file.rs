@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use quorate_runtime::text_file::{self, BYTES_MAX};
 use quorate_spec::{Warning, text};
 
+use super::accepted::refuse;
 use crate::render::stdio::eprint_warning;
 
 /// Reads a file. The result has no byte-order mark, and its lines end with LF.
@@ -43,7 +44,10 @@ pub(crate) fn read_value(file: &str) -> anyhow::Result<String> {
         return Ok(text);
     }
     if line.is_empty() {
-        eprint_warning(Warning::EmptyValueFile, format_args!("{file} is empty"));
+        refuse(
+            Warning::EmptyValueFile,
+            format_args!("{file} is empty; check the command that wrote it"),
+        )?;
     } else if line.ends_with(char::is_whitespace) {
         eprint_warning(
             Warning::TrailingWhitespace,

@@ -165,7 +165,7 @@ impl Peer {
 
 fn log_of(Dispatch { task, attempt, .. }: Dispatch) -> Read {
     let (from, wait) = (ReadFrom::Offset(0), DurationMs(0));
-    Read { task, attempt, artifact: None, from, bytes_max: 100, wait }
+    Read { task, attempt, artifact: None, from, bytes_max: 100, wait, fetched: Default::default() }
 }
 
 fn artifact_of(Dispatch { task, attempt, worker, .. }: Dispatch) -> ArtifactId {

@@ -2,16 +2,18 @@
 //!
 //! Exactly the bytes that belong to a match are masked, however the stream is split into reads.
 //! Bytes that could start a match are held back until that is decided. The patterns are the value
-//! itself, each of its lines, and its JSON, URL and base64 encodings, including base64 of longer
-//! data that contains the value.
+//! itself, each of its lines, and its quoted, JSON, URL and base64 encodings, including base64 of
+//! longer data that contains the value. The passwords in a JSON object count as values too.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
-use std::sync::Arc;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use aho_corasick::AhoCorasick;
+use aho_corasick::{AhoCorasick, MatchKind};
+use quorate_spec::connection::sensitive_fields;
 use quorate_wire::encoding::to_base64;
 use serde_json::Value;
 
@@ -34,20 +36,32 @@ const BASE64_LINES: [usize; 2] = [76, 64];
 const IN_URLS: [(&[u8], &str); 5] =
     [(b"*-._", "+"), (b"-._~", "%20"), (b"-._~/", "%20"), (b"-._~", "+"), (b"-._~!*'()", "%20")];
 
-/// The patterns to mask, as an Aho-Corasick automaton.
-#[derive(Clone, Default)]
-pub struct Masks {
-    /// The first node is the root. Empty if there is nothing to mask.
-    nodes: Arc<[Node]>,
-    /// The patterns themselves, for matching a suffix whose start an earlier agent read.
-    texts: Arc<[Vec<u8>]>,
-    /// Whether any text was masked. Shared by all clones.
-    is_applied: Arc<AtomicBool>,
+/// How `set -x`, `shlex.quote` and SQL write a single quote inside single quotes.
+const QUOTES: [&str; 3] = [r"'\''", r#"'"'"'"#, "''"];
+
+/// The secrets to mask. All clones share them, so they can grow while a task runs.
+#[derive(Clone, Debug, Default)]
+pub struct Masks(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    patterns: Mutex<Arc<Patterns>>,
+    /// Whether any text was masked.
+    is_applied: AtomicBool,
 }
 
-impl std::fmt::Debug for Masks {
+/// The patterns to mask, as an Aho-Corasick automaton.
+#[derive(Default)]
+struct Patterns {
+    /// The first node is the root. Empty if there is nothing to mask.
+    nodes: Vec<Node>,
+    /// The patterns themselves, for matching a suffix whose start an earlier agent read.
+    texts: BTreeSet<Vec<u8>>,
+}
+
+impl std::fmt::Debug for Patterns {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Masks({})", self.texts.len())
+        write!(f, "Patterns({})", self.texts.len())
     }
 }
 
@@ -72,18 +86,34 @@ struct Node {
 impl Masks {
     /// Builds the masks for these secrets.
     pub fn new<'s>(secrets: impl IntoIterator<Item = &'s Secret>) -> Self {
-        let texts: BTreeSet<Vec<u8>> = secrets.into_iter().flat_map(forms).collect();
-        let texts: Vec<Vec<u8>> =
-            texts.into_iter().filter(|text| text.len() >= TEXT_BYTES_MIN).collect();
-        if texts.is_empty() {
-            return Self::default();
+        let masks = Self::default();
+        masks.add(secrets);
+        masks
+    }
+
+    /// Masks these secrets too from now on.
+    pub fn add<'s>(&self, secrets: impl IntoIterator<Item = &'s Secret>) {
+        let mut patterns = self.0.patterns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut texts: BTreeSet<_> =
+            secrets.into_iter().flat_map(|it| patterns.lacking(it)).collect();
+        if !texts.is_empty() {
+            texts.extend(patterns.texts.iter().cloned());
+            *patterns = Arc::new(Patterns { nodes: automaton(&texts), texts });
         }
-        Self { nodes: automaton(&texts).into(), texts: texts.into(), is_applied: Arc::default() }
+    }
+
+    /// Whether [`add`](Self::add) would change anything for a secret.
+    pub fn lacks(&self, secret: &Secret) -> bool {
+        self.patterns().lacking(secret).next().is_some()
+    }
+
+    fn patterns(&self) -> Arc<Patterns> {
+        Arc::clone(&self.0.patterns.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Masks a complete string.
     pub fn text(&self, text: &str) -> String {
-        if self.nodes.is_empty() {
+        if self.patterns().nodes.is_empty() {
             return text.to_owned();
         }
         let (mut masked, mut out) = (Masked::new(self.clone()), Vec::new());
@@ -95,11 +125,11 @@ impl Masks {
 
     /// Whether a string contains a secret.
     pub fn is_in_text(&self, text: &str) -> bool {
-        let mut at = 0;
-        !self.nodes.is_empty()
+        let (patterns, mut at) = (self.patterns(), 0);
+        !patterns.nodes.is_empty()
             && text.bytes().any(|byte| {
-                at = step(&self.nodes, at, byte);
-                self.nodes[at as usize].hides > 0
+                at = step(&patterns.nodes, at, byte);
+                patterns.nodes[at as usize].hides > 0
             })
     }
 
@@ -109,10 +139,12 @@ impl Masks {
     ///
     /// If the secrets are too large to search for.
     pub fn search(&self) -> io::Result<Option<Search>> {
-        if self.texts.is_empty() {
+        let texts = &self.patterns().texts;
+        if texts.is_empty() {
             return Ok(None);
         }
-        AhoCorasick::new(self.texts.iter()).map(|it| Some(Search(it))).map_err(io::Error::other)
+        let search = AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(texts);
+        search.map(|it| Some(Search(it))).map_err(io::Error::other)
     }
 
     /// Whether any string, key or number in a JSON value contains a secret.
@@ -131,12 +163,21 @@ impl Masks {
     /// Whether these masks, or a clone of them, may have replaced any text. If not, every [`MASK`]
     /// in a masked stream was printed by the task itself.
     pub fn is_applied(&self) -> bool {
-        !self.nodes.is_empty() && self.is_applied.load(Ordering::Relaxed)
+        !self.patterns().nodes.is_empty() && self.0.is_applied.load(Ordering::Relaxed)
     }
 
     /// Records that text was masked, or that an earlier agent may have masked some.
     pub fn set_applied(&self) {
-        self.is_applied.store(true, Ordering::Relaxed);
+        self.0.is_applied.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Patterns {
+    fn lacking(&self, secret: &Secret) -> impl Iterator<Item = Vec<u8>> {
+        let fields = sensitive_fields(secret.reveal()).unwrap_or_default();
+        let all = fields.iter().map(String::as_str).chain([secret.reveal()]).flat_map(forms);
+        let all = Vec::from_iter(all).into_iter();
+        all.filter(|text| text.len() >= TEXT_BYTES_MIN && !self.texts.contains(text))
     }
 
     /// Returns how many leading bytes of `text` are the suffix of a pattern whose start was not
@@ -165,25 +206,28 @@ impl std::fmt::Debug for Search {
 }
 
 impl Search {
-    /// Whether a file contains a secret.
+    /// Returns the first place of each form of a secret that a file contains.
     ///
     /// # Errors
     ///
     /// If the file cannot be read.
-    pub fn finds_in(&self, mut file: impl Read) -> io::Result<bool> {
+    pub fn find_in(&self, mut file: impl Read) -> io::Result<Vec<Range<u64>>> {
         // The library's own stream search uses no vector instructions.
-        let mut window = Vec::new();
+        let (mut window, mut offset, mut found) = (Vec::new(), 0, BTreeMap::new());
         while file.by_ref().take(SEARCHED_BYTES).read_to_end(&mut window)? > 0 {
-            if self.0.is_match(&window) {
-                return Ok(true);
+            for one in self.0.find_iter(&window) {
+                let place = offset + one.start() as u64..offset + one.end() as u64;
+                found.entry(one.pattern()).or_insert(place);
             }
-            window.drain(..window.len().saturating_sub(self.0.max_pattern_len()));
+            let searched = window.len().saturating_sub(self.0.max_pattern_len());
+            window.drain(..searched);
+            offset += searched as u64;
         }
-        Ok(false)
+        Ok(found.into_values().collect())
     }
 }
 
-fn automaton(texts: &[Vec<u8>]) -> Vec<Node> {
+fn automaton(texts: &BTreeSet<Vec<u8>>) -> Vec<Node> {
     let mut nodes = vec![Node::default()];
     for text in texts {
         let mut at = 0;
@@ -240,10 +284,13 @@ fn number(index: usize) -> u32 {
 }
 
 /// Returns every encoding of a secret that is masked.
-fn forms(secret: &Secret) -> Vec<Vec<u8>> {
-    let value = secret.reveal().trim_end_matches(['\r', '\n']);
+fn forms(value: &str) -> Vec<Vec<u8>> {
+    let value = value.trim_end_matches(['\r', '\n']);
     let mut forms = vec![value.as_bytes().to_vec()];
     forms.extend(value.lines().map(|line| line.trim().as_bytes().to_vec()));
+    forms.extend(QUOTES.map(|quote| value.replace('\'', quote).into()));
+    let doubled = value.replace('\\', "\\\\");
+    forms.extend([doubled.replace('\'', "\\'").into(), doubled.into()]);
     let json = Value::from(value).to_string();
     let json = &json[1..json.len() - 1];
     forms.push(json.into());
@@ -310,6 +357,8 @@ fn base64(value: &[u8], before: usize, is_last: bool) -> Vec<u8> {
 #[derive(Debug)]
 pub struct Masked {
     masks: Masks,
+    /// The patterns to which `at` refers.
+    patterns: Arc<Patterns>,
     /// The current automaton state.
     at: u32,
     /// Bytes that may start a match, each with a flag that says whether it is already masked.
@@ -323,7 +372,8 @@ pub struct Masked {
 impl Masked {
     /// Creates a masker for a stream that is read from its start.
     pub fn new(masks: Masks) -> Self {
-        Self { masks, at: 0, held: VecDeque::new(), is_hiding: false, first: None }
+        let patterns = masks.patterns();
+        Self { masks, patterns, at: 0, held: VecDeque::new(), is_hiding: false, first: None }
     }
 
     /// Creates a masker for a stream that an earlier agent has read up to an unknown point.
@@ -333,7 +383,12 @@ impl Masked {
 
     /// Masks `read` and returns the bytes that are now decided. Without secrets, returns `read`.
     pub fn pass<'r>(&mut self, read: &'r [u8], is_end: bool) -> Cow<'r, [u8]> {
-        if self.masks.nodes.is_empty() {
+        let newest = self.masks.patterns();
+        if !Arc::ptr_eq(&newest, &self.patterns) {
+            self.at = self.held.iter().fold(0, |at, (byte, _)| step(&newest.nodes, at, *byte));
+            self.patterns = newest;
+        }
+        if self.patterns.nodes.is_empty() {
             return read.into();
         }
         let mut out = Vec::with_capacity(read.len());
@@ -350,7 +405,7 @@ impl Masked {
             None => self.scan(read, out),
             Some(mut first) => {
                 first.extend_from_slice(read);
-                match self.masks.rest(&first, false) {
+                match self.patterns.rest(&first, false) {
                     None => self.first = Some(first),
                     Some(hidden) => self.begin(&first, hidden, out),
                 }
@@ -367,8 +422,8 @@ impl Masked {
 
     fn scan(&mut self, read: &[u8], out: &mut Vec<u8>) {
         for &byte in read {
-            self.at = step(&self.masks.nodes, self.at, byte);
-            let Node { length, hides, .. } = self.masks.nodes[self.at as usize];
+            self.at = step(&self.patterns.nodes, self.at, byte);
+            let Node { length, hides, .. } = self.patterns.nodes[self.at as usize];
             self.held.push_back((byte, false));
             self.held.iter_mut().rev().take(hides as usize).for_each(|held| held.1 = true);
             while self.held.len() > length as usize {
@@ -381,7 +436,7 @@ impl Masked {
     /// Flushes the held bytes at the end of the stream.
     fn end(&mut self, out: &mut Vec<u8>) {
         if let Some(first) = self.first.take() {
-            let hidden = self.masks.rest(&first, true).unwrap_or(0);
+            let hidden = self.patterns.rest(&first, true).unwrap_or(0);
             self.begin(&first, hidden, out);
         }
         for (byte, is_hidden) in std::mem::take(&mut self.held) {
@@ -434,7 +489,7 @@ mod tests {
     /// A naive reference implementation of masking.
     fn plainly(masks: &Masks, text: &[u8]) -> Vec<u8> {
         let mut hidden = vec![false; text.len()];
-        for found in masks.texts.iter() {
+        for found in &masks.patterns().texts {
             for at in 0..text.len() {
                 if text[at..].starts_with(found) {
                     hidden[at..at + found.len()].fill(true);
@@ -478,6 +533,38 @@ mod tests {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/fuzz/masks");
         let demanded = &["hidden", "left as it is"];
         Fuzz { corpus, seeds: Vec::new(), demanded }.run(hide);
+    }
+
+    #[test]
+    fn added_secret_is_masked_in_a_stream_that_holds_the_start_of_another() {
+        let masks = masks(&["correct horse"]);
+        let mut masked = Masked::new(masks.clone());
+        let mut out = masked.pass(b"a correct", false).into_owned();
+        masks.add(&[Secret::new("battery")]);
+        out.extend_from_slice(&masked.pass(b" horse, a battery", true));
+        assert_eq!(out, b"a ***, a ***");
+    }
+
+    #[test]
+    fn search_finds_each_secret_across_its_windows() {
+        let before = usize::try_from(SEARCHED_BYTES).unwrap() * 2 - 3;
+        let file = " ".repeat(before) + "correct horse, battery, correct horse";
+        let search = masks(&["correct horse", "battery", "staple"]).search().unwrap().unwrap();
+        let places = search.find_in(file.as_bytes()).unwrap().into_iter();
+        let found: Vec<_> =
+            places.map(|it| (it.start - before as u64, it.end - it.start)).collect();
+        assert_eq!(found, [(15, 7), (0, 13)]);
+    }
+
+    #[test]
+    fn masks_quoted_forms_and_the_passwords_in_json() {
+        let json = r#"{"user": "loader", "db": [{"password": "staple"}]}"#;
+        let masks = masks(&["Tr0ub'a\\dor", json]);
+        for text in
+            [r"Tr0ub'\''a\dor", r"Tr0ub\'a\\dor", r"Tr0ub'a\\dor", r"Tr0ub''a\dor", "staple"]
+        {
+            assert_eq!(masks.text(&format!("loader {text}")), "loader ***", "{text}");
+        }
     }
 
     #[test]

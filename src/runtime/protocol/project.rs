@@ -150,6 +150,9 @@ pub struct InputFile {
     /// The checksum of the file, unless an earlier release produced it.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub checksum: Since<3, Option<Checksum>>,
+    /// The bytes of the file that hold a secret of its producer.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub secrets: Since<6, Vec<std::ops::Range<u64>>>,
 }
 
 impl InputFile {

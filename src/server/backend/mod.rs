@@ -393,7 +393,8 @@ impl Backend for NodeBackend {
             Ok(wrapped)
         };
         let connections = quorate_model::format::Since(rewrap(SettingKind::Connection)?);
-        Ok(RewrapSecrets { key, wrapped: rewrap(SettingKind::Secret)?, connections })
+        let channels = quorate_model::format::Since(rewrap(SettingKind::Channel)?);
+        Ok(RewrapSecrets { key, wrapped: rewrap(SettingKind::Secret)?, connections, channels })
     }
 
     fn conditions(&self) -> Vec<(quorate_model::Condition, quorate_api::view::ConditionView)> {

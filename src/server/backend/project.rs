@@ -7,7 +7,8 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
 use quorate_api::artifact_list::{self, Stored, has_wildcard};
 use quorate_api::backend::{BundleError, READ_BYTES_MAX, Read, ReadError, ReadFrom};
-use quorate_model::{Attempt, BundleId, Checksum, Dispatch, DurationMs, Outcome, TaskId};
+use quorate_api::previews::CONFIDENTIAL;
+use quorate_model::{Attempt, BundleId, Dispatch, DurationMs, Feature, Outcome, TaskId};
 use quorate_raft::codec::{FrameError, FrameWriter};
 use quorate_raft::{IncomingBundle, platform};
 use quorate_runtime::output::manifest::ListedFile;
@@ -23,7 +24,7 @@ use tokio::io::AsyncWrite;
 use super::files::{LastRun, Origin};
 use super::{DEADLINE, NodeBackend};
 use crate::copies::{self, RANGE_BYTES_MAX, is_gone};
-use crate::inputs::{self, Placement, Producer, ResolvedInput};
+use crate::inputs::{self, Listed, Placement, Producer, ResolvedInput};
 
 /// How many producers are asked at a time for the files that their patterns matched.
 const LISTINGS_MAX: usize = 16;
@@ -74,7 +75,13 @@ impl NodeBackend {
                 let kept = self.bundles.keep(&mut transfer.incoming_bundle, id, piece).await;
                 writer.send(&kept.map_err(|error| error.to_string())).await
             }
-            ProjectRequest::Inputs(dispatch) => writer.send(&self.inputs(dispatch).await).await,
+            ProjectRequest::Inputs(dispatch) => {
+                let mut inputs = self.inputs(dispatch).await;
+                if !writer.format().has(Feature::Credentials) {
+                    inputs.iter_mut().flatten().for_each(|input| input.secrets.0.clear());
+                }
+                writer.send(&inputs).await
+            }
             ProjectRequest::Resume(dispatch) => {
                 writer.send(&Box::pin(self.resume_lines(dispatch)).await).await
             }
@@ -119,14 +126,15 @@ impl NodeBackend {
         placement.finish()
     }
 
-    /// Returns the paths of a producer's artifacts, with their checksums.
+    /// Lists a producer's artifacts.
     async fn artifacts_of(
         &self,
         input: &ResolvedInput,
         producer: &Producer,
-    ) -> Result<Vec<(String, Option<Checksum>)>, ReadError> {
+    ) -> Result<Vec<Listed>, ReadError> {
+        let unverified = |path: String| Listed { path, ..Listed::default() };
         if self.saved_dir(&producer.artifact(String::new())).is_some() {
-            return Ok(producer.declared.iter().map(|path| (path.clone(), None)).collect());
+            return Ok(producer.declared.iter().cloned().map(unverified).collect());
         }
         let (stored, mut manifest) = (producer.stored.as_ref(), None);
         if let (Some(stored), Some(first)) = (stored, producer.declared.first())
@@ -161,13 +169,23 @@ impl NodeBackend {
                 Err(error) => return Err(input.lost(entry, error)),
             }
         }
-        let with_checksum = |path: String| {
-            let Some(manifest) = &manifest else { return Ok((path, None)) };
-            let checksum = manifest.find(Some(&path)).map(ListedFile::checksum);
-            let checksum = checksum.ok_or_else(|| input.lost(&path, not_saved()))?;
-            Ok((path, Some(checksum)))
+        let Some(manifest) = manifest else {
+            return Ok(paths.into_iter().map(unverified).collect());
         };
-        paths.into_iter().map(with_checksum).collect()
+        let mut listed = Vec::new();
+        for path in paths {
+            let checksum = manifest.find(Some(&path)).map(ListedFile::checksum);
+            let checksum = Some(checksum.ok_or_else(|| input.lost(&path, not_saved()))?);
+            let (mark, mut secrets) = (format!("{CONFIDENTIAL}/{path}"), Vec::new());
+            if manifest.find(Some(&mark)).is_some() {
+                let mark = producer.artifact(mark);
+                let read = Box::pin(self.read_artifact(&mut lists, stored, &mark, 0)).await;
+                let part = read.map_err(|error| input.lost(&path, error))?;
+                secrets = serde_json::from_slice(&part.bytes).unwrap_or_default();
+            }
+            listed.push(Listed { path, checksum, secrets });
+        }
+        Ok(listed)
     }
 
     /// Returns the directory of an artifact that a local run brought along.
@@ -304,6 +322,7 @@ impl NodeBackend {
             from: ReadFrom::Offset(offset),
             bytes_max: READ_BYTES_MAX,
             wait: DurationMs(0),
+            fetched: Default::default(),
         };
         let chunk = self.copies.ask_worker(id.worker, read).await?;
         Ok(FilePart { bytes: chunk.bytes.into(), size: chunk.size })

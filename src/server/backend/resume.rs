@@ -31,7 +31,15 @@ impl NodeBackend {
         let (mut scan, mut offset, wait) = (Scan::default(), 0, DurationMs(0));
         loop {
             let (from, bytes_max) = (ReadFrom::Offset(offset), READ_BYTES_MAX);
-            let read = Read { task, attempt, artifact: None, from, bytes_max, wait };
+            let read = Read {
+                task,
+                attempt,
+                artifact: None,
+                from,
+                bytes_max,
+                wait,
+                fetched: Default::default(),
+            };
             let chunk = self.read(read).await.ok()?;
             offset = chunk.offset + chunk.bytes.len() as u64;
             scan.push(&chunk.bytes);

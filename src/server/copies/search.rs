@@ -206,7 +206,15 @@ impl Copies {
             Place::Worker(worker) => {
                 let FileRange { id: PartId { task, attempt, .. }, path, offset, length } = range;
                 let (from, wait) = (ReadFrom::Offset(offset), DurationMs(0));
-                let read = Read { task, attempt, artifact: path, from, bytes_max: length, wait };
+                let read = Read {
+                    task,
+                    attempt,
+                    artifact: path,
+                    from,
+                    bytes_max: length,
+                    wait,
+                    fetched: Default::default(),
+                };
                 match self.ask_worker(*worker, read).await {
                     Ok(chunk) => Ok(FilePart { bytes: chunk.bytes.into(), size: chunk.size }),
                     Err(ReadError::NotFound(_)) => Err(Miss::Absent),

@@ -251,7 +251,14 @@ impl Notifier {
     async fn open(&self, to: &Destination) -> Result<(BTreeMap<String, String>, Masks), String> {
         join_all(to.secrets.iter().map(|(name, sealed)| self.keyring.load(name, sealed))).await;
         let (mut options, mut secrets) = (BTreeMap::new(), Vec::new());
-        for (name, text) in &to.channel.options {
+        let written = match to.channel.sealed.as_ref() {
+            None => to.channel.options.clone(),
+            Some(sealed) => {
+                let text = self.keyring.open(&to.name, sealed).map_err(|it| it.to_string())?;
+                serde_json::from_str(text.reveal()).map_err(|_| "its stored options are invalid")?
+            }
+        };
+        for (name, text) in &written {
             let mut filled = String::new();
             for piece in pieces(text) {
                 match piece {
@@ -397,6 +404,7 @@ mod tests {
             when: [].into(),
             pace: DurationMs(0),
             notices_max: 50,
+            sealed: Default::default(),
         };
         let to = Destination {
             name: "ops".parse().unwrap(),
@@ -454,8 +462,14 @@ mod tests {
             option("to", "b@example.com"),
         ];
         let (kind, when) = ("email".parse().unwrap(), [].into());
-        let channel =
-            Channel { kind, options: options.into(), when, pace: DurationMs(0), notices_max: 50 };
+        let channel = Channel {
+            kind,
+            options: options.into(),
+            when,
+            pace: DurationMs(0),
+            notices_max: 50,
+            sealed: Default::default(),
+        };
         let to = Destination {
             name: name.clone(),
             channel,

@@ -6,6 +6,7 @@ use std::io;
 use quorate_model::{Dispatch, Outcome};
 use quorate_raft::platform;
 use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::secret::Secret;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +28,8 @@ pub(super) struct Staging {
 /// The result of a staging job.
 pub(super) struct Staged {
     dispatch: Dispatch,
-    workspace: Result<WorkspaceGuard, String>,
+    /// With the secrets that its inputs hold.
+    workspace: Result<(WorkspaceGuard, Vec<Secret>), String>,
 }
 
 impl Staging {
@@ -59,7 +61,7 @@ impl Staging {
         self.attempts.push((start, cancel.clone()));
         self.jobs.spawn(platform::task(async move {
             let staged = stager.stage(plan, workspace.get().work(), cancel).await;
-            Staged { dispatch, workspace: staged.map(|()| workspace) }
+            Staged { dispatch, workspace: staged.map(|secrets| (workspace, secrets)) }
         }));
         Ok(())
     }
@@ -85,12 +87,17 @@ impl Agent {
     pub(super) async fn finish_staging(&mut self, staged: Result<Staged, JoinError>) {
         let Staged { dispatch, workspace } =
             staged.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-        let Some(start) = self.staging.remove(&dispatch) else { return };
+        let Some(mut start) = self.staging.remove(&dispatch) else { return };
         match workspace {
             _ if self.setup.lease_handle.admits(&dispatch).is_err() => {
                 self.give_back(vec![dispatch]).await;
             }
-            Ok(workspace) => {
+            Ok((workspace, found)) => {
+                // No real secret has such a name.
+                let names = (0..).filter_map(|at: u32| format!("input-{at}").parse().ok());
+                if let Ok(secrets) = &mut start.secrets {
+                    secrets.values.extend(names.zip(found));
+                }
                 let until = Instant::now() + WAIT_MAX;
                 self.start(Waiting { start, until, staged: Some(workspace) }, Event::Retry).await;
             }

@@ -1,6 +1,8 @@
 //! Marks the saved artifacts that contain one of their task's secrets, so that only authors get them.
+//!
+//! A mark lists the places of the secrets, so that a task which takes the file masks them too.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 
 use quorate_runtime::protocol::mask::Masks;
@@ -14,10 +16,11 @@ pub(super) fn mark(place: &AttemptDir, masks: &Masks) -> io::Result<Vec<String>>
     let Some(search) = masks.search()?.filter(|_| root.is_dir()) else { return Ok(marked) };
     for (name, path) in place.files()?.0 {
         let Some(name) = name else { continue };
-        if search.finds_in(open_to_read(&path)?)? {
+        let places = search.find_in(open_to_read(&path)?)?;
+        if !places.is_empty() {
             let mark = root.join(CONFIDENTIAL).join(&name);
             mark.parent().map_or(Ok(()), fs::create_dir_all)?;
-            File::create(mark)?;
+            fs::write(mark, serde_json::to_vec(&places)?)?;
             marked.push(name);
         }
     }

@@ -18,7 +18,7 @@ use super::replication::Replication;
 use super::{Attempt, Finished, Host, Memo, MemoExtension, job_report};
 use crate::isolation::Protected;
 use crate::keeper::{self, Exit, Termination};
-use crate::logs::{Capture, Checkpoints, Logs};
+use crate::logs::{Capture, Checkpoints, FetchedSecrets, Logs};
 use crate::outbox::SavedResults;
 use crate::outbox::journal::keep_if_reported;
 use crate::workspace::Workspaces;
@@ -122,6 +122,7 @@ fn adopt(
     let place = logs.place(dispatch.task, dispatch.attempt);
     let workspace = workspaces.inherit(workspace, on_master_loss);
     let follow = logs.begin(dispatch.task, dispatch.attempt);
+    follow.fetched.get_or_init(|| FetchedSecrets::new(&masks, &secrets, &workspace).recall());
     let checkpoints = Checkpoints::new(workspace.checkpoint(), dispatch, &masks);
     let capture = Capture::recover(stdout, stderr, place.clone(), follow, checkpoints);
     #[rustfmt::skip]

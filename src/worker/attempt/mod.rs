@@ -41,7 +41,7 @@ use super::keeper::{
     self, Abilities, Cause, Exit, Hidden, Key, LimitRequest, Spawn, Status, TaskSettings,
     Termination,
 };
-use super::logs::{Capture, Checkpoints, Logs};
+use super::logs::{Capture, Checkpoints, FetchedSecrets, Logs};
 use super::outbox::SavedResults;
 use super::project::Stager;
 use super::remote::spark_driver;
@@ -344,6 +344,7 @@ fn prepare_with(
     let (noted, settings) = (keeper::Memo(memo.encode(&extension)), Since(settings.map(Box::new)));
     let spawn = Spawn { key, epoch, program, memo: noted, forget: Vec::new(), settings, grace };
     let follow = host.logs.begin(dispatch.task, dispatch.attempt);
+    follow.fetched.get_or_init(|| FetchedSecrets::new(masks, &memo.secrets, &workspace));
     let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
         .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
     let (artifacts, masks, interrupt) = (memo.artifacts, masks.clone(), CancellationToken::new());

@@ -75,7 +75,7 @@ impl Files {
             async move { renewed.await.map_err(|error| error.to_string())?.map_err(failed) }
         };
         patiently(&cancel, renew).await?;
-        self.stager.stage(plan, work, cancel.clone()).await?;
+        context.masks.add(&self.stager.stage(plan, work, cancel.clone()).await?);
         patiently(&cancel, || ready(fs::write(&marker, "").map_err(failed))).await
     }
 

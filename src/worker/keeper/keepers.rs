@@ -72,7 +72,8 @@ impl Keepers {
     pub(crate) fn is_outdated(&self, of: OnMasterLoss) -> bool {
         let keeper = self.get(of);
         keeper.is_ready()
-            && (keeper.abilities().is_none_or(|it| !*it.has_grace) || keeper.has_other_containment())
+            && (keeper.abilities().is_none_or(|it| !*it.has_grace)
+                || keeper.has_other_containment())
     }
 
     /// Ends the keeper for `of` tasks, which must have none, and starts another.

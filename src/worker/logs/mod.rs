@@ -5,6 +5,7 @@
 //! written. Files are never read whole.
 
 mod capture;
+mod fetched;
 mod last_error;
 pub(crate) mod queue;
 mod seal;
@@ -31,6 +32,7 @@ use crate::workspace::{AttemptDir, run_directory};
 
 pub(crate) use capture::{Capture, Checkpoints};
 pub use capture::{LOG_BYTES_DEFAULT, LOG_BYTES_RANGE};
+pub(crate) use fetched::FetchedSecrets;
 pub(crate) use last_error::error_in;
 
 /// A log that is being written.
@@ -44,6 +46,7 @@ pub(crate) struct Follow {
     /// A write has failed, so output is missing.
     has_failed: AtomicBool,
     sealed: OnceLock<AttemptFiles>,
+    pub(crate) fetched: OnceLock<FetchedSecrets>,
 }
 
 #[cfg(test)]
@@ -62,6 +65,7 @@ impl Follow {
             changed: Notify::new(),
             has_failed: false.into(),
             sealed: OnceLock::new(),
+            fetched: OnceLock::new(),
         }
     }
 
@@ -186,9 +190,14 @@ impl Logs {
     ///
     /// If the log or artifact does not exist or cannot be read.
     pub(crate) async fn read(&self, read: Read) -> Result<Chunk, ReadError> {
-        let Read { task, attempt, artifact, from, bytes_max, wait } = read;
+        let Read { task, attempt, artifact, from, bytes_max, wait, fetched } = read;
         let place = self.place(task, attempt);
         let follow = self.with_running(|running| running.get(&(task, attempt)).cloned());
+        if !fetched.0.0.is_empty() {
+            fetched::mask(follow.clone(), fetched.0).await.map_err(|error| {
+                ReadError::Unavailable(format!("the worker cannot mask the secret: {error}"))
+            })?;
+        }
         if let (Some(follow), None) = (&follow, &artifact) {
             let beyond = if let ReadFrom::Offset(offset) = from { offset } else { 0 };
             let wait = Duration::from_millis(wait.0.min(READ_WAIT_MAX.0));
@@ -269,7 +278,15 @@ mod tests {
 
     fn read(from: ReadFrom, bytes_max: u32) -> Read {
         let (attempt, wait) = (Attempt(1), DurationMs(0));
-        Read { task: task(), attempt, artifact: None, from, bytes_max, wait }
+        Read {
+            task: task(),
+            attempt,
+            artifact: None,
+            from,
+            bytes_max,
+            wait,
+            fetched: Default::default(),
+        }
     }
 
     struct Fixture {

@@ -1,7 +1,9 @@
 //! Copies the artifacts of upstream tasks into an attempt's working directory.
 
-use std::fs::{self, Permissions};
-use std::io::{self, BufReader, Write as _};
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path};
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use quorate_model::{Checksum, Dispatch};
 use quorate_runtime::output::manifest::ListedFile;
 use quorate_runtime::output::replicas::ProjectRequest;
 use quorate_runtime::protocol::project::InputFile;
+use quorate_runtime::protocol::secret::Secret;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
@@ -21,34 +24,40 @@ use crate::isolation::{CheckedPath, Protected};
 use crate::workspace::AttemptDir;
 use crate::workspace::directory::open_to_read;
 
+/// More than any encoding of a secret has. Another worker has chosen the length.
+const SECRET_BYTES_MAX: u64 = 256 * 1024;
+
 /// Fetches every input of an attempt. `attempts` holds this worker's own artifacts. `protected` is
-/// set if `directory` lies outside the attempt's workspace.
+/// set if `directory` lies outside the attempt's workspace. Returns the secrets that the inputs hold.
 pub(super) async fn fetch(
     dispatch: Dispatch,
     directory: &Path,
     protected: Option<&Arc<Protected>>,
     attempts: &Path,
     source: &mut Source,
-) -> Result<(), Fault> {
+) -> Result<Vec<Secret>, Fault> {
     let inputs: Vec<InputFile> = match source.ask(ProjectRequest::Inputs(dispatch)).await {
         Ok(inputs) => inputs,
         Err(FetchError::NotFound(reason)) => return Err(reason.into()),
         Err(error) => return Err(error.fault("cannot list the task's inputs")),
     };
+    let mut secrets = BTreeSet::new();
     for input in inputs {
-        fetch_one(&input, directory, protected, attempts, source).await.map_err(
-            |error| match error {
-                FetchError::NotFound(reason) | FetchError::Unavailable(reason) => {
-                    input.lost(&reason).into()
+        let found =
+            fetch_one(&input, directory, protected, attempts, source).await.map_err(|error| {
+                match error {
+                    FetchError::NotFound(reason) | FetchError::Unavailable(reason) => {
+                        input.lost(&reason).into()
+                    }
+                    FetchError::Local(_) => error.fault(&format!(
+                        "cannot write input {:?} from task {} on this worker",
+                        input.destination, input.producer
+                    )),
                 }
-                FetchError::Local(_) => error.fault(&format!(
-                    "cannot write input {:?} from task {} on this worker",
-                    input.destination, input.producer
-                )),
-            },
-        )?;
+            })?;
+        secrets.extend(found);
     }
-    Ok(())
+    Ok(secrets.into_iter().map(Secret::new).collect())
 }
 
 /// Writes to a temporary file first. An absolute `workdir` outlives the attempt, and must not be
@@ -59,7 +68,7 @@ async fn fetch_one(
     protected: Option<&Arc<Protected>>,
     attempts: &Path,
     source: &mut Source,
-) -> Result<(), FetchError> {
+) -> Result<Vec<String>, FetchError> {
     let is_plain = |part| matches!(part, Component::Normal(_) | Component::CurDir);
     if !Path::new(&input.destination).components().all(is_plain) {
         return Err(io::Error::other("the path leaves the working directory").into());
@@ -90,9 +99,18 @@ async fn fetch_one(
         let request = |offset| ProjectRequest::Artifact { artifact: artifact.clone(), offset };
         file = source.download(file, &request).await?;
     }
-    let cancel = source.cancel.clone();
-    blocking(move || check(&cancel).and_then(|()| Ok(file.persist(&target.path)?))).await?;
-    Ok(())
+    let (cancel, places) = (source.cancel.clone(), input.secrets.0.clone());
+    let finish = move || {
+        check(&cancel)?;
+        let file = file.persist(&target.path)?;
+        places.into_iter().map(|place| text_at(&file, place)).collect()
+    };
+    Ok(blocking(finish).await?)
+}
+
+fn text_at(mut file: &File, Range { start, end }: Range<u64>) -> io::Result<String> {
+    file.seek(SeekFrom::Start(start))?;
+    io::read_to_string(file.take(end.saturating_sub(start).min(SECRET_BYTES_MAX)))
 }
 
 fn temporary_beside(target: &Path) -> io::Result<NamedTempFile> {

@@ -19,6 +19,7 @@ use quorate_model::{BundleId, Dispatch, Namespace};
 use quorate_raft::platform;
 use quorate_runtime::output::replicas::ProjectRequest;
 use quorate_runtime::protocol::messages::StartTask;
+use quorate_runtime::protocol::secret::Secret;
 use tokio_util::sync::CancellationToken;
 
 use super::isolation::{Boundaries, Protected};
@@ -97,6 +98,7 @@ impl Stager {
     }
 
     /// Fills the empty directory `root`. Nothing writes to it any more once this returns.
+    /// Returns the secrets that its inputs hold.
     ///
     /// # Errors
     ///
@@ -106,7 +108,7 @@ impl Stager {
         plan: Plan,
         root: PathBuf,
         cancel: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> Result<Vec<Secret>, String> {
         let mut is_first = true;
         let step = || {
             let is_empty = std::mem::take(&mut is_first);
@@ -121,7 +123,7 @@ impl Stager {
         root: PathBuf,
         is_empty: bool,
         cancel: CancellationToken,
-    ) -> Result<(), Fault> {
+    ) -> Result<Vec<Secret>, Fault> {
         if !is_empty {
             let root = root.clone();
             let emptied = blocking(move || remove_all(&root).and_then(|()| fs::create_dir(&root)));
@@ -160,12 +162,11 @@ impl Stager {
             None => Ok(Ok(root)),
         };
         let directory = directory.map_err(|error| error.to_string())??;
-        if has_inputs {
-            let protected = is_shared.then(|| self.boundaries.protected(&namespace));
-            inputs::fetch(dispatch, &directory, protected.as_ref(), &self.attempts, &mut source)
-                .await?;
+        if !has_inputs {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let protected = is_shared.then(|| self.boundaries.protected(&namespace));
+        inputs::fetch(dispatch, &directory, protected.as_ref(), &self.attempts, &mut source).await
     }
 }
 

@@ -426,6 +426,7 @@ pub(super) fn log_of(dispatch: Dispatch, from: ReadFrom, wait: u64) -> Read {
         from,
         bytes_max: 10_000,
         wait: DurationMs(wait),
+        fetched: Since::default(),
     }
 }
 

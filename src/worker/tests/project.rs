@@ -16,6 +16,7 @@ fn input(path: &str, destination: &str) -> InputFile {
     let producer = attempt(0);
     let (task, attempt, worker) = (producer.task, producer.attempt, producer.worker);
     InputFile {
+        secrets: Default::default(),
         producer: "extract".to_owned(),
         run: task.run,
         artifact: ArtifactId { task, attempt, worker, path: path.to_owned() },

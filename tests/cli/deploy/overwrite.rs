@@ -68,20 +68,19 @@ fn a_large_upload_shows_progress_only_on_a_terminal() {
 }
 
 #[test]
-fn deleting_a_workflow_names_those_that_need_it() {
+fn workflow_that_another_needs_is_not_deleted() {
     let repo = Repo::with_server(&[
         ("child.yaml", "run: 'true'\n"),
         ("parent.yaml", "tasks: [{id: a, workflow: child}]\n"),
         ("later.yaml", "tasks: [{id: a, wait: {workflow: child}}]\n"),
     ]);
     repo.run("quorate apply .").exits(0);
-    repo.run("quorate delete child")
-        .exits(2)
-        .prints_stderr("parent calls")
-        .prints_stderr("later waits");
-    repo.run("quorate apply parent.yaml --prune --dry-run").exits(0).prints_stderr("parent calls");
-    let deleted = repo.run("quorate delete workflow/child parent -y").exits(0);
-    assert!(!deleted.prints_stderr("later waits").err.contains("parent calls"));
+    repo.run("quorate delete child -y").exits(1).prints_stderr("delete later, parent [");
+    repo.run("quorate apply parent.yaml --prune -y").exits(1).prints_stderr("delete parent [");
+    repo.run("quorate delete workflow/child parent -y").exits(1).prints_stderr("delete later [");
+    repo.write("parent.yaml", "run: 'true'\n");
+    repo.run("quorate apply parent.yaml --prune -y").exits(0);
+    repo.run("quorate describe workflow/child").exits(6);
 }
 
 #[test]
@@ -93,4 +92,16 @@ fn schedule_commands_take_a_workflow_with_one_schedule() {
     repo.run("quorate schedule resume sales").exits(0).prints("sales:nightly");
     repo.run("quorate schedule history sales").exits(0);
     repo.run("quorate schedule trigger sales").exits(0);
+}
+
+#[test]
+fn restore_asks_before_it_lowers_the_retention() {
+    let repo = Repo::with_server(&[]);
+    for runs in [1, 100] {
+        repo.write("w.yaml", &format!("retention: {{runs: {runs}}}\nrun: 'true'\n"));
+        repo.run("quorate apply w.yaml").exits(0);
+    }
+    repo.run("quorate restore w 1").exits(2).prints_stderr("[changed-retention]");
+    repo.run("quorate restore w 1 --yes").exits(0);
+    repo.run("quorate restore w 2").exits(0);
 }

@@ -17,9 +17,9 @@ fn parameters_come_from_files_and_flags_override_them() {
     let submit = |flags: &str| repo.run(&format!("quorate submit w.yaml --watch {flags}"));
     submit("--params-file p.yaml --params-file p.json").exits(0).prints("1.10 3");
     submit("-p rows=8 --params-file p.env").exits(0).prints("@next 9");
-    submit("--params-file p.yaml --params-file /dev/null")
-        .exits(0)
-        .prints_stderr("sets no parameters");
+    submit("--params-file p.yaml --params-file /dev/null").exits(0);
+    repo.write("blank.yaml", "");
+    submit("--params-file blank.yaml").exits(1).prints_stderr("[empty-params-file]");
     submit("--params-file typo.yaml").exits(2).prints_stderr("did you mean `release`");
 }
 

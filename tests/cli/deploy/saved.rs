@@ -85,9 +85,9 @@ fn a_value_from_a_file_has_no_line_end() {
         let ran = repo.run("quorate submit w.yaml --watch -p day=@day.txt -p limit=@limit.txt");
         ran.exits(0).prints("<2026-12-05/100/eu> 7");
     }
-    for (text, warning) in [("", "is empty"), ("eu \r\n", "ends with whitespace")] {
+    for (text, code, remark) in [("", 1, "is empty"), ("eu \r\n", 0, "ends with whitespace")] {
         repo.write("odd.txt", text);
-        repo.run("quorate variable set odd @odd.txt").exits(0).prints_stderr(warning);
+        repo.run("quorate variable set odd @odd.txt").exits(code).prints_stderr(remark);
     }
     repo.save("lines.txt", &marked("one\ntwo\n"));
     repo.run("quorate variable set lines @lines.txt").exits(0);

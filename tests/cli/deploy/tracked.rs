@@ -53,11 +53,14 @@ fn use_of_an_untracked_file_stops_the_deploy() {
         return skipped();
     }
     let repo = repository();
+    repo.write("etl/all.sh", "for file in *.yml; do echo $file; done");
     for (text, advice) in [
         ("files: [.]\nrun: python3 new/c.py", "git add new/c.py"),
         ("files: [.]\nrun: python3 a.py --config profiles.yml", "git add profiles.yml"),
         ("files: [.]\nrun: cat *.yml", "git add profiles.yml"),
         ("files: [.]\nrun: cat new/*.py", "git add new"),
+        ("files: [.]\nrun: cd new; cat *.py", "git add new"),
+        ("files: [., all.sh]\nrun: bash all.sh", "git add profiles.yml"),
         ("files: [new]\nrun: 'true'", "git add new/c.py"),
     ] {
         repo.write("etl/w.yaml", text);
@@ -83,4 +86,23 @@ fn incomplete_checkout_is_refused() {
         repo.write("w.yaml", &format!("files: [{folder}]\nrun: 'true'"));
         repo.run("quorate validate w.yaml").exits(1).prints(advice);
     }
+}
+
+#[test]
+fn list_of_exceptions_ships_nothing_that_git_leaves_out() {
+    if lacks(Need::Program("git")) {
+        return skipped();
+    }
+    let repo = repository();
+    repo.write("etl/.quorateignore", "*\n!*.csv\n");
+    repo.write("etl/w.yaml", &format!("files: [.]\n{LIST}\n"));
+    let ran = repo.run("quorate submit --watch etl/w.yaml").exits(0);
+    assert!(ran.out.contains("./seed.csv") && !ran.out.contains("dump.csv"), "{ran:?}");
+}
+
+#[test]
+fn folder_with_a_key_of_the_cluster_is_refused() {
+    let repo = Repo::with_server(&[("w.yaml", "files: [conf]\nrun: 'true'"), ("conf/a.txt", "")]);
+    repo.run("quorate secret new-key conf/secret.keys").exits(0);
+    repo.run("quorate apply w.yaml").exits(1).prints_stderr("[shipped-credentials]");
 }

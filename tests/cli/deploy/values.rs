@@ -23,8 +23,7 @@ tasks:
         .prints("<1.20 0042 08 1.20>")
         .prints("<2e3 0042 08 1.20>")
         .prints("<2.30 0042 1.0>")
-        .prints("<001 0042 1.0>")
-        .prints_stderr("`0.10` is read as the number 0.1");
+        .prints("<001 0042 1.0>");
 }
 
 #[test]

@@ -200,7 +200,8 @@ impl Team {
         self.run("apply tick.yaml").exits(0);
         self.unselected(hinted(&self.run("schedule next %tick").exits(0).err)).exits(0);
         self.site.wait_for("销售 tick", 1);
-        self.run("delete %tick %shop --yes").exits(0).prints_stderr("销售::shop is still in use");
+        self.run("delete %tick %shop --yes").exits(1).prints_stderr("销售::shop is in use");
+        self.run("delete %tick %shop %shops --yes").exits(0);
         self.site.admin("describe shop").exits(0);
         assert_eq!(self.site.ledger(""), self.site.ledger("销售 "));
     }

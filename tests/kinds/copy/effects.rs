@@ -90,12 +90,12 @@ fn times_follow_the_zones_that_connections_name() {
         let from = json!({"connection": from.url.clone() + source, "query": "select * from times"});
         let table =
             json!({"connection": to.url.clone() + target, "table": "times", "replace": true});
-        let ran = copy(&user, &from, &table).exits(0);
-        (to.run("set timezone = 'Asia/Shanghai'; select * from times"), ran.err.contains("warning"))
+        copy(&user, &from, &table)
     };
-    let stated = copied("&timezone=%2B08:00", "&timezone=Asia/Shanghai");
-    assert_eq!(stated, ("2026-06-01 10:00:00|2026-06-01 10:00:00+08".to_owned(), false));
-    assert_eq!(copied("", ""), ("2026-06-01 02:00:00|2026-06-01 18:00:00+08".to_owned(), true));
+    copied("&timezone=%2B08:00", "&timezone=Asia/Shanghai").exits(0);
+    copied("", "").exits(3).prints_stderr("needs a time zone, and none is named");
+    let rows = to.run("set timezone = 'Asia/Shanghai'; select * from times");
+    assert_eq!(rows, "2026-06-01 10:00:00|2026-06-01 10:00:00+08");
 
     // A time parameter keeps its instant, and a text column stores it unchanged.
     let tasks = Tasks::on(&from.url);

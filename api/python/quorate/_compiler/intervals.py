@@ -19,7 +19,10 @@ from . import Finding, refs
 from .node import Node
 from .templates import template
 
-ADVICE = "for the elapsed time, use `end.timestamp() - start.timestamp()`"
+ADVICE = (
+    "for the elapsed time, use `end.timestamp() - start.timestamp()`; "
+    "for the difference on the clock, call `.replace(tzinfo=None)` on both"
+)
 
 
 def check(zone: Any, nodes: list[Node]) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ mod url;
 use quorate_model::Endpoint;
 use quorate_model::plan::Service;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 pub use self::url::{HIDDEN, Parts, decode, encode};
 
@@ -54,6 +55,13 @@ impl Credentials {
         self.password.is_none() && self.hidden.is_empty() && self.extra.is_none()
     }
 
+    /// Returns the values to mask, without `extra`.
+    #[must_use]
+    pub fn secrets(&self) -> Vec<String> {
+        let decoded = self.hidden.iter().filter_map(|value| decode(value).ok());
+        self.password.iter().chain(&self.hidden).cloned().chain(decoded).collect()
+    }
+
     /// Puts the hidden values back into a URL.
     #[must_use]
     pub fn reveal(&self, url: &str) -> String {
@@ -61,6 +69,22 @@ impl Credentials {
         let pieces = url.splitn(self.hidden.len() + 1, HIDDEN).zip(values);
         pieces.flat_map(|(text, value)| [text, value]).collect()
     }
+}
+
+/// Returns the strings of a JSON object whose names a URL would hide, or `None` for other text.
+#[must_use]
+pub fn sensitive_fields(text: &str) -> Option<Vec<String>> {
+    let mut open = Vec::from_iter(serde_json::from_str::<Map<_, _>>(text).ok()?);
+    let mut found = Vec::new();
+    while let Some((name, value)) = open.pop() {
+        match value {
+            Value::Object(fields) => open.extend(fields),
+            Value::Array(items) => open.extend(items.into_iter().map(|it| (name.clone(), it))),
+            Value::String(text) if url::is_sensitive(&name, &text) => found.push(text),
+            _ => {}
+        }
+    }
+    Some(found)
 }
 
 /// Returns the kind of server behind a URL, or `None` if only scripts can use it.

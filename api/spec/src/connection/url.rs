@@ -30,6 +30,8 @@ const SENSITIVE: [&str; 10] = [
     "privatekey",
 ];
 
+const PUBLIC_KEYS: [&str; 7] = ["ssl", "tls", "public", "host", "primary", "partition", "sort"];
+
 /// The parts of a URL. A missing part is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts<'u> {
@@ -186,12 +188,14 @@ fn take_login(to: &mut Endpoint, taken: &mut Credentials) -> Result<(), String> 
     if is_port { Ok(()) } else { Err(AMBIGUOUS.to_owned()) }
 }
 
-fn is_sensitive(key: &str, value: &str) -> bool {
+pub(super) fn is_sensitive(key: &str, value: &str) -> bool {
     let key = key.replace(['-', '_', '.'], "").to_ascii_lowercase();
     let is_flag = value.is_empty() || value.to_ascii_lowercase().parse::<bool>().is_ok();
     !is_flag
         && (SENSITIVE.iter().any(|word| key.contains(word))
-            || matches!(key.as_str(), "key" | "sig" | "pass" | "code"))
+            || matches!(key.as_str(), "sig" | "pass" | "code" | "appid" | "odbcconnect")
+            // Other values name a file, as in `sslkey`, or a column.
+            || key.ends_with("key") && !PUBLIC_KEYS.iter().any(|word| key.contains(word)))
 }
 
 /// Returns the length of the value at the start of `text`, given the character before its key.

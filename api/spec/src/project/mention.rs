@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::workflow::{Definition, PATH_BYTES_MAX, TaskDefinition};
+use quorate_model::workflow::{Definition, PATH_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Diagnostic, Span};
@@ -77,6 +77,15 @@ pub fn mentioned_paths(source: &str) -> Vec<MentionedPath> {
     super::inspect(source, Some("workflow")).mentioned
 }
 
+/// Like [`mentioned_paths`], for a shell script that is a file of its own.
+#[must_use]
+pub fn paths_in_script(script: &str) -> Vec<String> {
+    read_paths(script)
+        .iter()
+        .filter_map(|(folder, word, _)| resolve([folder.as_str(), word]))
+        .collect()
+}
+
 pub(super) fn paths_in(
     scripts: &[Mention<'_>],
     definition: &Definition,
@@ -89,14 +98,16 @@ pub(super) fn paths_in(
         let Some(task) = definition.tasks.get(*task).filter(|task| !task.disabled) else {
             continue;
         };
-        for (word, is_needed) in read_paths(script) {
+        for (folder, word, is_needed) in read_paths(script) {
             if found.len() == MENTIONS_MAX {
                 return found;
             }
             let file = word.trim_start_matches("./");
             let folders = file.match_indices('/').map(|(end, _)| &file[..end]);
             let is_artifact = folders.chain([file]).any(|path| artifacts.contains(path));
-            let Some(path) = resolve(task, word).filter(|_| !is_artifact) else { continue };
+            let workdir = task.workspace.as_deref().and_then(|it| it.workdir.as_deref());
+            let path = resolve([workdir.unwrap_or_default(), &folder, word]);
+            let Some(path) = path.filter(|_| !is_artifact) else { continue };
             if seen.insert(path.clone()) {
                 let span = report.locate(*place, word);
                 found.push(MentionedPath { path, span, pointer: pointer.clone(), is_needed });
@@ -109,11 +120,12 @@ pub(super) fn paths_in(
 }
 
 /// The words of a script that look like relative paths, except those it has written or tested. Each
-/// comes with [`MentionedPath::is_needed`]. The search ends where the script changes its directory.
-fn read_paths(script: &str) -> Vec<(&str, bool)> {
+/// comes with the script's directory and [`MentionedPath::is_needed`]. After a `cd`, which may have been
+/// skipped or undone, only patterns count.
+fn read_paths(script: &str) -> Vec<(String, &str, bool)> {
     let is_separator = |c: char| c.is_whitespace() || SEPARATORS.contains(c);
     let (mut written, mut paths) = (BTreeSet::new(), Vec::new());
-    let mut is_continued = false;
+    let (mut is_continued, mut folder) = (false, String::new());
     for line in script.lines() {
         let (mut command, mut previous, mut is_redirected) = ("", "", false);
         let mut is_in_template = false;
@@ -136,15 +148,20 @@ fn read_paths(script: &str) -> Vec<(&str, bool)> {
             let is_written = written.contains(word.trim_start_matches("./"));
             if is_path
                 && is_literal(word)
+                && (folder.is_empty() || word.contains('*'))
                 && !is_written
                 && !is_in_template
                 && !NON_READERS.contains(&command)
             {
                 let is_program = command.is_empty() && !is_continued;
-                paths.push((word, is_program || previous == command && RUNNERS.contains(&command)));
+                let is_run = previous == command && RUNNERS.contains(&command);
+                paths.push((folder.clone(), word, is_program || is_run));
             }
             if matches!(command, "cd" | "pushd") && !word.is_empty() {
-                return paths;
+                if !is_literal(word) {
+                    return paths;
+                }
+                folder = format!("{folder}{word}/");
             }
             is_in_template &= !word.contains("}}");
             if !word.is_empty() {
@@ -169,15 +186,13 @@ fn is_literal(word: &str) -> bool {
         && !word.contains(['$', '?', '{', '}', ':', '\\'])
 }
 
-/// Resolves a word against the task's `workdir`. Returns `None` unless it is inside the project.
-fn resolve(task: &TaskDefinition, word: &str) -> Option<String> {
-    let workdir = task.workspace.as_deref().and_then(|workspace| workspace.workdir.as_deref());
-    let workdir = workdir.unwrap_or("");
-    if workdir.starts_with('/') {
+/// Joins relative paths. Returns `None` unless the result is inside the project.
+fn resolve<const N: usize>(paths: [&str; N]) -> Option<String> {
+    if paths.iter().any(|path| path.starts_with('/')) {
         return None;
     }
     let mut parts = Vec::new();
-    for part in workdir.split('/').chain(word.split('/')) {
+    for part in paths.iter().flat_map(|path| path.split('/')) {
         match part {
             "" | "." => {}
             ".." => parts.truncate(parts.len().checked_sub(1)?),

@@ -24,7 +24,7 @@ pub use crate::format::format_project;
 pub use classify::{FileKind, classify};
 pub use inherited::Inherited;
 pub(crate) use mention::Mention;
-pub use mention::{MentionedPath, mentioned_paths};
+pub use mention::{MentionedPath, mentioned_paths, paths_in_script};
 pub use settings::{Channel, Environment, PROJECT_FILE, Project, read_project};
 pub use target::Target;
 

@@ -60,6 +60,9 @@ const SHIPPED: [(&str, &str); 11] = [
     ("sqoop", include_str!("shipped/sqoop.yaml")),
 ];
 
+/// The shipped templates whose jobs would outlive their task without `yarn`.
+pub(crate) const ON_YARN: [&str; 3] = ["hadoop-jar", "hive", "sqoop"];
+
 /// The task keys that apply to a template with a script. The last three do not apply with hooks.
 const KEYS: [&str; 10] = [
     "inputs",

@@ -76,7 +76,7 @@ fn text_operations_keep_the_spelling() {
 }
 
 #[test]
-fn computed_numbers_stay_numbers_with_a_warning() {
+fn computed_numbers_stay_numbers() {
     for template in [
         "${{ params.x * 100 }}",
         "${{ params.x }} ${{ -params['x'] }}",
@@ -90,8 +90,7 @@ fn computed_numbers_stay_numbers_with_a_warning() {
         let parsed = using("0.10", template);
         assert_eq!(default(&parsed), json!(0.1), "{template}");
         assert_eq!(given(&parsed, "0.50"), Ok(json!(0.5)), "{template}");
-        let [warning] = &parsed.warnings[..] else { panic!("{:?}", parsed.warnings) };
-        assert!(warning.message.starts_with("`0.10` is read as the number 0.1"), "{warning:?}");
+        assert_eq!(parsed.warnings, [], "{template}");
     }
     let condition = "params: {x: 0.10}\ntasks: [{id: a, if: params.x * 2 > 1, run: ls}]";
     assert_eq!(default(&parse(condition)), json!(0.1));
@@ -145,14 +144,14 @@ fn items_follow_the_use_of_the_item() {
 #[test]
 fn decimals_that_are_passed_on_as_json_stay_numbers() {
     let list = using("[1.50, 007]", "${{ params.x }}");
-    assert_eq!((default(&list), list.warnings.len()), (json!([1.5, "007"]), 1));
+    assert_eq!((default(&list), list.warnings.len()), (json!([1.5, "007"]), 0));
     let long = "123456789012345678901234";
     assert_eq!(given(&list, &format!("[2.50, {long}]")), Ok(json!([2.5, long])));
     let http = parse(
         "params: {x: 1.50}\ntasks: [{id: a, http: {method: POST, url: 'https://example.com', \
          redirects: 0, json: {zip: 01234, price: 2.50, x: '${{ params.x }}'}}}]",
     );
-    assert_eq!((default(&http), http.warnings.len()), (json!(1.5), 2));
+    assert_eq!((default(&http), http.warnings.len()), (json!(1.5), 0));
     let stored = serde_json::to_string(&http.definition.tasks[0]).unwrap().replace('\\', "");
     assert!(stored.contains(r#""zip":"01234""#) && stored.contains(r#""price":2.5,"#), "{stored}");
 }

@@ -115,17 +115,12 @@ fn text_beside_a_number_can_still_inject() {
 }
 
 #[test]
-fn files_that_may_be_correct_draw_only_a_note() {
+fn files_that_may_be_correct_draw_no_remark() {
     for source in [
         "params: {rate: 0.10}\nrun: echo ${{ params.rate * 2 }}",
         "tasks: [{id: a, depends_on_past: true, run: ls}]",
     ] {
-        let found = parse(source, Some("w")).unwrap().warnings;
-        assert_eq!(
-            Vec::from_iter(found.iter().map(|it| it.severity)),
-            [Severity::Note],
-            "{source}"
-        );
+        assert_eq!(parse(source, Some("w")).unwrap().warnings, [], "{source}");
     }
 }
 

@@ -30,8 +30,8 @@ use crate::server::request::RequestContext;
 use planner::{Planner, Step};
 use scope::Scope;
 
-/// A message and its name. The message is first, because it sets the order.
-type Remark = (String, Warning);
+/// A message, and its name if it is a warning. The message is first, because it sets the order.
+type Remark = (String, Option<Warning>);
 
 /// Returns the plan, and the command that starts it unless it has no work. Blocks.
 pub(crate) fn plan(
@@ -59,7 +59,10 @@ pub(crate) fn plan(
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }
     warnings.extend(scope.links_left_out(&context.caller, &planner.upstream.recomputed));
-    let named = warnings.into_iter().map(|(message, name)| ValidationIssue::remark(name, message));
+    let named = warnings.into_iter().map(|(message, name)| match name {
+        Some(name) => ValidationIssue::remark(name, message),
+        None => ValidationIssue::note(message),
+    });
     let mut named_warnings: Vec<_> = named.collect();
     if let Some(root) = scope.workflow(name) {
         super::issue::drop_accepted(&mut named_warnings, &root.definition.source);

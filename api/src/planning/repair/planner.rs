@@ -21,6 +21,7 @@ use super::tasks::{Selection, reused_items};
 use super::upstream::{Release, Upstream};
 use super::{Remark, unreadable};
 use crate::planning::followers::{self, Planned};
+use crate::planning::issue::{refuse_mistakes, warning};
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::safeguard::Safeguard;
 use crate::planning::{consent, latest, params};
@@ -85,14 +86,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn remark(&mut self, name: Warning, messages: impl IntoIterator<Item = String>) {
+    fn remark(&mut self, name: Option<Warning>, messages: impl IntoIterator<Item = String>) {
         self.warnings.extend(messages.into_iter().map(|message| (message, name)));
     }
 
     pub(super) fn warnings(&self) -> Vec<Remark> {
         let more = self.warnings.len().saturating_sub(WARNINGS_MAX);
         let more = (more > 0)
-            .then(|| (format!("{more} more warnings are not shown"), Warning::MoreWarnings));
+            .then(|| (format!("{more} more warnings are not shown"), Some(Warning::MoreWarnings)));
         self.warnings.iter().take(WARNINGS_MAX).cloned().chain(more).collect()
     }
 
@@ -111,7 +112,7 @@ impl<'a> Planner<'a> {
             LinkKind::Start(_) => Some((&link.upstream, true)),
             LinkKind::Wait(..) => None,
         });
-        self.remark(Warning::FailureLeftOut, failures_left_out(workflow, date));
+        self.remark(Some(Warning::FailureLeftOut), failures_left_out(workflow, date));
         let count = self.views.len();
         if let Some((upstream, is_conditional)) = trigger {
             let mode = RepairMode::Triggered { is_conditional };
@@ -122,7 +123,7 @@ impl<'a> Planner<'a> {
             } else if changed.is_empty() {
                 self.warnings.insert((
                     format!("{} is running and is left out", label(workflow, date)),
-                    Warning::RunningDateLeftOut,
+                    None,
                 ));
             } else {
                 self.wait(
@@ -138,7 +139,7 @@ impl<'a> Planner<'a> {
         {
             let message =
                 format!("{} is part of backfill {id} and is left out", label(workflow, date));
-            self.remark(Warning::RunningDateLeftOut, [message]);
+            self.remark(None, [message]);
         } else if is_requested
             || !changed.is_empty()
             || date.is_stale()
@@ -242,7 +243,9 @@ impl<'a> Planner<'a> {
         }
         self.warn((workflow, date), &selection, &gaps, &kept)?;
         let moved = earlier.as_ref().and_then(|it| latest::changed_date(it, definition));
-        self.remark(Warning::ChangedPartialWork, moved);
+        let help = "backfill this date instead".to_owned();
+        let moved = moved.map(|message| warning(Warning::ChangedPartialWork, message, help));
+        refuse_mistakes(moved, &definition.source)?;
         let ids: BTreeSet<_> = tasks.iter().map(|task| task.id.clone()).collect();
         let (executes, has_overrides) = (|id: &Name| ids.contains(id), !values.vars.is_empty());
         let planned = Planned { workflow: &workflow.name, executes: &executes, has_overrides };
@@ -406,7 +409,7 @@ impl<'a> Planner<'a> {
             let message = format!(
                 "runs of {name} that override variables do not count; this repair uses the usual variables"
             );
-            self.remark(Warning::OverridesLeftOut, [message]);
+            self.remark(None, [message]);
         }
         for Gap { wait, workflow: upstream, local: at, state, .. } in gaps {
             let is_chosen = wait.is_some_and(|at| selection.chosen.contains_key(&(at as usize)));
@@ -414,7 +417,7 @@ impl<'a> Planner<'a> {
                 let reader = label(workflow, date);
                 self.warnings.insert((format!(
                     "{reader} reads {upstream} {at}, which is {state} and is not part of this repair"
-                ), Warning::IncompleteUpstream));
+                ), Some(Warning::IncompleteUpstream)));
             }
         }
         for (&run, tasks) in &kept.reused {
@@ -432,7 +435,7 @@ impl<'a> Planner<'a> {
                         "task {} of {name} has changed, but keeps its result unless you select it",
                         task.id
                     ),
-                    Warning::ChangedTaskKept,
+                    Some(Warning::ChangedTaskKept),
                 )
             }));
         }

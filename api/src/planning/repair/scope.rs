@@ -25,9 +25,6 @@ use crate::server::context::AppState;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::request::RequestContext;
 
-/// The seconds by which clock changes alone can vary the distance between two linked dates.
-const CLOCK_CHANGES: u32 = 2 * 3_600;
-
 /// The largest difference between two zones.
 const ZONES_APART_MS: u64 = 26 * 3_600_000;
 
@@ -250,28 +247,18 @@ impl Scope {
                 let is_unknown =
                     || link.read().is_none() && other.is_none_or(|it| repeated.contains_key(it));
                 let target = other.map_or("a workflow that its code chooses", Name::as_str);
-                let is_uneven = || {
-                    link.seconds.is_some_and(|(first, last)| first.abs_diff(last) > CLOCK_CHANGES)
-                        && repeated.contains_key(name)
-                        && other.is_some_and(|it| repeated.contains_key(it))
-                };
                 match link.relation {
                     Relation::Starts if runs() => {
                         let rest =
                             link.seconds.map_or(", whose readers this plan cannot follow", |_| "");
                         warnings.push((format!(
                             "task {id} of {name} runs again, and starts {target}{rest}"
-                        ), Warning::RepairStartsRuns));
+                        ), None));
                     }
                     Relation::WaitsFor if is_unknown() => warnings.push((format!(
                         "task {id} of {name} waits for {target}, on dates that this plan cannot \
                          follow; if they are affected, repair {name} with --task {id}"
-                    ), Warning::UnfollowedLink)),
-                    Relation::WaitsFor | Relation::StartedBy if is_uneven() => warnings.push((format!(
-                        "the distance between the dates of {name} and {target} varies, so this plan \
-                         may repeat dates that read nothing new; to avoid that, repair each \
-                         workflow by itself"
-                    ), Warning::UnevenLink)),
+                    ), Some(Warning::UnfollowedLink))),
                     Relation::Starts | Relation::WaitsFor | Relation::StartedBy => {}
                 }
             }
@@ -287,7 +274,7 @@ impl Scope {
             links.iter().filter(|link| link.upstream == *root).map(move |link| {
                 if link.is_trigger() {
                     let message = format!("the repaired dates trigger runs of {name}");
-                    return (message, Warning::RepairStartsRuns);
+                    return (message, None);
                 }
                 let message = if matches!(link.kind, LinkKind::Start(_)) {
                     format!("{root} starts {name}; the downstream option repairs the readers of {name} too")
@@ -296,7 +283,7 @@ impl Scope {
                 } else {
                     format!("{name} reads {root}; the downstream option repairs those dates too")
                 };
-                (message, Warning::ReadersLeftOut)
+                (message, Some(Warning::ReadersLeftOut))
             })
         });
         warnings.collect()

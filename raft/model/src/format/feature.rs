@@ -138,5 +138,6 @@ features! {
         Completion: "A task fails if its background jobs are killed, or its SQLite file is not kept",
         HoldAlerts: "The alert for a held task names `quorate decide`, and counts as a failure",
         Turns: "The runs that Quorate starts take turns",
+        Credentials: "The credentials of channels are encrypted, and fetched secrets are masked",
     }
 }

@@ -5,7 +5,7 @@
 use super::retention::Retention;
 use crate::state::State;
 use crate::types::id::{DurationMs, Name, UnixMs};
-use crate::types::workflow::{RetentionSettings, RetentionSpec};
+use crate::types::workflow::{RETAINED_RUNS_MAX, RetentionSettings, RetentionSpec};
 
 /// The default limit on the logs and artifacts of one worker or node.
 const DISK_BYTES_DEFAULT: u64 = 10 << 30;
@@ -38,6 +38,8 @@ impl RetentionLimits {
         let capped = |age: Option<DurationMs>| age.map(|age| lowest(age, settings.age_max));
         let age = capped(own.age).or(defaults.age);
         let count = own.runs.map(|runs| lowest(runs, settings.runs_max)).or(defaults.runs);
+        // The built-in count must not cut short an age that somebody has asked for.
+        let count = count.or_else(|| age.map(|_| lowest(RETAINED_RUNS_MAX, settings.runs_max)));
         let keep_age = age.unwrap_or(built_in.keep_age);
         Self {
             runs: Retention {

@@ -119,9 +119,10 @@ impl State {
         self.sealed_settings().next().map(|(_, sealed)| sealed.key)
     }
 
-    /// The secrets, and the credentials of the connections.
+    /// The secrets, and the credentials of connections and channels.
     pub(crate) fn sealed_settings(&self) -> impl Iterator<Item = (&Name, &Sealed)> {
-        let kinds = [SettingKind::Secret, SettingKind::Connection].into_iter();
+        let kinds =
+            [SettingKind::Secret, SettingKind::Connection, SettingKind::Channel].into_iter();
         let all = kinds.filter_map(|kind| self.settings.get(&kind)).flat_map(|all| all.iter());
         all.filter_map(|(name, setting)| Some((name, setting.value.encrypted()?)))
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::Since;
 use crate::types::alert::{AlertKind, Notification};
 use crate::types::id::{DurationMs, MessageId, Name, UnixMs};
+use crate::types::secret::Sealed;
 use crate::types::task::LogStamp;
 
 /// Maximum number of channels. Routing an alert scans all of them.
@@ -33,6 +34,9 @@ pub struct Channel {
     /// Maximum number of notifications per message, up to [`NOTIFICATIONS_MAX`]. Low for human
     /// readers, and high for a program that tracks each problem.
     pub notices_max: u16,
+    /// The complete options as encrypted JSON, if `options` has credentials masked.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub sealed: Since<6, Option<Sealed>>,
 }
 
 impl Channel {

@@ -138,6 +138,8 @@ impl SettingValue {
     pub fn sealed(&self) -> Option<&Sealed> {
         if let Self::Secret(sealed) = self {
             Some(sealed)
+        } else if let Self::Channel(channel) = self {
+            channel.sealed.as_ref()
         } else {
             self.connection()?.sealed.as_ref()
         }
@@ -152,6 +154,8 @@ impl SettingValue {
     pub(crate) fn sealed_mut(&mut self) -> Option<&mut Sealed> {
         if let Self::Secret(sealed) = self {
             return Some(sealed);
+        } else if let Self::Channel(channel) = self {
+            return channel.sealed.0.as_mut();
         }
         let Self::Connection(connection) = self else { return None };
         connection.sealed.as_mut()
@@ -187,7 +191,8 @@ impl SettingValue {
             | Self::EnvironmentWithSetup { env, .. }
             | Self::Channel(Channel { options: env, .. }) => {
                 let of_env: usize = env.iter().map(|(name, value)| name.len() + value.len()).sum();
-                of_env + self.setup().map_or(0, str::len)
+                let sealed = self.sealed().map_or(0, |sealed| sealed.body.len());
+                of_env + sealed + self.setup().map_or(0, str::len)
             }
         }
     }

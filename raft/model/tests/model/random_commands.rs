@@ -473,8 +473,8 @@ impl RandomCommands {
             let wrapped =
                 secrets.iter().map(|(name, found)| (name.clone(), (found.changed.index, vec![])));
             let wrapped = wrapped.skip(usize::from(self.rng.percent(30))).collect();
-            let connections = Since::default();
-            return Command::RewrapSecrets(RewrapSecrets { key, wrapped, connections });
+            let (connections, channels) = Default::default();
+            return Command::RewrapSecrets(RewrapSecrets { key, wrapped, connections, channels });
         }
         if self.rng.percent(40) {
             return Command::DeleteSetting(DeleteSetting { kind, name, expected });
@@ -488,11 +488,11 @@ impl RandomCommands {
                 SettingValue::Secret(Sealed { key, wrapped: Vec::new(), body: Vec::new() })
             }
             SettingKind::Channel => {
-                let (kind, options) = (notation::name("alertmanager"), [].into());
+                let (kind, (options, sealed)) = (notation::name("alertmanager"), <_>::default());
                 let when = [*self.rng.pick(&AlertKind::ALL), AlertKind::Failure].into();
                 let pace = DurationMs(*self.rng.pick(&[0, 60_000, u64::MAX]));
                 let notices_max = *self.rng.pick(&[0, 1, 50, u16::MAX]);
-                SettingValue::Channel(Channel { kind, options, when, pace, notices_max })
+                SettingValue::Channel(Channel { kind, options, when, pace, notices_max, sealed })
             }
         };
         Command::PutSetting(PutSetting { name, value, expected, workflows: Since(None) })

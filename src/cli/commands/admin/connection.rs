@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_model::{Name, WorkflowPattern};
-use quorate_spec::Warning;
 use quorate_spec::connection::{Parts, service};
 use quorate_wire::page::Page;
 use quorate_wire::request::{ConnectionAccess, TestConnectionRequest};
@@ -16,7 +15,7 @@ use super::setting::version;
 use super::token::patterns;
 use crate::render::output::{Cell, Item, OutputArgs, print_field, print_id, print_list, print_one};
 use crate::render::rows::age;
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_line, eprint_note, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::executor::block_on;
 use crate::session::exit::{Exit, Failure};
@@ -187,10 +186,9 @@ fn set(global: &Global, args: SetArgs) -> anyhow::Result<Exit> {
         let scheme = Parts::of(&url).scheme;
         let is_mail = matches!(scheme, "smtp" | "smtps");
         if service(&url).is_none() && !is_mail && !given.options.contains_key("principal") {
-            eprint_warning(
-                Warning::ScriptOnlyConnection,
-                format_args!("no task kind takes a {scheme}: URL, so only scripts can use it"),
-            );
+            eprint_note(format_args!(
+                "no task kind takes a {scheme}: URL, so only scripts can use it"
+            ));
         }
         print_id(&mut stdout(), &output, "connection", &name, &put)?;
         Ok(Exit::Done)

@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_model::{Namespace, Role};
-use quorate_spec::Warning;
 use quorate_wire::request::GcRequest;
 use quorate_wire::time::Span;
 use quorate_wire::view::{GcView, WorkerState, WorkerView};
 use serde::Serialize;
 
 use crate::render::output::{Cell, Item, OutputArgs, print_list, size};
-use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::render::stdio::{eprint_line, eprint_note};
 use crate::session::confirm::confirm;
 use crate::session::connect::now_ms;
 use crate::session::exit::{Exit, Failure};
@@ -127,10 +126,7 @@ async fn await_workers(
             continue;
         }
         for worker in workers.iter().filter(|it| is_behind(it) || it.machine.is_none()) {
-            eprint_warning(
-                Warning::UnreportedCleanup,
-                format_args!("worker {} has not reported its result", worker.name),
-            );
+            eprint_note(format_args!("worker {} has not reported its result", worker.name));
         }
         return Ok(workers);
     }

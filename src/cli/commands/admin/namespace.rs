@@ -10,7 +10,6 @@ use quorate_model::{
     Access, Member, Namespace, NamespaceGrant, NamespaceUsage, QuotaKind, Role, SettingKind,
     WorkflowPattern,
 };
-use quorate_spec::Warning;
 use quorate_wire::page::Page;
 use quorate_wire::request::{GrantRequest, ShareRequest, UpdateNamespaceRequest};
 use quorate_wire::view::{NamespaceView, ShareView, WorkerState, WorkerView};
@@ -19,7 +18,7 @@ use crate::render::output::{
     Cell, Item, OutputArgs, print_done, print_field, print_id, print_list, print_one,
     print_section, size,
 };
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_line, eprint_note, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::context::Contexts;
 use crate::session::exit::{Exit, Failure};
@@ -253,13 +252,10 @@ impl SetArgs {
             let is_own =
                 |it: &WorkerView| it.state == WorkerState::Live && it.namespaces.contains(name);
             if reserved_only && !client.workers().await?.iter().any(is_own) {
-                eprint_warning(
-                    Warning::NoReservedWorker,
-                    format_args!(
-                        "no live worker is reserved for {name}, so its tasks wait; see `quorate \
+                eprint_note(format_args!(
+                    "no live worker is reserved for {name}, so its tasks wait; see `quorate \
                          worker credential create --help`"
-                    ),
-                );
+                ));
             }
         }
         Ok(print_id(out, output, "namespace", name, &client.get_namespace(name).await?)?)
@@ -352,10 +348,7 @@ fn save(global: &Global, name: &Namespace) -> anyhow::Result<()> {
     contexts.write()?;
     eprint_line(format_args!("context {context} now uses namespace {name}"));
     if let Some((other, by)) = namespace::written(global)?.filter(|it| it.0 != name.as_str()) {
-        eprint_warning(
-            Warning::OverriddenContext,
-            format_args!("{by} overrides the context, and selects {other}"),
-        );
+        eprint_note(format_args!("{by} overrides the context, and selects {other}"));
     }
     Ok(())
 }

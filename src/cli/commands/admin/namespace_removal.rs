@@ -8,7 +8,7 @@ use quorate_model::Namespace;
 use quorate_wire::encoding::percent_encode;
 use quorate_wire::view::OwnedObject;
 
-use crate::commands::workflows::workflow::warn_about_dependents;
+use crate::commands::workflows::workflow::check_unused;
 use crate::render::output::counted;
 use crate::render::stdio::eprint_line;
 use crate::session::confirm::confirm;
@@ -41,7 +41,7 @@ pub(super) async fn remove(
         refuse_obstacles(name, &objects, all)?;
     }
     let workflows = objects.iter().filter(|it| it.kind == "workflow").map(|it| it.name.clone());
-    warn_about_dependents(client, &workflows.collect::<Vec<_>>()).await?;
+    check_unused(client, &workflows.collect::<Vec<_>>(), &[]).await?;
     let with = if objects.is_empty() { "" } else { "these objects, " };
     confirm(global, &format!("delete namespace {name}, {with}its tokens, files and run history?"))?;
     if !objects.is_empty() {

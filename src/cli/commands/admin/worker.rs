@@ -5,13 +5,12 @@ use std::io::Write as _;
 use anyhow::bail;
 use quorate_client::Client;
 use quorate_model::WorkerId;
-use quorate_spec::Warning;
 use quorate_wire::view::WorkerState;
 
 use super::worker_credential::{self, CredentialVerb};
 use super::worker_demand::{self, DemandArgs};
 use crate::render::output::{OutputArgs, counted, print_done, print_id};
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_line, eprint_note, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::session::connect;
 use crate::session::executor::block_on;
@@ -94,10 +93,7 @@ async fn run(global: &Global, verb: WorkerVerb) -> anyhow::Result<Exit> {
             print_id(&mut out, &output, "worker", &id, &accepted)?;
             let view = client.worker(id).await?;
             if let Some(why) = view.ineligible {
-                eprint_warning(
-                    Warning::IneligibleWorker,
-                    format_args!("worker {} is still ineligible: {why}", names.of(id)),
-                );
+                eprint_note(format_args!("worker {} is still ineligible: {why}", names.of(id)));
             }
         }
         WorkerVerb::Forget(ForgetArgs { workers, output }) => {

@@ -31,10 +31,7 @@ impl WorkerHealth {
         if has_quorum {
             match client.clone().with_deadline(DEADLINE).workers().await {
                 Ok(all) => all.iter().for_each(|worker| health.add(worker)),
-                Err(error) => {
-                    let message = format!("cannot check the workers: {error}");
-                    health.warnings.push((Warning::UncheckedWorkers, message));
-                }
+                Err(error) => health.notes.push(format!("cannot check the workers: {error}")),
             }
         }
         health

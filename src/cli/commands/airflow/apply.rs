@@ -15,7 +15,8 @@ use crate::commands::workflows::apply::{Deployment, Options, deploy_all, undefin
 use crate::commands::workflows::notices::shared_with;
 use crate::commands::workflows::settings::Declarations;
 use crate::render::output::OutputArgs;
-use crate::render::stdio::eprint_warning;
+use crate::render::stdio::eprint_note;
+use crate::session::accepted::refuse;
 use crate::session::confirm::confirm;
 use crate::session::destination::{self, Destination, Part, TargetArgs};
 use crate::session::discovery::Found;
@@ -84,24 +85,23 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
     folder.choose(&args.dags, dir)?;
     folder.report(dir);
     check_refusals(&folder, args.skip_refused)?;
-    warn_of_left_out(&folder, |id| known.get(id).is_some());
+    check_left_out(&folder, |id| known.get(id).is_some())?;
     let (documents, mut workflows): (Vec<_>, Vec<_>) =
         folder.dags.into_iter().filter_map(|dag| dag.accepted).unzip();
     workflows.iter_mut().for_each(|it| destination::place(&mut it.parsed, &to.namespace));
+    let bundle = workflows.iter().find_map(|it| it.files.as_deref());
+    bundle.map_or(Ok(()), |files| args.exports.check_unshipped(files))?;
     check_pools(&client, &workflows, &declared).await?;
     let selector = selector()?;
     let replaced = namesakes(&client, &workflows, &selector).await?.join(", ");
     if !replaced.is_empty() {
-        eprint_warning(
-            Warning::ReplacedWorkflow,
-            format_args!("DAGs replace these workflows, which are not DAGs: {replaced}"),
-        );
+        eprint_note(format_args!("DAGs replace these workflows, which are not DAGs: {replaced}"));
         if !args.dry_run {
             confirm(global, "Replace them?")?;
         }
     }
     if args.workers.environment.is_none() {
-        warn_of_lost_environment(&client, &workflows, &selector).await?;
+        check_environment(&client, &workflows, &selector).await?;
     }
     let commits = {
         let (mut commits, both) = (Commits::default(), documents.iter().zip(&workflows));
@@ -120,21 +120,22 @@ pub(super) fn selector() -> anyhow::Result<Vec<(Name, String)>> {
     Ok(vec![(LABEL.0.parse()?, LABEL.1.to_owned())])
 }
 
-/// Names the DAGs that need one which is left out, unless an earlier version of that one is stored.
-fn warn_of_left_out(folder: &Folder, is_stored: impl Fn(&str) -> bool) {
+/// Fails if a DAG needs one which is left out, unless an earlier version of that one is stored.
+fn check_left_out(folder: &Folder, is_stored: impl Fn(&str) -> bool) -> Result<(), Failure> {
     let refused = folder.refused();
     for dag in folder.dags.iter().filter(|it| it.accepted.is_some()) {
         for other in dag.uses.iter().filter(|it| refused.contains(*it) && !is_stored(it)) {
-            eprint_warning(
+            refuse(
                 Warning::AirflowLeftOutUpstream,
                 format_args!(
                     "{} waits for {other} or starts it, but {other} is left out; keep both in \
                      Airflow until it is accepted",
                     dag.id
                 ),
-            );
+            )?;
         }
     }
+    Ok(())
 }
 
 /// Fails if a DAG is refused, unless the user asked for the others.
@@ -145,10 +146,7 @@ fn check_refusals(folder: &Folder, may_skip: bool) -> Result<(), Failure> {
     let has_others = folder.dags.iter().any(|it| it.accepted.is_some());
     if may_skip && has_others {
         let refused = Vec::from_iter(folder.refused()).join(", ");
-        eprint_warning(
-            Warning::AirflowSkippedDag,
-            format_args!("left out, because of the errors above: {refused}"),
-        );
+        eprint_note(format_args!("left out, because of the errors above: {refused}"));
         return Ok(());
     }
     let hint = if has_others {
@@ -220,8 +218,8 @@ async fn namesakes(
     Ok(all)
 }
 
-/// Warns if the DAGs were last applied with `--environment`. All DAGs of an apply get the same one.
-async fn warn_of_lost_environment(
+/// Fails if the DAGs were last applied with `--environment`. All DAGs of an apply get the same one.
+async fn check_environment(
     client: &Client,
     workflows: &[LocalWorkflow],
     selector: &[(Name, String)],
@@ -230,13 +228,13 @@ async fn warn_of_lost_environment(
     let is_applied = |name: &&String| workflows.iter().any(|it| it.parsed.name.as_str() == *name);
     let Some(name) = stored.iter().find(is_applied) else { return Ok(()) };
     if let Some(environment) = client.workflow(name).await?.environment {
-        eprint_warning(
+        refuse(
             Warning::AirflowLostEnvironment,
             format_args!(
-                "the tasks lose the variables of environment {environment}, which {name} had; to \
+                "the tasks would lose the variables of environment {environment}, which {name} had; to \
                  keep them, pass --environment {environment}"
             ),
-        );
+        )?;
     }
     Ok(())
 }

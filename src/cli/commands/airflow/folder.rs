@@ -187,6 +187,13 @@ impl FolderArgs {
         }
         accepted::add_dir(&self.dir);
         folder.problems.retain(|it| !it.name.is_some_and(accepted::is_accepted));
+        for mistake in folder.problems.iter().filter(|it| it.is_error() && it.name.is_some()) {
+            let is_affected = |dag: &&mut Dag| match &mistake.dag {
+                Some(id) => dag.id == *id,
+                None => dag.file.starts_with(&mistake.file),
+            };
+            folder.dags.iter_mut().filter(is_affected).for_each(|dag| dag.accepted = None);
+        }
         Ok(folder)
     }
 }

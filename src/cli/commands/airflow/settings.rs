@@ -18,9 +18,10 @@ use serde_json::{Value, json};
 
 use super::past::{self, PastArgs};
 use crate::commands::workflows::settings::Declarations;
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_line, eprint_note, eprint_warning, stdout};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
+use crate::session::selection::Selection;
 use crate::session::{connect, python, text_file};
 
 /// The options that name Airflow's export files.
@@ -49,6 +50,19 @@ pub(super) struct SecretArgs {
 }
 
 impl SecretArgs {
+    /// Fails if an export would be uploaded with the DAGs.
+    pub(super) fn check_unshipped(&self, files: &Selection) -> anyhow::Result<()> {
+        for export in [&self.variables, &self.connections].into_iter().flatten() {
+            let real = export.canonicalize().unwrap_or_default();
+            if files.files.values().any(|file| file.source == real) {
+                let path = export.display();
+                let line = format!("{path} would be uploaded; move it out of the folder");
+                crate::session::accepted::refuse(Warning::ShippedCredentials, line)?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn read(&self, interpreter: &Path) -> anyhow::Result<Exports> {
         let (variables, connections) = (self.variables.clone(), self.connections.clone());
         ExportArgs { variables, connections, pools: None }.read(interpreter)
@@ -272,7 +286,7 @@ pub async fn import(global: &Global, args: ImportArgs) -> anyhow::Result<Exit> {
             .context("the import is incomplete; fix the cause and repeat it")?;
     }
     for note in &exports.notes {
-        eprint_warning(Warning::AirflowImportedSetting, format_args!("{note}"));
+        eprint_note(format_args!("{note}"));
     }
     let mut out = stdout();
     out.write_all(report.concat().as_bytes())?;

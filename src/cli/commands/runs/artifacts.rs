@@ -17,9 +17,9 @@ use quorate_wire::view::{ArtifactView, TaskView};
 use serde::Serialize;
 
 use crate::render::output::{OutputArgs, print_list};
-use crate::render::stdio::{data_stdout, eprint_warning, stdout};
+use crate::render::stdio::{data_stdout, eprint_note, eprint_warning, stdout};
 use crate::session::connect::{self, now_ms};
-use crate::session::exit::{Exit, Failure};
+use crate::session::exit::{Exit, Failure, report};
 use crate::session::options::Global;
 use crate::session::signals::Interrupts;
 use crate::session::transfer;
@@ -147,13 +147,10 @@ async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result
         open.retain(|(_, tasks, _)| !tasks.is_empty());
     }
     if has_sub_workflows {
-        eprint_warning(
-            Warning::ArtifactsInChildRuns,
-            format_args!(
-                "sub-workflows keep their artifacts in child runs; list those with `quorate ls \
+        eprint_note(format_args!(
+            "sub-workflows keep their artifacts in child runs; list those with `quorate ls \
                  --of {run}`"
-            ),
-        );
+        ));
     }
     artifacts.retain(|it| item.is_none() || Some(it.view.task.as_str()) == task);
     if let Some(cause) = artifacts.iter().find_map(|it| it.view.unavailable.as_ref()) {
@@ -162,8 +159,7 @@ async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result
             format_args!("the list is incomplete: {}", escape::line(cause)),
         );
     } else if artifacts.iter().any(|artifact| artifact.view.size.is_none()) {
-        eprint_warning(
-            Warning::UnavailableArtifacts,
+        eprint_note(
             "artifacts without a size have expired (see `quorate retention`), or the worker \
              that has them is unreachable",
         );
@@ -174,10 +170,7 @@ async fn list(client: &Client, run: RunId, task: Option<&str>) -> anyhow::Result
 async fn tasks_if_kept(client: &Client, run: RunId) -> anyhow::Result<Vec<TaskView>> {
     match client.tasks(run).await {
         Err(error) if error.status() == Some(404) => {
-            eprint_warning(
-                Warning::DeletedArtifacts,
-                format_args!("some artifacts were deleted with run {run}"),
-            );
+            eprint_note(format_args!("some artifacts were deleted with run {run}"));
             Ok(Vec::new())
         }
         tasks => Ok(tasks?),
@@ -215,14 +208,24 @@ async fn get(client: &Client, args: &GetArgs) -> anyhow::Result<Exit> {
             return Err(Failure::new(Exit::Usage, message).hint(hint).into());
         }
     }
-    let mut out = stdout();
+    let (mut out, mut exit) = (stdout(), Exit::Done);
     for (target, artifact) in targets {
         let saved = save(client, artifact, &target, args.force).await;
-        saved.with_context(|| format!("could not save {}", target.display()))?;
+        let saved = saved.with_context(|| format!("could not save {}", target.display()));
+        // An artifact with a secret must not keep a viewer from the others.
+        if let Err(error) = &saved
+            && error
+                .downcast_ref::<quorate_client::Error>()
+                .is_some_and(|it| it.status() == Some(403))
+        {
+            exit = report(error);
+            continue;
+        }
+        saved?;
         writeln!(out, "{}", escape::line(&target.to_string_lossy()))?;
         out.flush()?;
     }
-    Ok(Exit::Done)
+    Ok(exit)
 }
 
 /// Returns the artifacts at or below `paths`, or all of them if there are no paths.

@@ -4,14 +4,13 @@ use std::io::Write as _;
 
 use quorate_client::DateQuery;
 use quorate_model::DateState;
-use quorate_spec::Warning;
 use quorate_wire::page::Page;
 use quorate_wire::view::{DateNumbersView, DateTaskView, DateView, NumberView, TaskState};
 
 use crate::commands::runs::list;
 use crate::render::local_time;
 use crate::render::output::{Cell, Item, OutputArgs, print_list};
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_line, eprint_note, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::Exit;
 use crate::session::options::Global;
@@ -82,10 +81,7 @@ pub(crate) async fn dates(global: &Global, args: DatesArgs) -> anyhow::Result<Ex
         eprint_line(HAS_EARLIER);
     }
     if page.items.iter().any(|date| date.stale.is_none()) {
-        eprint_warning(
-            Warning::UncheckedDates,
-            "too many upstream dates to check, so more may be stale; narrow the range",
-        );
+        eprint_note("too many upstream dates to check, so more may be stale; narrow the range");
     }
     Ok(Exit::Done)
 }

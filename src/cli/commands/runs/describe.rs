@@ -4,7 +4,6 @@ use std::io::{self, Write};
 
 use quorate_client::{Client, Error, RunQuery};
 use quorate_model::{AlertRule, BackfillId, BundleId, Name, ScheduleId, UNSAVED_VERSION};
-use quorate_spec::Warning;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
     AlertView, ArtifactView, BundleFileView, InterventionView, JobState, OverdueView, ParamView,
@@ -20,7 +19,7 @@ use crate::render::output::{
 };
 use crate::render::progress::why;
 use crate::render::rows::{TaskRow, state_of};
-use crate::render::stdio::{eprint_warning, stdout};
+use crate::render::stdio::{eprint_note, stdout};
 use crate::render::worker_names::WorkerNames;
 use crate::render::{duration, local_time};
 use crate::session::connect::{self, now_ms};
@@ -141,10 +140,9 @@ async fn describe_workflow(
                 Ok(files) => {
                     print_files(&mut out, bundle, &files, args.output.format == Format::Wide)?
                 }
-                Err(error) => eprint_warning(
-                    Warning::UnlistedFiles,
-                    format_args!("could not list the project files: {error}"),
-                ),
+                Err(error) => {
+                    eprint_note(format_args!("could not list the project files: {error}"))
+                }
             }
         }
     }

@@ -10,13 +10,12 @@ use futures_util::{Stream, StreamExt as _};
 use quorate_client::{Client, Error, LogQuery};
 use quorate_model::RunId;
 use quorate_runtime::escape;
-use quorate_spec::Warning;
 use quorate_wire::view::{LogLine, LogStream, RunView, TaskView};
 use serde::Serialize;
 
 use super::log_search::{self, SearchArgs, Style};
 use crate::render::output::{DIM, PLAIN, Paint, YELLOW, print_line};
-use crate::render::stdio::{eprint_line, eprint_warning, has_colours};
+use crate::render::stdio::{eprint_line, eprint_note, has_colours};
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::Global;
@@ -315,14 +314,11 @@ impl Logs {
         match self.client.tasks(run).await {
             Err(error) if error.status() == Some(404) && of.kind == "workflow" => {
                 if self.seen.insert((run, String::new(), 0)) {
-                    eprint_warning(
-                        Warning::UnreadableChildRun,
-                        format_args!(
-                            "task {} started run {run}, which was deleted or which you may not \
+                    eprint_note(format_args!(
+                        "task {} started run {run}, which was deleted or which you may not \
                              read; ask the owner of its workflow",
-                            of.id
-                        ),
-                    );
+                        of.id
+                    ));
                 }
                 Ok(Vec::new())
             }

@@ -117,6 +117,7 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
     let mut before = None;
     if let Some(parsed) = saved {
         before = workflow::find(&client, &parsed.name).await?.as_ref().map(DeployedWorkflow::from);
+        crate::commands::workflows::upstreams::check(&client, &[parsed]).await?;
         confirm_removals(global, &args, parsed, before.as_ref())?;
     }
     // A preview needs the bundle too, because the server compiles SQL files from it.

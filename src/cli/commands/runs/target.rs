@@ -2,9 +2,8 @@
 
 use quorate_client::{Client, Error};
 use quorate_model::{Name, RunId};
-use quorate_spec::Warning;
 
-use crate::render::stdio::eprint_warning;
+use crate::render::stdio::eprint_note;
 use crate::session::connect;
 use crate::session::exit::{Exit, Failure};
 
@@ -57,12 +56,9 @@ async fn find<'a>(client: &Client, word: &'a str, is_strict: bool) -> anyhow::Re
         }
         Ok(run) => {
             if is_workflow {
-                eprint_warning(
-                    Warning::AmbiguousRunId,
-                    format_args!(
-                        "{word} is a part of run ID {run}; for the workflow, write workflow/{word}"
-                    ),
-                );
+                eprint_note(format_args!(
+                    "{word} is a part of run ID {run}; for the workflow, write workflow/{word}"
+                ));
             }
             Ok(Target::Run(run))
         }

@@ -17,8 +17,8 @@ use super::deploy::{self, Step};
 use super::ownership::{self, Claim};
 use super::settings::Declarations;
 use super::target::Switch;
-use super::workflow::{delete_all, warn_about_dependents};
-use super::{missing, notices, retention};
+use super::workflow::{check_unused, delete_all};
+use super::{missing, notices, retention, upstreams};
 use crate::render::output::{OutputArgs, print_list};
 use crate::render::stdio::{eprint_line, stdout};
 use crate::session::archive::{self, Upload};
@@ -142,8 +142,10 @@ pub(crate) async fn deploy_all(
         }
         let stored = deploy::look_up(&client, &one.workflows).await?;
         super::older::check(&client, &one.workflows, &stored).await?;
-        let files = one.workflows.iter().map(|it| &it.parsed);
-        let lowered = files.filter(|it| {
+        let files = Vec::from_iter(one.workflows.iter().map(|it| &it.parsed));
+        upstreams::check(&client, &files).await?;
+        check_unused(&client, &one.pruned, &files).await?;
+        let lowered = files.iter().filter(|it| {
             stored.get(&it.name).is_some_and(|before| retention::warn_about_change(it, before))
         });
         if lowered.count() > 0 && !args.dry_run {
@@ -241,16 +243,22 @@ impl Ready<'_> {
         }
         declared.apply(client, self.is_dry).await?;
         let steps = workflows.iter().zip(bundles).zip(commits.iter().cloned());
-        let steps: Vec<_> = steps
+        let mut steps: Vec<_> = steps
             .map(|((local, bundle), commit)| Step { local, before: before(local), bundle, commit })
             .collect();
-        let put = if self.is_dry {
+        // A trigger must leave a task before that task can go, and the batches are stored in turn.
+        steps.sort_by_key(|it| {
+            it.local.parsed.definition.triggers.iter().all(|it| it.task.is_none())
+        });
+        let mut put: Vec<Put> = if self.is_dry {
             steps.iter().map(Step::preview).collect()
         } else {
             deploy::store(client, &steps).await?
         };
         deploy::warn_about_moved_days(client, &steps, &put, self.is_dry).await;
         missing::warn(client, workflows, declared).await?;
+        let order: BTreeMap<_, _> = workflows.iter().map(|it| &it.parsed.name).zip(0..).collect();
+        put.sort_by_key(|it| order.get(&it.name).copied());
         Ok(put)
     }
 
@@ -267,7 +275,6 @@ impl Ready<'_> {
             pruned
                 .iter()
                 .for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
-            warn_about_dependents(client, pruned).await?;
         } else if !pruned.is_empty() {
             // Stdout holds the applied workflows, so report deletions only on stderr.
             delete_all(global, client, pruned, &OutputArgs::default()).await?;

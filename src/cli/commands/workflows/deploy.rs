@@ -11,7 +11,7 @@ use quorate_wire::request::{BULK_WORKFLOWS_MAX, NextVersion};
 use quorate_wire::view::{DeployedWorkflow, Put};
 
 use super::notices::warn_about_removals;
-use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_note};
 use crate::session::project::LocalWorkflow;
 use crate::session::{parallel, transfer};
 
@@ -109,13 +109,10 @@ pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put
         if let Err(error) = store_batch(client, steps, batch, &mut done).await {
             bar.finish_and_clear();
             if !done.is_empty() {
-                eprint_warning(
-                    Warning::PartialApply,
-                    format_args!(
-                        "the first {} of {total} workflows were applied; apply again to finish",
-                        done.len()
-                    ),
-                );
+                eprint_note(format_args!(
+                    "the first {} of {total} workflows were applied; apply again to finish",
+                    done.len()
+                ));
             }
             return Err(error);
         }
@@ -129,8 +126,7 @@ pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put
 }
 
 /// Prints the days to which the new versions give no run, or two. Only the cluster knows them, so a
-/// dry run asks it to validate each changed workflow that has a schedule. Also prints the triggers
-/// whose task is removed.
+/// dry run asks it to validate each changed workflow that has a schedule.
 pub(super) async fn warn_about_moved_days(
     client: &Client,
     steps: &[Step<'_>],
@@ -149,9 +145,6 @@ pub(super) async fn warn_about_moved_days(
             foreseen = validated.map(|it| it.warnings).unwrap_or_default();
         }
         put.warnings.iter().chain(&foreseen).filter(is_about_day).for_each(eprint_issue);
-        let orphans =
-            put.warnings.iter().filter(|it| it.warning() == Some(Warning::MissingUpstream));
-        orphans.for_each(eprint_issue);
     }
 }
 

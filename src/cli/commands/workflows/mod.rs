@@ -18,6 +18,6 @@ pub(crate) mod schema;
 pub mod settings;
 pub(crate) mod target;
 pub(crate) mod template;
-mod upstreams;
+pub(crate) mod upstreams;
 pub(crate) mod validate;
 pub(crate) mod workflow;

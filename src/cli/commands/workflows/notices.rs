@@ -1,18 +1,16 @@
 //! The notes and warnings that `apply` and `submit` print about the workflows that they store.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_client::{Client, Error};
-use quorate_model::workflow::{Action, Definition, Dependency, EventSource};
+use quorate_model::workflow::EventSource;
 use quorate_model::{Name, PauseScope, ScheduleId, Settings, UnixMs};
-use quorate_spec::idle_wait::is_always_empty;
 use quorate_spec::{Parsed, Warning};
 use quorate_wire::view::{DeployedWorkflow, Secret, forecast};
 
 use super::schedule::{print_backlog, recovery_hint};
-use super::{calendar, target, workflow};
+use super::{calendar, target};
 use crate::render::local_time;
 use crate::render::stdio::{eprint_line, eprint_warning};
 use crate::session::accepted::{is_accepted_for, warn_about};
@@ -61,9 +59,6 @@ pub(crate) async fn report(
 ) -> Result<(), Error> {
     let all: Vec<&Parsed> = files.iter().map(|(parsed, _)| *parsed).collect();
     warn_missing_secrets(client, &all).await?;
-    warn_missing_tasks(client, &all).await?;
-    note_empty_windows(client, &all).await?;
-    super::upstreams::report(client, &all).await?;
     let has_starts =
         |it: &&Parsed| it.definition.schedules.len() + it.definition.triggers.len() > 0;
     if all.iter().any(has_starts) && !target::has_schedules_on(client).await? {
@@ -207,80 +202,6 @@ async fn warn_missing_secrets(client: &Client, files: &[&Parsed]) -> Result<(), 
                 );
             }
             Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-/// Warns about tasks that wait for a task that the other workflow does not have.
-async fn warn_missing_tasks(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
-    let local: BTreeMap<_, _> = files.iter().map(|it| (&it.name, &it.definition)).collect();
-    let mut stored: BTreeMap<&Name, Option<BTreeSet<Name>>> = BTreeMap::new();
-    let tasks: Vec<_> = files
-        .iter()
-        .filter(|it| !is_accepted_for(&it.name, Warning::MissingAwaitedTask))
-        .flat_map(|parsed| &parsed.definition.tasks)
-        .collect();
-    for task in tasks {
-        let Action::Wait(wait) = &task.action else { continue };
-        for Dependency { workflow, task: awaited, .. } in wait.dependencies() {
-            // A grant to wait for another namespace's workflow gives no right to read it.
-            let Some(awaited) = awaited.as_ref().filter(|_| workflow.is_in(client.namespace()))
-            else {
-                continue;
-            };
-            let is_missing = if let Some(definition) = local.get(workflow) {
-                definition.position(awaited.as_str()).is_none()
-            } else {
-                if let Entry::Vacant(entry) = stored.entry(workflow) {
-                    let view = workflow::find(client, workflow).await?;
-                    entry.insert(view.map(|it| it.tasks.into_iter().map(|it| it.id).collect()));
-                }
-                stored[workflow].as_ref().is_some_and(|ids| !ids.contains(awaited))
-            };
-            if is_missing {
-                eprint_warning(
-                    Warning::MissingAwaitedTask,
-                    format_args!(
-                        "task {} waits for task {awaited} of {workflow}, which does not exist",
-                        task.id
-                    ),
-                );
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Notes the waits whose window never holds a scheduled time of the other workflow.
-async fn note_empty_windows(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
-    let local: BTreeMap<_, _> = files.iter().map(|it| (&it.name, &it.definition)).collect();
-    let mut stored: BTreeMap<&Name, Option<Definition>> = BTreeMap::new();
-    for Parsed { name, definition, .. } in
-        files.iter().filter(|it| !it.definition.schedules.is_empty())
-    {
-        let waits = definition.tasks.iter().filter_map(|task| Some((&task.id, task.wait()?)));
-        let all = waits.flat_map(|(id, wait)| wait.dependencies().map(move |one| (id, one)));
-        let all: Vec<_> = all.filter(|(_, it)| it.workflow.is_in(client.namespace())).collect();
-        for (task, Dependency { workflow, window, .. }) in all {
-            if !local.contains_key(workflow)
-                && let Entry::Vacant(entry) = stored.entry(workflow)
-            {
-                let view = workflow::find(client, workflow).await?;
-                entry.insert(view.and_then(|view| view.outline()));
-            }
-            let stored = stored.get(workflow).and_then(Option::as_ref);
-            let upstream = local.get(workflow).copied().or(stored).filter(|_| workflow != name);
-            if upstream.is_some_and(|upstream| is_always_empty(definition, window, upstream)) {
-                warn_about(
-                    name,
-                    Warning::EmptyWaitWindow,
-                    format_args!(
-                        "task {task} of {name} waits for {workflow} in the window {window}, which \
-                         never holds a scheduled time of {workflow}; choose another `logical_time`"
-                    ),
-                );
-            }
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use quorate_spec::project::read_project;
 use quorate_wire::request::{GrantRequest, UpdateNamespaceRequest};
 
 use super::deploy;
-use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::render::stdio::{eprint_line, eprint_note, eprint_warning};
 use crate::session::confirm::confirm;
 use crate::session::connect;
 use crate::session::destination::Part;
@@ -124,12 +124,9 @@ pub(super) async fn check_origins(
     if native.is_empty() {
         return Ok(());
     }
-    eprint_warning(
-        Warning::ReplacedWorkflow,
-        format_args!(
-            "imported workflows replace these, which have no origin: {}",
-            native.join(", ")
-        ),
-    );
+    eprint_note(format_args!(
+        "imported workflows replace these, which have no origin: {}",
+        native.join(", ")
+    ));
     if is_dry { Ok(()) } else { confirm(global, "Replace them?") }
 }

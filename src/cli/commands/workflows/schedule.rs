@@ -6,7 +6,7 @@ use std::io::Write as _;
 use quorate_client::{Client, Error};
 use quorate_expression::Zone;
 use quorate_model::{PauseScope, ScheduleId, Settings, UnixMs};
-use quorate_spec::{self as spec, Diagnostic, Parsed, Severity, Warning};
+use quorate_spec::{self as spec, Diagnostic, Parsed, Severity};
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
@@ -21,7 +21,7 @@ use crate::render::local_time;
 use crate::render::output::{
     self, BOLD, Cell, Format, Item, OutputArgs, PLAIN, paint, print_field, print_id, print_list,
 };
-use crate::render::stdio::{eprint_issue, eprint_line, eprint_warning, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_note, stdout};
 use crate::session::connect::{self, now_ms};
 use crate::session::destination::{Destination, TargetArgs};
 use crate::session::exit::{Exit, Failure};
@@ -300,10 +300,7 @@ async fn next(global: &Global, args: NextArgs) -> anyhow::Result<Exit> {
                 } else {
                     format!("quorate namespace set {} --schedules on", client.namespace())
                 };
-                eprint_warning(
-                    Warning::PausedSchedule,
-                    format_args!("{id} is paused; resume it with `{resume}`"),
-                );
+                eprint_note(format_args!("{id} is paused; resume it with `{resume}`"));
             }
             let from = from(&args, Some(&view.timezone))?.map(Time);
             client.next_instants(&id, from, count).await?.items
@@ -387,8 +384,7 @@ fn pattern(cron: &str, args: &NextArgs) -> anyhow::Result<Parsed> {
         let Ok(parsed) = parse(&schedule) else {
             return Err(Failure::new(Exit::Usage, message).hint(help.unwrap_or_default()));
         };
-        let note = ValidationIssue::remark(Warning::AmbiguousCron, message);
-        eprint_issue(&ValidationIssue { help, ..note });
+        eprint_issue(&ValidationIssue { help, ..ValidationIssue::note(message) });
         Ok(parsed)
     })?;
     for found in &parsed.warnings {

@@ -1,13 +1,11 @@
 //! Compares a target with its namespace, and turns the namespace's schedules on or off.
 
 use quorate_client::{Client, Error};
-use quorate_spec::Warning;
 use quorate_wire::diff::Change;
-use quorate_wire::error::ValidationIssue;
 
 use super::settings::Declarations;
 use crate::render::output::counted;
-use crate::render::stdio::{eprint_issue, eprint_line, eprint_unfiltered};
+use crate::render::stdio::{eprint_line, eprint_note};
 use crate::session::confirm::{confirm, has_terminal};
 use crate::session::destination::Destination;
 use crate::session::exit::{Exit, Failure};
@@ -50,9 +48,7 @@ impl Switch {
         if !global.yes && !has_terminal() {
             return Err(Failure::new(Exit::Usage, message).hint("pass --yes to confirm").into());
         }
-        // A question needs its reason, even if the warning is accepted.
-        let print = if global.yes { eprint_issue } else { eprint_unfiltered };
-        print(&ValidationIssue::remark(Warning::TargetSwitchesSchedules, message));
+        eprint_note(message);
         confirm(global, "continue?")
     }
 

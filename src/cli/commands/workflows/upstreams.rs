@@ -1,16 +1,18 @@
-//! The notes of `apply` about the workflows that its files wait for or are triggered by.
+//! Checks the waits and triggers of workflows against their upstream workflows, before a deploy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 
 use quorate_client::{Client, Error};
 use quorate_expression::Zone;
-use quorate_model::workflow::{Action, Definition};
+use quorate_model::workflow::{Action, Definition, Dependency};
 use quorate_model::{Name, Settings, UnixMs};
+use quorate_spec::idle_wait::is_always_empty;
 use quorate_spec::{Parsed, Warning};
 use quorate_wire::view::forecast;
 
 use super::workflow;
-use crate::session::accepted::warn_about;
+use crate::session::accepted::{Mistakes, warn_about};
 use crate::session::connect::now_ms;
 
 /// The longest chain of triggers that is followed to a schedule.
@@ -84,10 +86,11 @@ impl Known<'_> {
     }
 }
 
-/// Warns about triggers that can never fire, and notes the links that are likely to surprise.
-pub(super) async fn report(client: &Client, files: &[&Parsed]) -> Result<(), Error> {
+/// Refuses the triggers that can never fire, and the waits that would end too early or never.
+pub(crate) async fn check(client: &Client, files: &[&Parsed]) -> anyhow::Result<()> {
     let local = files.iter().map(|it| (&it.name, &it.definition)).collect();
     let mut known = Known { client, local, stored: BTreeMap::new() };
+    let mut mistakes = Mistakes::default();
     for Parsed { name, definition, .. } in files {
         for spec in &definition.triggers {
             for upstream in spec.source.upstreams() {
@@ -103,9 +106,9 @@ pub(super) async fn report(client: &Client, files: &[&Parsed]) -> Result<(), Err
                 if let Some(lacking) = lacking {
                     let line = format!(
                         "{name} is triggered by {lacking}, which does not exist; correct the name, \
-                         or apply it"
+                         or apply that workflow first"
                     );
-                    warn_about(name, Warning::MissingUpstream, line);
+                    mistakes.add(name, Warning::MissingUpstream, line);
                 }
                 let inherits = definition.takes_zone() && spec.source.upstreams().len() == 1;
                 if !inherits {
@@ -113,13 +116,37 @@ pub(super) async fn report(client: &Client, files: &[&Parsed]) -> Result<(), Err
                 }
             }
         }
-        let waits = definition.tasks.iter().filter_map(|task| task.action.wait());
-        let mut read =
-            Vec::from_iter(waits.flat_map(|it| it.dependencies()).map(|it| &it.workflow));
-        read.sort_unstable();
-        read.dedup();
-        for upstream in read.into_iter().filter(|&upstream| upstream != name) {
-            note_several_calls(&mut known, name, upstream).await?;
+        check_waits(&mut known, (name, definition), &mut mistakes).await?;
+    }
+    Ok(mistakes.refuse()?)
+}
+
+async fn check_waits(
+    known: &mut Known<'_>,
+    (name, definition): (&Name, &Definition),
+    mistakes: &mut Mistakes,
+) -> Result<(), Error> {
+    let waits = definition.tasks.iter().filter_map(|task| Some((&task.id, task.wait()?)));
+    let all = Vec::from_iter(waits.flat_map(|(id, it)| it.dependencies().zip(repeat(id))));
+    let mut seen = BTreeSet::from([name]);
+    for (Dependency { workflow, task, window, .. }, id) in all {
+        known.fetch(workflow).await?;
+        let Some(upstream) = known.get(workflow) else { continue };
+        let waits = format!("task {id} of {name} waits for");
+        if let Some(task) = task.as_ref().filter(|it| upstream.position(it.as_str()).is_none()) {
+            let line = format!("{waits} task {task} of {workflow}, which does not exist");
+            mistakes.add(name, Warning::MissingAwaitedTask, line);
+        }
+        let is_scheduled = workflow != name && !definition.schedules.is_empty();
+        if is_scheduled && is_always_empty(definition, window, upstream) {
+            let line = format!(
+                "{waits} {workflow} in the window {window}, which never holds a scheduled time of \
+                 {workflow}; choose another `logical_time`"
+            );
+            mistakes.add(name, Warning::EmptyWaitWindow, line);
+        }
+        if seen.insert(workflow) {
+            check_calls(known, name, workflow, mistakes).await?;
         }
     }
     Ok(())
@@ -159,12 +186,12 @@ async fn note_other_day(
 }
 
 /// A wait cannot know how many calls a date of a sub-workflow is going to get.
-async fn note_several_calls(
+async fn check_calls(
     known: &mut Known<'_>,
     name: &Name,
     upstream: &Name,
+    mistakes: &mut Mistakes,
 ) -> Result<(), Error> {
-    known.fetch(upstream).await?;
     if !known.get(upstream).is_some_and(|it| it.schedules.is_empty() && it.triggers.is_empty()) {
         return Ok(());
     }
@@ -176,7 +203,9 @@ async fn note_several_calls(
     let (mut count, mut names) = (0, Vec::new());
     for caller in &callers {
         known.fetch(caller).await?;
-        let tasks = known.get(caller).into_iter().flat_map(|it| &it.tasks);
+        // Only a caller with dates of its own is sure to call for a date that the wait reads.
+        let dated = known.get(caller).filter(|it| it.schedules.len() + it.triggers.len() > 0);
+        let tasks = dated.into_iter().flat_map(|it| &it.tasks);
         let calls = tasks
             .filter(|it| matches!(&it.action, Action::Workflow(it) if it.workflow == *upstream));
         let calls: usize = calls.map(|task| if task.for_each.is_some() { 2 } else { 1 }).sum();
@@ -185,11 +214,11 @@ async fn note_several_calls(
     }
     if count > 1 {
         let line = format!(
-            "{name} waits for {upstream}, which is called several times, so the first call ends the \
-             wait; wait for its caller instead: {}",
+            "{name} waits for {upstream}, which is called several times, so the first call would \
+             end the wait; wait for its caller instead: {}",
             names.join(", ")
         );
-        warn_about(name, Warning::WaitForSubWorkflow, line);
+        mistakes.add(name, Warning::WaitForSubWorkflow, line);
     }
     Ok(())
 }

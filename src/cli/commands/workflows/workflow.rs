@@ -1,17 +1,20 @@
 //! `restore` and `delete`: manage stored workflows.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::Path;
 
 use quorate_client::{Client, Error};
 use quorate_model::Name;
-use quorate_spec::Warning;
+use quorate_spec::{Parsed, Warning};
 use quorate_wire::page::Page;
-use quorate_wire::view::WorkflowView;
+use quorate_wire::view::{DeployedWorkflow, WorkflowView};
 
+use super::retention;
 use crate::render::output::{OutputArgs, print_done, print_list};
-use crate::render::stdio::{eprint_line, eprint_warning, stdout};
-use crate::session::confirm::confirm;
+use crate::render::stdio::{eprint_line, eprint_note, stdout};
+use crate::session::accepted::refuse;
+use crate::session::confirm::{confirm, confirm_effect};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::namespace;
@@ -26,23 +29,35 @@ pub(crate) async fn find(client: &Client, name: &Name) -> Result<Option<Workflow
     }
 }
 
-/// Warns about workflows that stay and depend on one of the workflows to delete.
-pub(crate) async fn warn_about_dependents(client: &Client, names: &[String]) -> Result<(), Error> {
+/// Fails if a workflow that stays depends on one of those to delete. The `files` replace their
+/// stored versions.
+pub(crate) async fn check_unused(
+    client: &Client,
+    names: &[String],
+    files: &[&Parsed],
+) -> anyhow::Result<()> {
     let names: Vec<&str> = names.iter().map(|name| name.trim_start_matches("workflow/")).collect();
+    let namespace_of = |name: &str| Name::parse_full(name).ok().map(|it| it.namespace());
     for name in &names {
-        let dependents = match client.workflow_dependents(name).await {
-            Ok(dependents) => dependents,
+        let stored = match client.workflow_dependents(name).await {
             // Deleting reports a missing workflow.
             Err(Error::Problem(problem)) if problem.status == 404 => continue,
-            Err(error) => return Err(error),
+            dependents => dependents?,
         };
-        let staying = dependents.iter().filter(|found| !names.contains(&found.workflow.as_str()));
-        let staying: Vec<String> = staying.map(ToString::to_string).collect();
-        if !staying.is_empty() {
-            eprint_warning(
-                Warning::WorkflowInUse,
-                format_args!("{name} is still in use: {}", staying.join(", ")),
-            );
+        let stored = stored.iter().map(|it| &it.workflow);
+        let staying = stored.filter(|user| files.iter().all(|file| file.name != **user));
+        let uses = |it: &&&Parsed| it.definition.used_workflows().any(|it| it.1.as_str() == *name);
+        let users = staying.chain(files.iter().filter(uses).map(|it| &it.name)).map(Name::as_str);
+        let users = BTreeSet::from_iter(users.filter(|it| !names.contains(it)));
+        // Another team's workflow must not keep an owner from deleting.
+        let (users, others): (Vec<_>, Vec<_>) =
+            users.into_iter().partition(|it| namespace_of(it) == namespace_of(name));
+        if !others.is_empty() {
+            eprint_note(format_args!("{name} is still in use: {}", others.join(", ")));
+        }
+        if !users.is_empty() {
+            let line = format!("{name} is in use; first change or delete {}", users.join(", "));
+            refuse(Warning::WorkflowInUse, line)?;
         }
     }
     Ok(())
@@ -57,7 +72,7 @@ pub(crate) async fn delete_all(
 ) -> anyhow::Result<()> {
     let full = |name: &String| namespace::qualified(client, name.trim_start_matches("workflow/"));
     let names: &[String] = &names.iter().map(full).collect::<Vec<_>>();
-    warn_about_dependents(client, names).await?;
+    check_unused(client, names, &[]).await?;
     confirm(
         global,
         &format!("delete {}, including all versions and schedules?", names.join(", ")),
@@ -101,6 +116,11 @@ pub(crate) async fn restore(global: &Global, args: RestoreArgs) -> anyhow::Resul
         .into());
     };
     let client = connect::client(global).await?;
+    let old = client.workflow_version(&args.workflow, version).await?;
+    let latest = DeployedWorkflow::from(&client.workflow(&args.workflow).await?);
+    if retention::warn_about_limits(&old.name, old.retention, &latest) {
+        confirm_effect(global, "this may delete runs")?;
+    }
     let page = Page::whole(vec![client.restore_workflow(&args.workflow, version).await?]);
     let mut out = stdout();
     print_list(&mut out, &args.output, &page.items, &page, now_ms())?;

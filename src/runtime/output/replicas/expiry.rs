@@ -74,7 +74,15 @@ mod tests {
             copies.remove_part(&run, part).unwrap();
             for (artifact, expected) in names.into_iter().zip(expected) {
                 let (from, wait) = (ReadFrom::Offset(0), DurationMs(0));
-                let read = Read { task, attempt, artifact, from, bytes_max: 100, wait };
+                let read = Read {
+                    task,
+                    attempt,
+                    artifact,
+                    from,
+                    bytes_max: 100,
+                    wait,
+                    fetched: Default::default(),
+                };
                 let found = copies.read(read).await.map(|chunk| chunk.bytes);
                 assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{part:?}");
             }

@@ -454,7 +454,7 @@ mod tests {
     fn read(task: TaskId, artifact: Option<&str>) -> Read {
         let (attempt, artifact) = (Attempt(1), artifact.map(str::to_owned));
         let (from, bytes_max, wait) = (ReadFrom::Offset(0), 1_000, DurationMs(0));
-        Read { task, attempt, artifact, from, bytes_max, wait }
+        Read { task, attempt, artifact, from, bytes_max, wait, fetched: Default::default() }
     }
 
     fn store() -> (tempfile::TempDir, Arc<ReplicaStore>) {

@@ -146,10 +146,7 @@ impl Order<'_> {
             opened.insert(name, open.map_err(|reason| format!("connection {name}: {reason}"))?);
         }
         for Open { credentials, .. } in opened.values() {
-            let decoded = credentials.hidden.iter().filter_map(|value| decode(value).ok());
-            for value in
-                credentials.password.iter().chain(&credentials.hidden).cloned().chain(decoded)
-            {
+            for value in credentials.secrets() {
                 self.mask(&value);
             }
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_api::backend::{Chunk, Read, ReadError};
-use quorate_model::WorkerId;
+use quorate_model::{Feature, WorkerId};
 use quorate_runtime::protocol::messages::ToWorker;
 use tokio::sync::oneshot;
 
@@ -21,7 +21,7 @@ impl Sessions {
     /// # Errors
     ///
     /// Fails if this node is not the leader, or the worker is disconnected or lacks the file.
-    pub(crate) async fn read(&self, worker: WorkerId, read: Read) -> Result<Chunk, ReadError> {
+    pub(crate) async fn read(&self, worker: WorkerId, mut read: Read) -> Result<Chunk, ReadError> {
         let unavailable = |reason: String| ReadError::Unavailable(reason);
         let wait = Duration::from_millis(read.wait.0) + READ_MARGIN;
         let (answer, answered) = oneshot::channel();
@@ -36,6 +36,9 @@ impl Sessions {
                 return Err(unavailable(format!(
                     "{READS_MAX} log or artifact reads are already in progress; try again"
                 )));
+            }
+            if !session.format.has(Feature::Credentials) {
+                read.fetched.0.0.clear();
             }
             open.serial += 1;
             let request = open.serial;

@@ -25,12 +25,19 @@ pub struct RewrapSecrets {
     /// The same for every connection that stores credentials.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub connections: Since<3, BTreeMap<Name, (LogIndex, Vec<u8>)>>,
+    /// The same for every channel that does.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub channels: Since<6, BTreeMap<Name, (LogIndex, Vec<u8>)>>,
 }
 
 impl RewrapSecrets {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
-        let Self { key, wrapped, connections } = self;
-        let kinds = [(SettingKind::Secret, wrapped), (SettingKind::Connection, connections.0)];
+        let Self { key, wrapped, connections, channels } = self;
+        let kinds = [
+            (SettingKind::Secret, wrapped),
+            (SettingKind::Connection, connections.0),
+            (SettingKind::Channel, channels.0),
+        ];
         for (kind, wrapped) in &kinds {
             let settings = state.settings(*kind);
             let set = settings.iter().filter(|(_, setting)| setting.value.encrypted().is_some());

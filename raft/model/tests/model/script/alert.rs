@@ -41,7 +41,7 @@ pub(super) fn channel(args: &mut Args<'_>) -> Outcome<Channel> {
     let options = [("url".to_owned(), url)].into();
     let notices_max = take(args, "notices")?.unwrap_or(50);
     let kind = notation::name(args.take_key("kind").unwrap_or("webhook"));
-    Ok(Channel { kind, options, when, pace, notices_max })
+    Ok(Channel { kind, options, when, pace, notices_max, sealed: Default::default() })
 }
 
 pub(super) fn raise(args: &mut Args<'_>) -> Outcome<RaiseAlert> {

@@ -86,7 +86,7 @@ pub(super) fn rewrap(state: &State, args: &mut Args<'_>) -> Outcome<RewrapSecret
         let wrapped = sealed.filter(|(name, _)| Some(name.as_str()) != except);
         wrapped.map(|(name, secret)| (name.clone(), (secret.changed.index, vec![1]))).collect()
     });
-    Ok(RewrapSecrets { key, wrapped, connections: Since(connections) })
+    Ok(RewrapSecrets { key, wrapped, connections: Since(connections), channels: Since::default() })
 }
 
 /// Variables of a workflow or a run: a JSON object.

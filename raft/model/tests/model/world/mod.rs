@@ -503,8 +503,14 @@ fn end_lease(worker: WorkerId, epoch: Epoch) -> Command {
 /// Creates a channel that subscribes to every alert kind.
 fn channel() -> Command {
     let (kind, pace) = (notation::name("webhook"), DurationMs(500));
-    let channel =
-        Channel { kind, options: [].into(), when: AlertKind::ALL.into(), pace, notices_max: 50 };
+    let channel = Channel {
+        kind,
+        options: [].into(),
+        when: AlertKind::ALL.into(),
+        pace,
+        notices_max: 50,
+        sealed: Default::default(),
+    };
     let (name, value) = (notation::name("ops"), SettingValue::Channel(channel));
     Command::PutSetting(PutSetting { name, value, expected: None, workflows: Default::default() })
 }

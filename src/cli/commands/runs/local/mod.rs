@@ -32,7 +32,7 @@ use quorate_wire::view::RunView;
 use serde_json::Value;
 
 use crate::commands::workflows::settings::Declarations;
-use crate::render::stdio::{eprint_line, eprint_warning};
+use crate::render::stdio::{eprint_line, eprint_note, eprint_warning};
 use crate::session::archive::{self, Upload};
 use crate::session::connect;
 use crate::session::destination::Destination;
@@ -116,10 +116,7 @@ impl LocalRun {
         let opened = cache.map(std::path::absolute).transpose()?.and_then(|cache| {
             let warn = |error| {
                 let (cache, fix) = (cache.display(), "set XDG_CACHE_HOME, or pass --no-cache");
-                eprint_warning(
-                    Warning::UnsavedResults,
-                    format_args!("cannot keep results in {cache}: {error}; {fix}"),
-                );
+                eprint_note(format_args!("cannot keep results in {cache}: {error}; {fix}"));
             };
             Some((Store::open(&cache, &key).map_err(warn).ok()?, cache))
         });
@@ -263,10 +260,7 @@ impl LocalRun {
                 && let Some(version) = call.version.take()
             {
                 let (id, callee) = (&task.id, &call.workflow);
-                eprint_warning(
-                    Warning::IgnoredVersion,
-                    format_args!("{id} calls the file of {callee}, not version {version}"),
-                );
+                eprint_note(format_args!("{id} calls the file of {callee}, not version {version}"));
             }
         }
         definition
@@ -276,10 +270,7 @@ impl LocalRun {
     fn trimmed(&self, mut definition: Definition) -> Definition {
         let (count, namespace) = (part::dag(&definition).count(), self.name.namespace());
         if count < definition.tasks.len() && self.is_partial() {
-            eprint_warning(
-                Warning::SkippedHooks,
-                "hooks do not run with --only, --from or --until",
-            );
+            eprint_note("hooks do not run with --only, --from or --until");
             definition.tasks.truncate(count);
         }
         let mut absent = Vec::new();
@@ -288,10 +279,7 @@ impl LocalRun {
             if task.hook.is_none() && !self.part.selected.contains(&at) {
                 absent.extend((!self.reused.contains_key(id)).then_some(task));
             } else if task.action.wait().is_some_and(|wait| wait.dependencies().next().is_some()) {
-                eprint_warning(
-                    Warning::WaitNeedsCluster,
-                    format_args!("{id} waits for runs on a cluster; see --skip-waits"),
-                );
+                eprint_note(format_args!("{id} waits for runs on a cluster; see --skip-waits"));
             } else if let Some(name) = callees::called(task, &namespace)
                 && name != self.name
                 && !self.callees.contains_key(&name)

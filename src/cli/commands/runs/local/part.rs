@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use quorate_model::plan::Reads;
 use quorate_model::workflow::{Action, Definition, TaskDefinition};
 use quorate_model::{DurationMs, Name, plan};
-use quorate_spec::Warning;
 
 use super::PartArgs;
 use super::recipe::ids;
-use crate::render::stdio::eprint_warning;
+use crate::render::stdio::eprint_note;
 use crate::session::exit::{Exit, Failure};
 
 /// How many names a message lists.
@@ -120,10 +119,7 @@ fn skip_waits(written: &Definition, tasks: &mut [TaskDefinition]) {
     for task in tasks {
         task.delay = DurationMs(0);
         if task.poll.is_some() && reads.has_task(task) {
-            eprint_warning(
-                Warning::KeptSensor,
-                format_args!("sensor {} is kept, because its result is used", task.id),
-            );
+            eprint_note(format_args!("sensor {} is kept, because its result is used", task.id));
         } else if task.hook.is_none() && (task.poll.is_some() || task.action.wait().is_some()) {
             let TaskDefinition { id, needs, trigger_rule, when, judges, disabled, .. } =
                 task.clone();

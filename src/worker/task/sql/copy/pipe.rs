@@ -11,7 +11,7 @@ use super::fit::Type;
 use super::spool::{Items, Spool};
 use super::table::{Column, Table};
 use super::zones::{Clock, Zones};
-use crate::task::child::{Failure, log_line};
+use crate::task::child::Failure;
 use crate::task::sql::session::failure;
 
 /// How many batches the source may be ahead of the target.
@@ -65,8 +65,7 @@ pub(in super::super) fn pipe<'p>(
     count: &'p Cell<u64>,
 ) -> Result<(Inlet<'p>, Outlet<'p>), Failure> {
     let (sender, receiver) = channel(BATCHES_AHEAD);
-    let warned = Vec::new();
-    let inlet = Inlet { columns, zones, warned, at: 0, batch: Batch::default(), sender };
+    let inlet = Inlet { columns, zones, at: 0, batch: Batch::default(), sender };
     let unproven: Vec<bool> = columns.iter().map(Column::is_unproven).collect();
     let sent = unproven.contains(&true).then(Spool::new).transpose()?;
     Ok((inlet, Outlet { receiver, count, spooled: None, unproven, sent }))
@@ -76,8 +75,6 @@ pub(in super::super) fn pipe<'p>(
 pub(in super::super) struct Inlet<'p> {
     pub(in super::super) columns: &'p [Column],
     zones: &'p Zones,
-    /// The positions of the columns whose assumed time zone is in the log.
-    warned: Vec<usize>,
     /// The position of the next cell in its row.
     at: usize,
     pub(in super::super) batch: Batch,
@@ -103,14 +100,10 @@ impl Inlet<'_> {
                 rounded.flatten().ok_or(reason)
             });
             let (form, fitted) = fitted.map_err(|reason| self.misfit(text, &reason))?;
-            if self.zones.has_assumed.take() && !self.warned.contains(&self.at) {
-                self.warned.push(self.at);
-                log_line(format_args!(
-                    "warning: the times for column {} are converted in the time zone {}, which no \
-                     connection names; set `timezone` on the target's connection",
-                    column.label(),
-                    self.zones.target.name
-                ));
+            if self.zones.has_assumed.take() {
+                let reason = "needs a time zone, and none is named; set `timezone` in the workflow, \
+                              or on a connection";
+                return Err(self.misfit(text, reason));
             }
             if column.kind == Type::Choice
                 && fitted.trim().parse::<i128>().is_ok()

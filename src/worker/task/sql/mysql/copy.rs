@@ -16,7 +16,7 @@ use sqlx::{
 };
 
 use super::{MySql, scale, sql, time};
-use crate::task::child::{Failure, log_line};
+use crate::task::child::Failure;
 use crate::task::sql::copy::batch::{Batch, Form, hex_text};
 use crate::task::sql::copy::driver::{
     self, Catalog, Dependent, Driver, Query, Shape, insert_batches,
@@ -179,13 +179,12 @@ pub(in super::super) async fn verify(
     table: &Table,
     sent: &mut Spool<Batch>,
 ) -> Result<(), Fault> {
-    let mut is_possible = true;
     let try_values = async |column: &Column, values: &[String]| {
         let is_known = |value: &&String| column.kind != Type::Choice && value.is_ascii();
         let tried = values.iter().enumerate().filter(|(_, value)| !is_known(value));
         let rows = tried.map(|(at, value)| format!("({at}, {})", string(value, session.dialect())));
         let rows = rows.collect::<Vec<_>>().join(",");
-        if rows.is_empty() || !is_possible {
+        if rows.is_empty() {
             return Ok(None);
         }
         let (name, from) = (quoted(&column.name, "`"), &table.name);
@@ -194,14 +193,13 @@ pub(in super::super) async fn verify(
         );
         match session.command(&create).await {
             Err(refusal) if !refusal.is_transient() => {
-                is_possible = false;
-                log_line(format_args!(
-                    "warning: the values of column {} are not verified, because that needs a \
-                     temporary table: {}",
+                return Err(Failure::permanent(format!(
+                    "column {} needs a temporary table to verify its values: {}; grant CREATE \
+                     TEMPORARY TABLES, or list the column in `allow_rounding`",
                     column.label(),
                     refusal.message()
-                ));
-                return Ok(None);
+                ))
+                .into());
             }
             created => created?,
         }
