@@ -171,7 +171,7 @@ def test_only_a_credential_itself_counts_as_a_secret(
     assert ("looks like a secret" in message) == is_secret
 
 
-def test_a_difference_of_wall_times_is_named(project: Project) -> None:
+def test_a_difference_of_wall_times_is_refused(project: Project) -> None:
     source = """
         @task
         def hours():
@@ -180,8 +180,9 @@ def test_a_difference_of_wall_times_is_named(project: Project) -> None:
         @workflow(schedule="0 6 * * *", timezone=%r)
         def flow(): hours()
     """
-    project.run(source % "Europe/Berlin", "--logical-time", "2026-03-29T04:00:00Z")
+    assert "`end - start` in task hours" in project.run(source % "Europe/Berlin", code=1)
+    accepting = source.replace("%r", "%r, accept_warnings='wall-time-difference'")
+    project.run(accepting % "Europe/Berlin", "--logical-time", "2026-03-29T04:00:00Z")
     assert project.notes() == ["24.0 23.0"]
-    assert "`end - start` in task hours" in project.cli("validate", "--strict", FILE)
     project.write(source % "Asia/Tokyo")
     assert "wall times" not in project.cli("validate", FILE)

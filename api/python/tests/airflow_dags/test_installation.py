@@ -99,7 +99,7 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
     user.add("repo/docker/compose.yml", f"environment: {{AIRFLOW_CONN_DB: hush, {unused}}}")
     user.env.update(AIRFLOW_VAR_KEPT="1", AIRFLOW_VAR_LOST="hush")
 
-    said = user.cli("airflow", "check", "repo", "--variables=v.json")
+    said = user.cli("airflow", "check", "repo", "--variables=v.json", code=1)
     assert not (tmp_path / "reset").exists() and "hush" not in said
     for words in (
         "options of Airflow: [shop] region, [smtp] smtp_host [",
@@ -113,6 +113,7 @@ def test_each_input_that_tasks_lose_is_named_once(tmp_path: Path, airflow: Airfl
         "DB, AIRFLOW__CORE__DEFAULT_TASK_RETRIES, AIRFLOW__CORE__DEFAULT_TIMEZONE, TARGET [",
     ):
         assert said.count(words) == 1, said
+    del user.env["AIRFLOW_VAR_LOST"], user.env["AIRFLOW_VAR_KEPT"]
     user.env["AIRFLOW__SCHEDULER__CATCHUP_BY_DEFAULT"] = "False"
     assert "Airflow 2" not in user.cli("airflow", "check", "repo")
     user.cli("airflow", "run", "repo", "a")

@@ -81,7 +81,7 @@ pub fn sensitive_fields(text: &str) -> Option<Vec<String>> {
             Value::Object(fields) => open.extend(fields),
             Value::Array(items) => open.extend(items.into_iter().map(|it| (name.clone(), it))),
             Value::String(text) if url::is_sensitive(&name, &text) => found.push(text),
-            _ => {}
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
         }
     }
     Some(found)
