@@ -104,7 +104,8 @@ pub(crate) async fn connection(context: &RequestContext, name: &Name) -> ApiResu
     }
     if !open.is_empty() {
         attempt.audit_read(app, &context.caller.asker, (kind, &stored)).await?;
-        let extra = open.extra.clone().map(|text| sensitive_fields(&text).unwrap_or(vec![text]));
+        let extra =
+            open.extra.clone().map(|text| sensitive_fields(&text).unwrap_or_else(|| vec![text]));
         mask(app, attempt, [open.secrets(), extra.unwrap_or_default()].concat()).await?;
     }
     let url = open.reveal(&pinned.connection.endpoint.url);

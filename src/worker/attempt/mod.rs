@@ -347,13 +347,12 @@ fn prepare_with(
     follow.fetched.get_or_init(|| FetchedSecrets::new(masks, &memo.secrets, &workspace));
     let capture = Capture::new(stdout, stderr, place.clone(), follow, masks)
         .with_checkpoints(Checkpoints::new(workspace.checkpoint(), dispatch, masks));
-    let (artifacts, masks, interrupt) = (memo.artifacts, masks.clone(), CancellationToken::new());
     let (replication, workdir) = (Replication::of(&extension, host), extension.workdir);
     #[rustfmt::skip]
     let attempt = Attempt {
-        dispatch, artifacts, printed, place, workspace, capture, masks, workdir,
-        replication, protected, limits, saved: None, built_in, exit_codes, interrupt, has_journal,
-        omits_previews, requires_jobs, rows: None,
+        dispatch, artifacts: memo.artifacts, printed, place, workspace, capture, workdir,
+        replication, protected, limits, saved: None, built_in, exit_codes, has_journal, rows: None,
+        omits_previews, requires_jobs, masks: masks.clone(), interrupt: CancellationToken::new(),
     };
     Ok(Prepared { spawn, pipes: [stdout_writer, stderr_writer], attempt })
 }

@@ -94,21 +94,18 @@ fn keeps_as_much(before: &RetentionSpecView, after: &RetentionSpecView) -> bool 
 
 /// Warns if a file may lower the `retention` of a stored workflow. Returns whether it warned.
 pub(crate) fn warn_about_change(parsed: &Parsed, before: &DeployedWorkflow) -> bool {
-    warn_about_limits(&parsed.name, RetentionSpecView::of(*parsed.definition.retention), before)
+    let after = RetentionSpecView::of(*parsed.definition.retention);
+    warn_about_limits(&parsed.name, after.as_ref(), before)
 }
 
 /// Like [`warn_about_change`], for the limits that a workflow is about to get.
 pub(super) fn warn_about_limits(
     name: &quorate_model::Name,
-    after: Option<RetentionSpecView>,
+    after: Option<&RetentionSpecView>,
     before: &DeployedWorkflow,
 ) -> bool {
-    if after == before.retention
-        || before
-            .retention
-            .as_ref()
-            .zip(after.as_ref())
-            .is_some_and(|(old, new)| keeps_as_much(old, new))
+    if after == before.retention.as_ref()
+        || before.retention.as_ref().zip(after).is_some_and(|(old, new)| keeps_as_much(old, new))
         || accepted::is_accepted_for(name, Warning::ChangedRetention)
     {
         return false;
@@ -119,7 +116,7 @@ pub(super) fn warn_about_limits(
             "this file changes the retention of {name} from {} to {}; runs and files beyond lower \
              limits will be deleted",
             describe(before.retention.as_ref()),
-            describe(after.as_ref()),
+            describe(after),
         ),
     );
     true

@@ -118,7 +118,7 @@ pub(crate) async fn restore(global: &Global, args: RestoreArgs) -> anyhow::Resul
     let client = connect::client(global).await?;
     let old = client.workflow_version(&args.workflow, version).await?;
     let latest = DeployedWorkflow::from(&client.workflow(&args.workflow).await?);
-    if retention::warn_about_limits(&old.name, old.retention, &latest) {
+    if retention::warn_about_limits(&old.name, old.retention.as_ref(), &latest) {
         confirm_effect(global, "this may delete runs")?;
     }
     let page = Page::whole(vec![client.restore_workflow(&args.workflow, version).await?]);
