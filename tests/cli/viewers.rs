@@ -154,10 +154,9 @@ fn expand(path: &str, values: &[(&str, Vec<String>)]) -> Vec<String> {
     found.flat_map(|value| expand(&format!("{before}{value}{after}"), values)).collect()
 }
 
-#[test]
-fn no_route_page_or_backup_shows_a_credential() {
-    let team = Team::new();
-    let Team { user, admin, server, .. } = &team;
+/// Puts the marker in every kind of credential, and returns a finished run that has used them.
+fn plant(team: &Team) -> String {
+    let Team { user, admin, .. } = team;
     let site = Site::start(|request| match request.path.as_str() {
         "/echo" => ok(&format!("{request:?}")),
         _ => (500, Vec::new(), format!("{request:?}")),
@@ -186,8 +185,14 @@ fn no_route_page_or_backup_shows_a_credential() {
     }
     user.file("repo/untracked.toml", &format!("password = '{MARKER}-untracked'"));
     user.run(&format!("{admin} apply {home}/repo")).exits(0);
-    let run = user.run(&format!("{admin} submit leaky --wait -q")).exits(3).word();
+    user.run(&format!("{admin} submit leaky --wait -q")).exits(3).word()
+}
 
+#[test]
+fn no_route_page_or_backup_shows_a_credential() {
+    let team = Team::new();
+    let (Team { user, admin, server, .. }, run) = (&team, plant(&team));
+    let home = user.home.path().display();
     let token = team.token("viewer");
     let address = server.url.trim_start_matches("http://").parse().unwrap();
     let form =
