@@ -363,6 +363,28 @@ fn write_that_a_rollback_cannot_undo_gets_a_warning() {
 }
 
 #[test]
+fn write_through_a_view_or_a_join_is_not_taken_for_rolled_back() {
+    let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
+    let (user, url) = (User::new(), mariadb.url("shop"));
+    mariadb.client(
+        "mysql",
+        "create database shop; use shop; create table safe (n int); insert into safe values (1);
+         create table plain (n int) engine = MyISAM; create view seen as select * from plain",
+    );
+    for (write, sum) in [
+        ("insert into safe values (5)", "0"),
+        ("insert into seen values (1)", "1"),
+        ("update safe join plain on true set plain.n = 2", "2"),
+    ] {
+        let sql = json!({"connection": url, "query": format!("{write}; select missing")});
+        let file = user.file("w.json", &json!({"tasks": [{"id": "a", "sql": sql}]}).to_string());
+        let ran = user.run(&format!("quorate run {file}")).exits(3);
+        assert_eq!(mariadb.client("shop", "select coalesce(sum(n), 0) from plain"), sum);
+        assert_eq!((ran.out + &ran.err).contains("are not rolled back"), sum != "0", "{write}");
+    }
+}
+
+#[test]
 fn mariadb_tasks_work() {
     let Some(mariadb) = MySql::start_mariadb() else { return skipped() };
     let url = mariadb.url("mysql");

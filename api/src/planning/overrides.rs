@@ -83,17 +83,19 @@ impl<'a> Overrides<'a> {
     }
 
     /// Like [`Self::changed`], for a condition of a gate. A schedule's value turns a gate off only
-    /// for that schedule's work, so it counts only together with all its other parameters.
+    /// for that schedule's work, so it counts only with all its other parameters, and no variable.
     pub(crate) fn changed_condition(&self, found: &Sensitive) -> Option<String> {
         let is_scheduled = || self.matches_a_schedule() || self.repeats_a_whole_run();
         self.cached_change(found, *self.is_scheduled.get_or_init(is_scheduled))
     }
 
     fn matches_a_schedule(&self) -> bool {
-        self.definition.schedules.iter().any(|schedule| {
-            let given = schedule.params.value().as_object().cloned().unwrap_or_default();
-            self.resolve(&given, false).is_some_and(|all| all.as_object() == Some(&self.params))
-        })
+        let is_allowed = |name| allowed(self.definition).contains(&format!("vars.{name}"));
+        self.start.vars.keys().all(is_allowed)
+            && self.definition.schedules.iter().any(|schedule| {
+                let given = schedule.params.value().as_object().cloned().unwrap_or_default();
+                self.resolve(&given, false).is_some_and(|all| all.as_object() == Some(&self.params))
+            })
     }
 
     /// Whether the run repeats, with the same parameters, a run that was accepted with all its

@@ -8,7 +8,7 @@ use axum::response::IntoResponse;
 use quorate_model::command::RefuseEvent;
 use quorate_model::plan::{ResolvedTrigger, check_secret};
 use quorate_model::workflow::EventSource;
-use quorate_model::{Command, Name, RunId, SettingKind};
+use quorate_model::{Command, IdempotencyKey, Name, RunId, SettingKind};
 use quorate_spec::{Diagnostic, Event, run_of_event};
 use quorate_wire::encoding::{base64, hex};
 use quorate_wire::error::Code;
@@ -16,7 +16,7 @@ use quorate_wire::time::now;
 use quorate_wire::view::IgnoredEvent;
 use serde_json::{Value, json};
 use uuid::Uuid;
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::planning::event_body;
 use crate::planning::guard::check_unattended_start;
@@ -40,6 +40,9 @@ const HUB_SIGNATURE: HeaderName = HeaderName::from_static("x-hub-signature-256")
 
 /// The kind of a GitHub event, such as `push`.
 const GITHUB_EVENT: HeaderName = HeaderName::from_static("x-github-event");
+
+/// GitHub's ID of an event. A redelivery has the same, but it is not signed.
+const GITHUB_DELIVERY: HeaderName = HeaderName::from_static("x-github-delivery");
 
 /// A webhook's signed content and signatures.
 struct Signed {
@@ -93,7 +96,10 @@ pub(super) async fn fire(
     // Read the clock once, or the data interval could start after the logical date.
     let at = now();
     let event = Event { id, about, logical_time: at, since: at, depth: 0 };
-    let key = event.key(&found);
+    // Another event with the same body cannot be told from a replay, so it is refused and alerts.
+    let delivery = write.context.headers.get(GITHUB_DELIVERY);
+    let request_hash = delivery.map_or(0, |id| xxh3_64(id.as_bytes()));
+    let key = IdempotencyKey { request_hash, ..event.key(&found) };
     let vars = app.with_state(|state| state.settings(SettingKind::Variable));
     let start = is_accepted.and_then(|_| run_of_event(&found, RunId(Uuid::now_v7()), event, &vars));
     let start = start.map_err(refused).and_then(|start| {
@@ -105,7 +111,14 @@ pub(super) async fn fire(
     write.key = Some(key);
     // The caller is identified by the name of the secret.
     write.context.caller.asker.who = secret.to_string();
-    let begun = begin(&write, start, false, name.clone(), Vec::new()).await;
+    let begun = begin(&write, start, false, name.clone(), Vec::new()).await.map_err(|failure| {
+        if failure.code != Code::KeyReused {
+            return failure;
+        }
+        let detail = "another event has had the same body, and only the body is signed; put a unique \
+                      value in each body";
+        ApiError::new(Code::Conflict, detail)
+    });
     if let Err(failure) = &begun
         && failure.code.status().is_client_error()
         && !failure.code.is_retryable()

@@ -316,6 +316,8 @@ async fn schedule_turns_an_approval_off_only_with_all_its_parameters() {
         bypasses(&office.submit(json!({"params": {"strict": false, "amount": amount}})).await);
     }
     office.submit(json!({"params": {"strict": false, "amount": 5}})).await.is(201);
+    let other_work = json!({"params": {"strict": false, "amount": 5}, "vars": {"account": "x"}});
+    bypasses(&office.submit(other_work).await);
     for (params, status) in [(json!({"amount": 900}), 403), (json!({}), 201)] {
         let body = json!({"schedule": "w:small", "instants": ["2024-01-01"], "params": params});
         office.post(&office.bob, "/v1/backfills", body).await.is(status);

@@ -70,6 +70,18 @@ async fn each_event_starts_one_run() {
 }
 
 #[tokio::test]
+async fn second_event_with_an_equal_body_is_not_taken_for_a_redelivery() {
+    let site = site().await;
+    let deliver = async |id| send(&site, &[HUB, ("x-github-delivery", id)], "{\"id\": 1}").await;
+    let first = deliver("a").await.is(201);
+    assert_eq!(deliver("a").await.is(201)["id"], first["id"]);
+    deliver("b").await.refused(409, "conflict");
+    let trigger = site.get("/v1/workflows/orders").await.is(200)["triggers"][0].clone();
+    assert!(trigger["refusal"].as_str().unwrap().contains("the same body"), "{trigger}");
+    assert_eq!(site.bare.live_runs(), 1);
+}
+
+#[tokio::test]
 async fn unsigned_request_starts_nothing() {
     let site = site().await;
     let now = seconds().to_string();

@@ -93,7 +93,7 @@ fn times_follow_the_zones_that_connections_name() {
         copy(&user, &from, &table)
     };
     copied("&timezone=%2B08:00", "&timezone=Asia/Shanghai").exits(0);
-    copied("", "").exits(3).prints_stderr("needs a time zone, and none is named");
+    copied("", "").exits(1).prints_stderr("needs a time zone, and none is named");
     let rows = to.run("set timezone = 'Asia/Shanghai'; select * from times");
     assert_eq!(rows, "2026-06-01 10:00:00|2026-06-01 10:00:00+08");
 
@@ -125,7 +125,8 @@ fn replace_deletes_the_hours_that_the_query_reads() {
     for store in [&postgres, &sqlite] {
         store.run("create table copied (at timestamp);");
         let from = json!({"connection": postgres.url, "query": format!("select * from hours where {window}")});
-        let to = json!({"connection": store.url, "table": "copied", "replace": window});
+        let url = store.url.clone() + if store.name == "pg" { "&timezone=UTC" } else { "" };
+        let to = json!({"connection": url, "table": "copied", "replace": window});
         for day in [2, 3, 2] {
             let [start, end] = [day, day + 1].map(|day| format!("2026-01-0{day}T00:00:00+08:00"));
             let task = json!({"from": from, "to": to, "params": {"from": start, "to": end}});

@@ -98,7 +98,8 @@ fn assert_kills_leave_all_or_nothing(store: &Store) {
 }
 
 fn assert_mysql_upserts(server: MySql) {
-    let store = Store::mysql(server, false).unwrap();
+    let mut store = Store::mysql(server, false).unwrap();
+    store.url += "&timezone=%2B00:00";
     assert_rows_are_updated_by_key(&store);
     assert_kills_leave_all_or_nothing(&store);
     store.run(

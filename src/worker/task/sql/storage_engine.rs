@@ -16,10 +16,14 @@ const MODIFIERS: [&str; 7] =
 const LOOKUP: &str = "SELECT 1 FROM information_schema.tables t JOIN information_schema.engines e \
      ON e.engine = t.engine WHERE e.transactions = 'NO' AND t.table_name = ";
 
-/// Finds a trigger on a table, if its schema has a table without transactions.
-const TRIGGER_LOOKUP: &str = "SELECT 1 FROM information_schema.triggers t WHERE EXISTS (SELECT 1 \
-     FROM information_schema.tables o JOIN information_schema.engines e ON e.engine = o.engine \
-     WHERE e.transactions = 'NO' AND o.table_schema = t.trigger_schema) AND t.event_object_table = ";
+/// Finds a table without transactions in a schema, unless the named table is a base table without
+/// triggers. Any other write may reach it.
+const INDIRECT_LOOKUP: &str = "SELECT 1 FROM information_schema.tables o \
+     JOIN information_schema.engines e ON e.engine = o.engine WHERE e.transactions = 'NO' \
+     AND NOT EXISTS (SELECT 1 FROM information_schema.tables t LEFT JOIN information_schema.triggers g \
+     ON g.event_object_schema = t.table_schema AND g.event_object_table = t.table_name \
+     WHERE t.table_type = 'BASE TABLE' AND g.trigger_name IS NULL \
+     AND t.table_schema = o.table_schema AND t.table_name = ";
 
 /// Checks the tables that the statements name as their targets. Returns whether a write may reach a
 /// table without transactions.
@@ -35,7 +39,9 @@ pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Resul
         match statement.word(0) {
             "use" => selected = Some(name),
             // Such a statement may only read its first table.
-            "update" | "delete" if statement.has(&["join"]) => {}
+            "update" | "delete" if statement.has(&["join"]) => {
+                tables.insert((selected.clone(), String::new()));
+            }
             "insert" | "replace" | "update" | "delete" => {
                 let parts = name
                     .split_once('.')
@@ -46,17 +52,17 @@ pub(super) async fn check<S: Session>(session: &mut S, task: &Task<'_>) -> Resul
         }
     }
     for (schema, table) in tables {
-        let in_schema = |query: &str, column: &str| match schema {
-            Some(_) => Statement::of(&[query, "table", &format!(" AND {column} = "), "schema", ""]),
-            None => Statement::of(&[query, "table", &format!(" AND {column} = DATABASE()")]),
+        let in_schema = |query: &str, rest: &str| match schema {
+            Some(_) => Statement::of(&[query, "table", rest, "schema", ""]),
+            None => Statement::of(&[query, "table", &format!("{rest}DATABASE()")]),
         };
-        let lookup = in_schema(LOOKUP, "t.table_schema");
-        let triggers = in_schema(TRIGGER_LOOKUP, "t.event_object_schema");
+        let lookup = in_schema(LOOKUP, " AND t.table_schema = ");
+        let indirect = in_schema(INDIRECT_LOOKUP, ") AND o.table_schema = ");
         let mut values = task.params.params.clone();
         values.insert("table".to_owned(), json!(table));
         values.insert("schema".to_owned(), json!(schema));
         // A compatible server may lack this catalog.
-        has_any |= session.run(&triggers, &values, false).await.is_ok_and(|it| it.count() > 0);
+        has_any |= session.run(&indirect, &values, false).await.is_ok_and(|it| it.count() > 0);
         if session.run(&lookup, &values, false).await.is_ok_and(|found| found.count() > 0) {
             let Some(guard) = task.guard() else {
                 log_line(format_args!(
