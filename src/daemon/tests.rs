@@ -124,6 +124,7 @@ fn succeeded(dispatch: Dispatch) -> ReportTask {
         is_job_over: Default::default(),
         error: Default::default(),
         files: Default::default(),
+        calls: Default::default(),
     }
 }
 

@@ -151,5 +151,6 @@ pub(crate) fn done(dispatch: Dispatch) -> ReportTask {
         is_job_over: Default::default(),
         error: Default::default(),
         files: Default::default(),
+        calls: Default::default(),
     }
 }

@@ -12,6 +12,7 @@ from ._schema import FlowTaskKeys, FlowWorkflowKeys, FunctionKeys, StepKeys, Wor
 __all__ = [
     "Flow",
     "Step",
+    "StepFailed",
     "Task",
     "Workflow",
     "at_deploy",
@@ -29,6 +30,7 @@ _R = TypeVar("_R")
 
 class _StepKeys(StepKeys, total=False):
     hook: Literal["start", "success", "failure", "cancel", "finally"]
+    suspend: bool
 
 class _FunctionKeys(FunctionKeys, total=False):
     hook: Literal["start", "success", "failure", "cancel", "finally"]
@@ -39,6 +41,7 @@ class _FunctionKeys(FunctionKeys, total=False):
 class _FlowKeys(FlowWorkflowKeys, FlowTaskKeys, total=False):
     replay: Literal["reuse", "run"]
     max_parallel: int
+    suspend: bool
 
 class _Future(concurrent.futures.Future[_R]):
     def wait(self, timeout: float | None = None) -> None:
@@ -75,7 +78,7 @@ class Workflow(Generic[_P, _R]):
     """A function that connects tasks. Its arguments are the parameters of a run."""
 
     def __call__(self, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        """In another workflow, add a sub-workflow. Elsewhere, call the tasks in this process."""
+        """In a workflow or a flow, run a sub-workflow. Elsewhere, call the tasks in this process."""
 
     def options(self, **keys: Unpack[_StepKeys]) -> Workflow[_P, _R]:
         """Return a copy whose call in another workflow has these keys, such as `when`."""
@@ -96,6 +99,9 @@ class Step:
 
     def file(self, path: str) -> Path:
         """Pass one of the task's artifacts, a file or a folder, to another task."""
+
+class StepFailed(Exception):
+    """A step of a flow, or a workflow that a flow has called, has not succeeded."""
 
 class _TaskDecorator:
     @overload
@@ -130,7 +136,7 @@ def flow(**keys: Unpack[_FlowKeys]) -> Callable[[Callable[_P, _R]], Flow[_P, _R]
     """Make a function a flow, with the keys of a workflow and of its one task."""
 
 def step(id: str, **keys: Unpack[_StepKeys]) -> Step:
-    """Add a task of any kind, such as `run`, `sql` or `wait`, with the keys of a task in YAML."""
+    """Add a task of any kind, such as `sql`, with its keys in YAML. A flow waits for its end."""
 
 def expr(text: str) -> Any:
     """Stand for an expression that the cluster evaluates, such as `vars.region`."""

@@ -72,9 +72,9 @@ class Task(Decorated):
         if graph:
             return graph.call(self, args, kwargs, is_map=False)
         if _is_in_child_of_flow():
-            from ._flow.keys import check_in_child
+            from ._flow import children
 
-            check_in_child(self)
+            children.check(self)
         if runner:
             return runner.call(self, args, kwargs)
         result = self.__wrapped__(*args, **kwargs)
@@ -127,6 +127,10 @@ class Workflow(Decorated):
         return self.run(args, kwargs)
 
     def run(self, args: Any, kwargs: dict[str, Any]) -> Any:
+        if runner and (runner.journal or _is_in_child_of_flow()):
+            from ._flow import steps
+
+            return steps.call_workflow(runner, self, args, kwargs)
         return self.__wrapped__(*args, **kwargs)
 
     def options(self, **keys: Any) -> Any:
@@ -145,10 +149,25 @@ class Flow(Workflow):
 
 
 class Step:
-    """A task or a value that exists only in a run."""
+    """A finished step of a flow. A workflow function gets a placeholder instead."""
+
+    def __init__(self, state: str, outputs: Any) -> None:
+        self.state, self.outputs = state, outputs
+
+    def file(self, path: str) -> Any:
+        raise RuntimeError(f"a flow cannot read {path} of a step; store it, and pass its location")
+
+
+class StepFailed(Exception):
+    """A step of a flow has not succeeded."""
+
+    is_lost = False
 
 
 class Unevaluated:
+    def __init__(self, text: str) -> None:
+        self.text = text
+
     def _refuse(self, *_: Any) -> Any:
         raise RuntimeError("expr() has no value here; the workflow must pass it to the task")
 
@@ -181,14 +200,18 @@ def flow(function: Any = None, /, **keys: Any) -> Any:
 
 
 def step(id: str, **keys: Any) -> Step:
+    if runner and not graph:
+        from ._flow import steps
+
+        return steps.step(runner, id, keys, sys._getframe(1).f_code)
     if not graph:
-        raise RuntimeError(f"step {id!r} works only in a @workflow function under `quorate run`")
+        raise RuntimeError(f"step {id!r} works only in a @flow or @workflow under `quorate run`")
     return graph.step(id, keys)
 
 
 def expr(text: str) -> Any:
-    # A worker evaluates decorators and defaults too, but never uses them.
-    return graph.expression(text) if graph else Unevaluated()
+    # A worker evaluates decorators and defaults too, but uses only those of a flow's steps.
+    return graph.expression(text) if graph else Unevaluated(text)
 
 
 def at_deploy(value: Any) -> Any:

@@ -232,9 +232,10 @@ def start(file: str, roots: list[str], versions: Any = None, fixed: Any = ()) ->
     if "PYTHONBREAKPOINT" not in os.environ:
         sys.breakpointhook = _support("debug")
     if JOURNAL in os.environ:
-        from ._flow import streams
+        from ._flow import stop, streams
 
         streams.install()
+        stop.patch_sleep()
     project = os.environ["QUORATE_PROJECT_DIR"]
     # Python then skips its own objects when it collects garbage at exit, which saves 1.5 ms.
     # PyPy has no such function.
@@ -274,9 +275,9 @@ def run(name: str, read: Any, returns: Any = None, flow: bool = False, **storage
                 raise
             value = None
         if value is not None and not sys.modules.keys().isdisjoint(("pandas", "polars", "pyarrow")):
-            from ._tables import describe
+            from ._tables import Previews
 
-            describe(value)
+            Previews().add("result", value, counts_rows=True)
         if returns:
             store(conform(value, returns, f"the result of {name}"), returns, **storage)
     except Refused as error:

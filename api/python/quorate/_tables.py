@@ -5,6 +5,7 @@ The worker masks the cells. `src/worker/previews/tables.rs` defines the file and
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import itertools
 import json
@@ -32,26 +33,39 @@ CLASSES = {
 Column = tuple[Any, Any, list[Any]]
 
 
-def describe(value: Any) -> None:
-    """The task's work is done, so no error of a library may fail it here."""
-    with contextlib.suppress(Exception):
-        parts = itertools.islice(_parts("result", value, 0), PARTS_MAX)
-        frames = [(name, part, library) for name, part in parts if (library := _library(part))]
-        if not frames:
+class Previews:
+    """The tables of a task's result, or of the calls of a flow."""
+
+    def __init__(self) -> None:
+        self.found: dict[str, Any] = {"rows": None, "tables": [], "omitted": 0}
+        self.size, self.lock = 0, _thread.allocate_lock()
+
+    def add(self, name: str, value: Any, counts_rows: bool = False) -> None:
+        """The work is done, so no error of a library may fail it here."""
+        if value is None or sys.modules.keys().isdisjoint(("pandas", "polars", "pyarrow")):
             return
-        tables, size = [], 0
+        with contextlib.suppress(Exception), self.lock:
+            parts = itertools.islice(_parts(name, value, 0), PARTS_MAX)
+            frames = [(path, it, library) for path, it in parts if (library := _library(it))]
+            if frames and (counts_rows or not self.found["omitted"]):
+                self._write(frames, counts_rows)
+
+    def _write(self, frames: list[Any], counts_rows: bool) -> None:
+        tables = self.found["tables"]
+        before = len(tables)
         # A panic of Polars, as for a date that Python cannot hold, is no `Exception`.
         panic = getattr(sys.modules.get("polars.exceptions"), "PanicException", Exception)
-        for frame in frames[:TABLES_MAX]:
+        for frame in frames[: TABLES_MAX - before]:
             with contextlib.suppress(Exception, panic):
                 table = _table(*frame)
-                size += len(json.dumps(table, ensure_ascii=False).encode(errors="replace"))
-                tables += [table] if size <= BYTES_MAX else []
-        rows = sum(len(frame) for _, frame, _ in frames)
-        found = {"rows": rows, "tables": tables, "omitted": len(frames) - len(tables)}
+                self.size += len(json.dumps(table, ensure_ascii=False).encode(errors="replace"))
+                tables += [table] if self.size <= BYTES_MAX else []
+        self.found["omitted"] += len(frames) - (len(tables) - before)
+        if counts_rows:
+            self.found["rows"] = sum(len(frame) for _, frame, _ in frames)
         path = os.path.join(os.path.dirname(os.environ["QUORATE_OUTPUT"]), "tables")
         with open(path, "w", encoding="utf-8", errors="replace") as file:
-            json.dump(found, file, ensure_ascii=False)
+            json.dump(self.found, file, ensure_ascii=False)
 
 
 def _parts(name: str, value: Any, depth: int) -> Iterator[tuple[str, Any]]:

@@ -74,9 +74,16 @@ def idempotency_key() -> str:
     """Return a string that is the same for all attempts of this task or call in this run."""
     key = _read("QUORATE_IDEMPOTENCY_KEY")
     if _api.runner:
+        from ._flow import carry
         from ._flow.call import current
 
-        return f"{key}/{call.key}" if (call := current.get()) else key
+        if carry.base is not None:
+            key = carry.key()
+        elif _api.FLOW_PID not in os.environ and (call := current.get()):
+            key = f"{key}/{call.key}"
+    if not key:
+        advice = "read the key in the task's function, and pass it on"
+        raise LookupError(f"this thread or process could belong to several calls; {advice}")
     return key
 
 
@@ -108,6 +115,17 @@ def saved_state() -> str | None:
 def secret(name: str) -> str:
     """Return a secret that the task or the workflow lists in `secrets`."""
     return _read(name, f'declare it with @task(secrets=["{name}"])')
+
+
+def variable(name: str, default: Any = ...) -> Any:
+    """Return the value that a variable had when this attempt started."""
+    from ._runtime import loads
+
+    advice = f'write context.variable("{name}") in the task\'s function, or in one that it names'
+    value = loads(_read(f"VARIABLE_{_prefix(name)}", advice).encode())
+    if value is None and default is ...:
+        raise LookupError(f"variable {name} is not set; run `quorate variable set {name} VALUE`")
+    return default if value is None else value
 
 
 def connection(name: str = "QUORATE_CONNECTION") -> Connection:

@@ -91,6 +91,7 @@ def task_context(
     timezone: str = "UTC",
     secrets: Mapping[str, str] | None = None,
     connections: Mapping[str, str] | None = None,
+    variables: Mapping[str, Any] | None = None,
     attempt: int = 1,
 ) -> Iterator[None]:
     """Set the values of `quorate.context`. `connections` holds URLs."""
@@ -105,6 +106,7 @@ def task_context(
         "QUORATE_EXIT_RESCHEDULE": "98",
         "QUORATE_OUTPUT": os.devnull,
         **(secrets or {}),
+        **{f"VARIABLE_{context._prefix(it)}": json.dumps(to) for it, to in (variables or {}).items()},
     }
     for name, given in zip(context._TIMES, [date, interval_start or date, date]):
         if given is not None:

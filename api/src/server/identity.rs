@@ -123,6 +123,7 @@ macro_rules! plain_command {
             | Command::TakeOverJob(_)
             | Command::UpdateJob(_)
             | Command::RecordCalls(_)
+            | Command::StartStep(_)
             | Command::DeferTask(_)
             | Command::RecordCondition(_)
             | Command::ExchangeToken(_)

@@ -67,6 +67,7 @@ macro_rules! internal_command {
             | Command::AdjustLease(_)
             | Command::UpdateJob(_)
             | Command::RecordCalls(_)
+            | Command::StartStep(_)
             | Command::DeferTask(_)
             | Command::RecordCondition(_)
             | Command::TakeOverJob(_)

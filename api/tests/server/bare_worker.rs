@@ -58,6 +58,7 @@ impl Bare {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         };
         self.commit(Command::ReportTask(report));
     }

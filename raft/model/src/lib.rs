@@ -109,7 +109,8 @@ pub use types::job::{
     JobRecord, Orphan, TAKE_OVERS_MAX, WORKER_KINDS_MAX, WorkerKinds, job_name, task_of_job,
 };
 pub use types::journal::{
-    CALL_RESULT_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, JOURNAL_BYTES_MAX, Journal, Replay,
+    CALL_RESULT_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, Handling, JOURNAL_BYTES_MAX,
+    Journal, OPEN_STEPS_MAX, Replay,
 };
 pub use types::late_result::{LateReport, LateResult};
 pub use types::namespace::{Audience, Namespace};

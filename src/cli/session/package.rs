@@ -22,6 +22,9 @@ pub(crate) struct Imports {
     project: Option<String>,
     /// Whether another workflow of the file calls this one like a function.
     pub(super) is_called: bool,
+    /// The workflows that the steps of a flow may call.
+    #[serde(default)]
+    pub(super) calls: Vec<String>,
     /// The files that the code uses, each with the note to show if it is not shipped.
     #[serde(skip)]
     pub(super) used: Vec<(String, Diagnostic)>,

@@ -37,6 +37,8 @@ pub struct LocalWorkflow {
     pub(crate) files: Option<Arc<Selection>>,
     /// The warnings that a server would report too.
     pub(crate) compiler_warnings: Vec<Diagnostic>,
+    /// The workflows that the steps of a flow may call.
+    pub(crate) calls: Vec<String>,
 }
 
 /// The project files that earlier workflows selected, so that a shared folder is read only once.
@@ -159,7 +161,8 @@ pub(crate) fn check(
     if parsed.warnings.iter().any(Diagnostic::is_mistake) {
         return Err(parsed.warnings);
     }
-    Ok(LocalWorkflow { parsed, files, compiler_warnings })
+    let calls = document.imports().map(|it| it.calls.clone()).unwrap_or_default();
+    Ok(LocalWorkflow { parsed, files, compiler_warnings, calls })
 }
 
 /// Like [`check`], but prints the diagnostics to stderr.

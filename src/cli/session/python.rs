@@ -33,9 +33,11 @@ const ADVICE: &str = "set QUORATE_PYTHON to Python 3.9 or newer";
 const SOURCE_VARIABLE: &str = "QUORATE_PYTHON_SOURCE";
 
 /// The modules that the tasks of a Python workflow import.
-const TASK_MODULES: [&str; 11] = [
+const TASK_MODULES: [&str; 13] = [
     "__init__.py",
     "_api.py",
+    "_compiler/__init__.py",
+    "_compiler/kinds.py",
     "_foreign.py",
     "_frames.py",
     "_runtime.py",

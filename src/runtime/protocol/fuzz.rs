@@ -70,6 +70,7 @@ fn from_worker() -> Vec<FromWorker> {
         is_job_over: Default::default(),
         error: Default::default(),
         files: Default::default(),
+        calls: Default::default(),
     };
     vec![
         FromWorker::Register {

@@ -2,6 +2,7 @@
 
 use quorate_model::Call;
 use quorate_model::command::RecordCalls;
+use quorate_model::format::Since;
 use serde::{Deserialize, Serialize};
 
 use super::job::JobVerdict;
@@ -16,6 +17,18 @@ pub struct JournalRequest {
     pub record: RecordCalls,
     /// The position of the first call to return.
     pub read_from: Option<u32>,
+    /// A request about the step at a position. The answer has that call if it has ended.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub step: Since<6, Option<StepRequest>>,
+}
+
+/// Starts a step, or asks whether it has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepRequest {
+    /// The position of the step's call.
+    pub position: u32,
+    /// For a start, the keys of the task as JSON.
+    pub task: Option<String>,
 }
 
 /// The response to a [`JournalRequest`].

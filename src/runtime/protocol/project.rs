@@ -68,6 +68,12 @@ pub struct Project {
     /// Whether the script fails if its background jobs have to be killed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub requires_jobs: Since<6, bool>,
+    /// Whether the task is a flow that may have steps, and saves the endings of its calls.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_steps: Since<6, bool>,
+    /// How many flows wait for a step on the worker, and so take no slot.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub lent_slots: Since<6, u32>,
 }
 
 /// The services that a task needs while it runs.

@@ -25,6 +25,7 @@ mod roll_call;
 pub(super) mod sources;
 mod sql;
 mod stalls;
+mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

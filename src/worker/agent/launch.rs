@@ -27,6 +27,7 @@ impl Agent {
             lease: self.setup.lease_handle.admits(&dispatch),
             is_lasting: start.on_master_loss == OnMasterLoss::Continue,
             is_withdrawn: self.setup.starts.is_withdrawn(&dispatch),
+            lent_slots: start.project.as_ref().map_or(0, |it| *it.lent_slots as usize),
             is_job: start.job.as_ref().is_some_and(|job| !job.starts_process())
                 && !crate::remote::starts_spark_driver(&start, &self.setup.host.attempts),
         };

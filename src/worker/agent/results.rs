@@ -3,17 +3,17 @@
 use std::io;
 
 use super::Agent;
-use crate::attempt::{self, Finished};
+use crate::attempt::Finished;
 use crate::lifecycle::Event;
 use crate::outbox::reported_dispatch;
 
 impl Agent {
     /// Handles an attempt that has finished and whose log and artifacts are written.
     pub(super) async fn finish(&mut self, finished: Finished) {
-        let Finished { dispatch, outcome, usage, is_job_over, workspace } = finished;
+        let dispatch = finished.dispatch;
         let files = self.setup.host.logs.end(dispatch.task, dispatch.attempt);
-        tracing::debug!(%dispatch, ?outcome, "attempt finished");
-        let report = attempt::job_report(dispatch, outcome, usage, is_job_over, files);
+        tracing::debug!(%dispatch, outcome = ?finished.outcome, "attempt finished");
+        let (report, workspace) = finished.into_report(files);
         self.apply(Event::Finished(dispatch, Some(Box::new(report)))).await;
         self.setup.counters.ended(self.table.running());
         if self.setup.journal.is_behind() {

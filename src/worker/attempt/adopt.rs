@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::replication::Replication;
-use super::{Attempt, Finished, Host, Memo, MemoExtension, job_report};
+use super::{Attempt, Host, Memo, MemoExtension};
 use crate::isolation::Protected;
 use crate::keeper::{self, Exit, Termination};
 use crate::logs::{Capture, Checkpoints, FetchedSecrets, Logs};
@@ -76,7 +76,7 @@ pub fn collect(
     let (exited, departure) = oneshot::channel();
     let _ = exited.send(Termination::Exited(exit));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let Finished { outcome, usage, is_job_over, .. } = runtime.block_on(async {
+    let finished = runtime.block_on(async {
         let attempt = adopt((memo, extension), of, pipes, &workspaces, &logs, protected);
         io::Result::Ok(attempt.map_err(io::Error::other)?.watch(departure).await)
     })?;
@@ -85,7 +85,7 @@ pub fn collect(
         place.sync_artifacts()?;
     }
     let files = logs.end(dispatch.task, dispatch.attempt);
-    let report = job_report(dispatch, outcome, usage, is_job_over, files);
+    let (report, _) = finished.into_report(files);
     retry_while_full(|| results.save(report.clone()))?;
     tracing::info!(%dispatch, "saved the result of a task until the worker restarts");
     Ok(())

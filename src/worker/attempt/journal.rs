@@ -3,9 +3,11 @@
 //! The flow listens on a socket in its workspace, and the agent connects. Each line from the flow is
 //! `[NUMBER, REQUEST]`. An answer `[NUMBER, MAY_GO_ON, CALLS]` covers all requests up to its number.
 //! The flow sends the others again on a new connection, so the exchange survives a restart of the
-//! agent.
+//! agent. It also saves the endings among them in a file, which goes into the attempt's report.
 
-use std::io;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead as _, Read as _};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -13,9 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::command::{CallChange, RecordCalls};
-use quorate_model::{CALL_RESULT_BYTES_MAX, Call, Dispatch};
+use quorate_model::{CALL_RESULT_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, Dispatch, TaskEnd};
 use quorate_runtime::protocol::job::JobVerdict;
+use quorate_runtime::protocol::journal::StepRequest;
 use quorate_runtime::protocol::mask::Masks;
+use quorate_runtime::protocol::project::Project;
 use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -33,6 +37,17 @@ use crate::workspace::Workspace;
 /// The variable that names the socket.
 const VARIABLE: &str = "QUORATE_JOURNAL";
 const SOCKET_FILE: &str = "journal";
+
+/// The variable that names the file of endings. It also says that the cluster has steps.
+const ENDINGS_VARIABLE: &str = "QUORATE_ENDINGS";
+const ENDINGS_FILE: &str = "endings";
+
+/// How much of that file is read, and how much of its results fits in a report.
+const ENDINGS_BYTES_MAX: u64 = 64 << 20;
+const REPORTED_BYTES_MAX: usize = 2 << 20;
+
+/// The length to which the arguments of a call are cut, after their secrets are masked.
+const ARGUMENTS_BYTES_MAX: usize = 120;
 
 /// The pause between two tries to connect grows with the wait, between these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -56,12 +71,41 @@ enum Request {
     Change(CallChange),
     /// Return the calls from this position.
     Read(u32),
+    Step(StepRequest),
 }
 
-/// Returns the variable that makes a flow record its calls.
-pub(super) fn variable(workspace: &Workspace) -> (String, String) {
-    let socket = workspace.directory().join(SOCKET_FILE);
-    (VARIABLE.to_owned(), socket.to_string_lossy().into_owned())
+/// Returns the variables that make a flow record its calls.
+pub(super) fn variables(project: &Project, workspace: &Workspace) -> BTreeMap<String, String> {
+    let all = [
+        (*project.has_journal, VARIABLE, SOCKET_FILE),
+        (*project.has_steps, ENDINGS_VARIABLE, ENDINGS_FILE),
+    ];
+    let path = |file| workspace.directory().join(file).to_string_lossy().into_owned();
+    all.into_iter().filter(|it| it.0).map(|(_, name, file)| (name.to_owned(), path(file))).collect()
+}
+
+/// Returns the endings that a flow has saved since the cluster last confirmed all of them.
+pub(super) fn unreported(workspace: &Workspace, masks: &Masks) -> Vec<(u32, CallEnd)> {
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let path = workspace.directory().join(ENDINGS_FILE);
+    let Ok(file) = rustix::fs::open(path, flags, Mode::empty()) else { return Vec::new() };
+    let lines = io::BufReader::new(File::from(file).take(ENDINGS_BYTES_MAX)).lines();
+    let endings = lines.map_while(Result::ok).filter_map(|line| serde_json::from_str(&line).ok());
+    let mut bytes = 0;
+    let bounded = |(at, mut end): (u32, CallEnd)| {
+        mask_end(&mut end, masks);
+        bytes += end.error.iter().chain(&end.result).map(String::len).sum::<usize>();
+        if bytes > REPORTED_BYTES_MAX {
+            (end.result, end.error) = (None, end.error.map(|_| String::new()));
+        }
+        (at, end)
+    };
+    endings.take(CALLS_MAX).map(bounded).collect()
+}
+
+fn mask_end(end: &mut CallEnd, masks: &Masks) {
+    end.error = end.error.as_deref().map(|text| masks.text(text));
+    end.result.take_if(|result| masks.is_in_text(result));
 }
 
 /// Counts a flow that was killed from outside as interrupted, so that its journal decides what
@@ -93,7 +137,7 @@ impl Attempt {
             () = &mut serving => unreachable!("the relay outlasts its attempt"),
         };
         ended.cancel();
-        // A call whose end is not recorded counts as interrupted.
+        // A flow of an earlier release saves no endings.
         let _ = timeout(DRAIN_MAX, serving).await;
         finished
     }
@@ -112,6 +156,7 @@ struct Batch {
     last: u64,
     changes: Vec<CallChange>,
     read_from: Option<u32>,
+    step: Option<StepRequest>,
     bytes: usize,
 }
 
@@ -165,8 +210,19 @@ impl Relay {
             match request {
                 Request::Change(change) => batch.changes.push(self.masked(change)),
                 Request::Read(from) => batch.read_from = Some(from),
+                Request::Step(StepRequest { position, task: Some(task) })
+                    if self.masks.is_in_text(&task) =>
+                {
+                    let error =
+                        "the step's keys contain a secret; pass it as expr(\"secrets.NAME\")";
+                    let end = CallEnd::of_step(TaskEnd::Failed, None, Some(error.to_owned()));
+                    batch.changes.push(CallChange::End(position, end));
+                    batch.step = Some(StepRequest { position, task: None });
+                }
+                Request::Step(step) => batch.step = Some(step),
             }
             let is_complete = batch.bytes >= BATCH_BYTES
+                || batch.step.is_some()
                 || reader.buffer().is_empty()
                     && (batch.is_awaited() || timeout(LINGER, reader.fill_buf()).await.is_err());
             if is_complete {
@@ -176,14 +232,14 @@ impl Relay {
     }
 
     /// Returns whether the flow may continue, and the calls that it has requested.
-    async fn commit(&self, Batch { mut changes, read_from, .. }: Batch) -> (bool, Vec<Call>) {
-        let ask = |changes| {
-            self.leader.journal(RecordCalls { dispatch: self.dispatch, changes }, read_from)
+    async fn commit(&self, Batch { mut changes, read_from, step, .. }: Batch) -> (bool, Vec<Call>) {
+        let ask = |changes, wanted| {
+            self.leader.journal(RecordCalls { dispatch: self.dispatch, changes }, wanted)
         };
-        let answer = ask(changes.clone()).await;
+        let answer = ask(changes.clone(), (read_from, step)).await;
         changes.retain(|change| !matches!(change, CallChange::Begin(..)));
         if answer.verdict == JobVerdict::Stopping && !changes.is_empty() {
-            ask(changes).await;
+            ask(changes, (None, None)).await;
         }
         (answer.verdict == JobVerdict::Accepted, answer.calls)
     }
@@ -191,12 +247,16 @@ impl Relay {
     fn masked(&self, mut change: CallChange) -> CallChange {
         let mask = |text: &mut String| *text = self.masks.text(text);
         match &mut change {
-            CallChange::Begin(_, call) => mask(&mut call.arguments),
-            CallChange::End(_, end) => {
-                end.error.iter_mut().for_each(mask);
-                end.result.take_if(|result| self.masks.is_in_text(result));
+            CallChange::Begin(_, CallSpec { arguments, .. }) => {
+                mask(arguments);
+                if arguments.len() > ARGUMENTS_BYTES_MAX {
+                    arguments
+                        .replace_range(arguments.floor_char_boundary(ARGUMENTS_BYTES_MAX).., "...");
+                }
             }
+            CallChange::End(_, end) => mask_end(end, &self.masks),
             CallChange::Diverge(text) => mask(text),
+            CallChange::Handle(_) | CallChange::Suspend(_) => {}
         }
         change
     }

@@ -24,7 +24,7 @@ use std::{fs, io};
 use quorate_model::command::ReportTask;
 use quorate_model::format::Since;
 use quorate_model::workflow::{KindFacts, Limits, OnMasterLoss, WorkKind};
-use quorate_model::{AttemptFiles, Dispatch, ExitCodes, Namespace, Outcome, Usage};
+use quorate_model::{AttemptFiles, CallEnd, Dispatch, ExitCodes, Namespace, Outcome, Usage};
 use quorate_runtime::protocol::mask::Masks;
 use quorate_runtime::protocol::messages::StartTask;
 use quorate_runtime::protocol::project::Project;
@@ -202,8 +202,19 @@ pub(crate) struct Finished {
     pub(crate) usage: Usage,
     /// Whether the database session of a `sql` task needs no take-over.
     pub(crate) is_job_over: bool,
+    /// The endings of a flow's calls that the cluster may lack.
+    calls: Vec<(u32, CallEnd)>,
     /// The workspace, which the caller must give back.
     pub(crate) workspace: Workspace,
+}
+
+impl Finished {
+    /// Builds the report, and returns it with the workspace.
+    pub(crate) fn into_report(self, files: Option<AttemptFiles>) -> (ReportTask, Workspace) {
+        let Self { dispatch, outcome, usage, is_job_over, calls, workspace } = self;
+        let report = job_report(dispatch, outcome, usage, is_job_over, files);
+        (ReportTask { calls: Since(calls), ..report }, workspace)
+    }
 }
 
 /// Prepares everything that an attempt needs, without starting it. `staged` is the workspace with
@@ -271,7 +282,7 @@ fn put_variables(
 ) -> Result<bool, Refusal> {
     env.put_own(built_in.and_then(BuiltIn::variable).into_iter().collect())?;
     env.put_own(exit::variables(project))?;
-    env.put_own(project.has_journal.then(|| journal::variable(workspace)).into_iter().collect())?;
+    env.put_own(journal::variables(project, workspace))?;
     Ok(*project.has_journal)
 }
 
@@ -493,6 +504,7 @@ impl Attempt {
             Termination::NotBegun => (Outcome::Returned, Usage::default()),
             Termination::KeeperLost => (Outcome::Lost, Usage::default()),
         };
+        let calls = self.has_journal.then(|| journal::unreported(&self.workspace, &self.masks));
         let Self { dispatch, place, workspace, capture, replication, interrupt, rows, .. } = self;
         let replication = replication.filter(|_| {
             matches!(outcome, Outcome::Succeeded { .. })
@@ -506,7 +518,14 @@ impl Attempt {
             outcome = copied.map_or_else(broken, |()| outcome);
         }
         let is_job_over = permits::is_job_over(ending, &outcome);
-        Finished { dispatch, outcome, usage, is_job_over, workspace }
+        Finished {
+            dispatch,
+            outcome,
+            usage,
+            is_job_over,
+            calls: calls.unwrap_or_default(),
+            workspace,
+        }
     }
 
     async fn capture_until(&mut self, departure: oneshot::Receiver<Termination>) -> Termination {
@@ -561,5 +580,6 @@ pub fn report(dispatch: Dispatch, outcome: Outcome, usage: Usage) -> ReportTask 
         is_job_over: Since(false),
         error: Since(None),
         files: Since(None),
+        calls: Since::default(),
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Order {
     pub(crate) is_withdrawn: bool,
     /// Whether it is a remote job without a process of its own.
     pub(crate) is_job: bool,
+    /// How many flows wait for a step here, and so take no slot.
+    pub(crate) lent_slots: usize,
 }
 
 /// Something that happened to the attempts. `of` names a keeper.

@@ -209,7 +209,9 @@ impl Table {
             // The next registration marks a killed attempt as lost. Any other result must precede
             // it, and it implies nothing about an attempt that may outlive the lease.
             if process.is_condemned && process.of == OnMasterLoss::Stop {
-                report.take_if(|it| matches!(it.outcome, Outcome::Lost | Outcome::Stopped));
+                report.take_if(|it| {
+                    matches!(it.outcome, Outcome::Lost | Outcome::Stopped) && it.calls.is_empty()
+                });
             }
         }
         match report {

@@ -49,7 +49,7 @@ impl Table {
             None
         } else if of_task.any(|(_, (_, phase))| matches!(phase, Phase::Process(_))) {
             Some((Outcome::Lost, "another attempt of the task is still running"))
-        } else if self.rows.len() - self.jobs >= self.slots {
+        } else if self.rows.len() - self.jobs >= self.slots + order.lent_slots {
             // The worker may have restarted with fewer slots.
             Some((Outcome::Returned, "all slots are in use"))
         } else {

@@ -16,7 +16,19 @@ const OF: OnMasterLoss = OnMasterLoss::Stop;
 fn success(Dispatch { task, attempt, token, worker, epoch }: Dispatch) -> ReportTask {
     let (outcome, usage) = (Outcome::Succeeded { outputs: None }, Usage::default());
     let (is_job_over, error, files) = (Since(false), Since(None), Since(None));
-    ReportTask { task, attempt, token, worker, epoch, outcome, usage, is_job_over, error, files }
+    ReportTask {
+        task,
+        attempt,
+        token,
+        worker,
+        epoch,
+        outcome,
+        usage,
+        is_job_over,
+        error,
+        files,
+        calls: Since::default(),
+    }
 }
 
 fn attempt(number: u32) -> Dispatch {
@@ -25,7 +37,14 @@ fn attempt(number: u32) -> Dispatch {
 }
 
 fn order(dispatch: Dispatch) -> Order {
-    Order { dispatch, lease: Ok(()), is_lasting: false, is_withdrawn: false, is_job: false }
+    Order {
+        dispatch,
+        lease: Ok(()),
+        is_lasting: false,
+        is_withdrawn: false,
+        is_job: false,
+        lent_slots: 0,
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -341,6 +341,7 @@ mod tests {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         }
     }
 

@@ -9,8 +9,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_model::command::{RecordCalls, UpdateJob};
+use quorate_model::format::Since;
 use quorate_runtime::protocol::job::JobVerdict;
-use quorate_runtime::protocol::journal::{JournalAnswer, JournalRequest};
+use quorate_runtime::protocol::journal::{JournalAnswer, JournalRequest, StepRequest};
 use quorate_runtime::protocol::messages::{FromWorker, ToWorker};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
@@ -94,11 +95,11 @@ impl Requests {
     pub(crate) async fn journal(
         &self,
         record: RecordCalls,
-        read_from: Option<u32>,
+        (read_from, step): (Option<u32>, Option<StepRequest>),
     ) -> JournalAnswer {
         loop {
-            let record = record.clone();
-            let request = |sequence| JournalRequest { sequence, record, read_from };
+            let (record, step) = (record.clone(), Since(step.clone()));
+            let request = |sequence| JournalRequest { sequence, record, read_from, step };
             let asked = self.ask(|sequence| FromWorker::Journal(Box::new(request(sequence))));
             if let ToWorker::Journal(answer) = asked.await {
                 return *answer;

@@ -112,6 +112,7 @@ pub fn report(effect: &Effect) -> Command {
         is_job_over: Default::default(),
         error: Default::default(),
         files: Default::default(),
+        calls: Default::default(),
     })
 }
 

@@ -52,6 +52,7 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
         text, lines = emit.write(comment, keys, graph.first_line)
         findings = [*graph.findings, *graph.blocks.check(keys)]
         findings += intervals.check(keys.get("timezone"), graph.nodes)
+        is_flow = isinstance(graph.workflow, _api.Flow)
         needs_runtime = any(it.function for it in graph.nodes)
         unshipped = dict(shipped.check(source.read, keys["files"]) if needs_runtime else ())
         findings += unshipped.values()
@@ -68,6 +69,7 @@ def compile_file(path: Path, trial: stability.Trial) -> list[dict[str, Any]]:
             "modules": shipped.modules,
             "project": next(iter(shipped.project() & set(graph.unlisted) - shipped.files), None),
             "is_called": inspect.unwrap(graph.workflow) in called,
+            "calls": flows.called_names(graph.workflow, source.root) if is_flow else [],
             "used_files": [it for it in used if needs_runtime and it[0] not in unshipped],
             "findings": list(dict.fromkeys(findings)),
         }

@@ -16,9 +16,6 @@ from .graph import Graph, signature_of
 from .refs import Ref, member
 from .templates import escape
 
-# The outputs of a run are text. Expressions parse those of these types.
-PARSED = ("int", "float", "bool", "dict", "record", "class", "set", "frozenset", *kinds.LISTS)
-
 
 def call(graph: Graph, callee: Workflow, args: Any, kwargs: dict[str, Any]) -> Ref:
     name = callee.settings.get("name") or callee.__name__
@@ -76,7 +73,7 @@ def _result(callee: Workflow, hint: Any, step: Ref) -> Ref:
         outputs: Ref = step.outputs
         return outputs
     output = f"{member('tasks', node.id)}.outputs.result"
-    text = f"({output} | from_json)" if kinds.head(base) in PARSED else output
+    text = f"({output} | from_json)" if kinds.head(base) in kinds.PARSED else output
     text = text if base == kind else f"({text} if {output} != '' else none)"
     result = Ref("expression", (text, node), kind, f"the result of {node.id}")
     if isinstance(callee, Flow) and flows.has_exact_output(callee):

@@ -7,7 +7,7 @@ import os
 from typing import Any
 
 from ..context import _prefix
-from . import Mistake, at_line, intervals
+from . import Mistake, at_line, flows, intervals
 from .emit import Keys
 from .graph import Graph
 from .imports import Imports
@@ -192,5 +192,6 @@ class Document:
         if node.is_map:
             keys["for_each"] = {"items": script.items, **loop}
         keys["env"] = as_dict(keys, "env") | script.env | intervals.variables(node)
+        keys["env"] |= flows.variables(node.inner, self.graph.source.root)
         keys.setdefault("shell", "python")
         self.scripts.append((keys, script))

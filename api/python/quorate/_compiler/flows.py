@@ -5,19 +5,22 @@ from __future__ import annotations
 import ast
 import dis
 import inspect
+import re
 import sys
 import types
 import typing
 from collections.abc import Iterator
 from typing import Any
 
-from .._api import Decorated, Flow, Task
+from .. import _api, context
+from .._api import Decorated, Flow, Task, Workflow
 from .._flow import keys
 from .._runtime import Refused
 from . import Mistake, at_line, imports, intervals, kinds, params
 from .graph import Graph
 from .node import Argument
 from .refs import Ref, member
+from .templates import template
 
 # The keys that belong to the flow's task. The others belong to its workflow.
 TASK_KEYS = (
@@ -44,7 +47,7 @@ TASK_KEYS = (
 )
 
 # Only the flow's process reads these.
-OWN_KEYS = ("replay", "max_parallel")
+OWN_KEYS = ("replay", "max_parallel", "suspend")
 
 
 def record(graph: Graph, flow: Flow) -> None:
@@ -99,7 +102,7 @@ def _check(flow: Flow) -> None:
     for key in given.keys() & keys.RENAMED.keys():
         raise Mistake(f"flow {flow.__name__} has the unknown key `{key}`", keys.RENAMED[key])
     try:
-        keys.check(flow.__name__, {it: given.get(it) for it in (*OWN_KEYS, "on_lost")})
+        keys.check(flow.__name__, {it: given.get(it) for it in ("replay", "max_parallel", "on_lost")})
     except keys.BadKey as error:
         raise Mistake(error.message, error.advice) from None
 
@@ -116,7 +119,21 @@ def _arguments(graph: Graph, function: Any) -> Iterator[Argument]:
             if parameter.default is parameter.empty or not is_keyword or _is_data(parameter):
                 raise
             continue
-        yield Argument(name, ref, "any", is_keyword)
+        yield Argument(name, _current(graph, name, ref), "any", is_keyword)
+
+
+def _current(graph: Graph, name: str, ref: Ref) -> Ref:
+    """Let each attempt evaluate a default that reads a variable, so that a retry sees a correction.
+
+    A run keeps its parameters. A second one with the same default shows whether the first was given.
+    """
+    default = graph.params[name].get("default")
+    if not isinstance(default, Ref) or not re.search(r"\bvars\b", str(default._operands[0])):
+        return ref
+    first = f"default_of_{name}"
+    graph.params[first] = graph.params[name] | {"description": f"Shows whether {name} was given."}
+    text = f"({default._operands[0]} if {member('params', name)} == {member('params', first)} "
+    return Ref("expression", (f"{text}else {ref._operands[0]})",), ref._kind, ref._label)
 
 
 def _is_data(parameter: inspect.Parameter) -> bool:
@@ -169,16 +186,50 @@ def _joined(given: Any, names: list[Any]) -> list[Any]:
 
 
 def callees(flow: Any, root: Any) -> set[Any]:
-    """Return the functions of the flows that a flow names."""
-    return {inspect.unwrap(it) for it, _ in reached(flow, root) if isinstance(it, Flow)}
+    """Return the functions of the flows and workflows that a flow names."""
+    return {inspect.unwrap(it) for it, _ in reached(flow, root) if isinstance(it, Workflow)}
 
 
-def reached(flow: Flow, root: Any) -> Iterator[tuple[Decorated, bool]]:
+def called_names(flow: Any, root: Any) -> list[str]:
+    """Return the workflows that the steps of a flow may call."""
+    made = [it for it, _ in reached(flow, root) if type(it) is Workflow]
+    names = [it.settings.get("name") or it.__name__ for it in made]
+    for call in _calls_of(flow, root, _api.step):
+        for key in [it.value for it in call.keywords if it.arg == "workflow"]:
+            pairs = zip(key.keys, key.values) if isinstance(key, ast.Dict) else ()
+            key = next((it for name, it in pairs if getattr(name, "value", "") == "name"), key)
+            names += [key.value] if isinstance(key, ast.Constant) else []
+    return [it for it in names if isinstance(it, str)]
+
+
+def variables(function: Any, root: Any) -> dict[str, str]:
+    """Return the environment that gives a task the variables that its code names."""
+    given = (it.args[0] for it in _calls_of(function, root, context.variable) if it.args)
+    names = {it.value for it in given if isinstance(it, ast.Constant) and type(it.value) is str}
+    by_key = {f"VARIABLE_{context._prefix(name)}": name for name in sorted(names)}
+    for name in names - set(by_key.values()):
+        raise Mistake(f"a task reads variable {name}, and another with nearly its name", "rename one")
+    return {
+        key: template(f"{member('vars', name)} | default(none) | json")
+        for key, name in by_key.items()
+    }
+
+
+def _calls_of(start: Any, root: Any, callee: Any) -> Iterator[ast.Call]:
+    functions = {inspect.unwrap(start)}
+    list(reached(start, root, functions))
+    for function in functions:
+        yield from intervals.calls_of(function, callee)
+
+
+def reached(flow: Any, root: Any, seen: Any = None) -> Iterator[tuple[Decorated, bool]]:
     """Yield the tasks and flows that a flow names, also through the project's functions.
 
-    The flag says that the code takes the task's function or changes its keys.
+    The flag says that the code takes the task's function or changes its keys. `seen` gets the
+    functions that were read.
     """
-    pending, seen = [inspect.unwrap(flow)], {inspect.unwrap(flow)}
+    pending = [it for it in [inspect.unwrap(flow)] if isinstance(it, types.FunctionType)]
+    seen = seen or set(pending)
     while pending:
         function = pending.pop()
         cells = zip(function.__code__.co_freevars, function.__closure__ or ())
@@ -186,7 +237,8 @@ def reached(flow: Flow, root: Any) -> Iterator[tuple[Decorated, bool]]:
         for value, attribute in _named(function.__code__, function.__globals__, names):
             if isinstance(value, Decorated) and value is not flow:
                 yield value, attribute in ("options", "__wrapped__", "fn")
-            if not isinstance(value, (Decorated, types.FunctionType)):
+            # The tasks of a workflow run in its own child run.
+            if not isinstance(value, (Task, Flow, types.FunctionType)):
                 continue
             inner = inspect.unwrap(value.__wrapped__ if isinstance(value, Decorated) else value)
             code = getattr(inner, "__code__", None)

@@ -7,6 +7,7 @@ ignores a clock change between them.
 from __future__ import annotations
 
 import ast
+import contextlib
 import datetime
 import inspect
 import textwrap
@@ -75,6 +76,21 @@ def syntax(node: Node) -> list[ast.AST]:
     """List the parts of a task's function."""
     tree = _parse(node)[1]
     return list(ast.walk(tree)) if tree else []
+
+
+def calls_of(function: Any, callee: Any) -> Iterator[ast.Call]:
+    """Yield the calls of one of this package's functions."""
+    if callee.__name__ not in _names(getattr(function, "__code__", None)):
+        return
+    with contextlib.suppress(OSError, SyntaxError, TypeError):
+        for part in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(function)))):
+            if isinstance(part, ast.Call) and _resolve(function, part.func) is callee:
+                yield part
+
+
+def _names(code: Any) -> set[str]:
+    inner = [it for it in getattr(code, "co_consts", ()) if inspect.iscode(it)]
+    return set(getattr(code, "co_names", ())).union(*map(_names, inner))
 
 
 def _resolve(function: Any, part: ast.AST) -> Any:

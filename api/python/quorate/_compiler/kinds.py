@@ -16,6 +16,9 @@ from .._values import field_names, is_model
 from . import Mistake
 
 LISTS = ("list", "tuple", "fixed", "sequence")
+
+# The outputs of a run are text. Those of these types are JSON.
+PARSED = ("int", "float", "bool", "dict", "record", "class", "set", "frozenset", *LISTS)
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 WRAPPERS = ("Annotated", "Final", "Required", "NotRequired", "ReadOnly")
 

@@ -9,9 +9,10 @@ import inspect
 import sys
 import traceback
 from collections import Counter
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .. import _api
 from . import AMBIGUOUS, identity, keys
 from .futures import Threads, pinned
 
@@ -50,9 +51,22 @@ class Scope:
         return self.counts[digest]
 
 
+class Item(NamedTuple):
+    """The place of a call in a map."""
+
+    position: int
+    # The digests of the arguments that all items share, by their address.
+    shared: identity.Shared
+    # Whether none of those holds a future.
+    has_plain_arguments: bool
+
+
 class Call:
-    def __init__(self, runner: Runner, task: Any, args: Any, kwargs: dict[str, Any]) -> None:
+    def __init__(
+        self, runner: Runner, task: Any, args: Any, kwargs: dict[str, Any], item: Item | None = None
+    ) -> None:
         self.task, self.args, self.kwargs = task, args, kwargs
+        self.index, self.shown = item and item.position, ""
         self.name: str = task.settings.get("id") or task.__name__
         keys.check_call(self.name, task)
         self.retry = keys.retry_of(self.name, task.settings)
@@ -62,7 +76,7 @@ class Call:
         self.kept_inside = self.scope.kept_for(self.retry)
         self.is_in_handler = sys.exc_info()[1] not in (None, runner.handled)
         self.needs = _take_needs(task.__wrapped__, kwargs)
-        self.position, self.tries = -1, 0
+        self.position, self.tries, self.made_at = -1, 0, 0
         self.label: str = self.outer.label if self.outer else ""
         # It is a part of the call around it, unless the task itself must not repeat.
         self.is_recorded = not self.outer or keys.must_not_repeat(task.settings)
@@ -71,7 +85,10 @@ class Call:
             self.on_lost = task.settings.get("on_lost")
         function = f"{task.__module__}:{getattr(task.__wrapped__, '__qualname__', '')}"
         name, is_reused = ascii([function, self.name, self.scope.place]), self.replay == "reuse"
-        self.digest, self.seen = identity.digest(name, task.__wrapped__, args, kwargs, is_reused)
+        shared = item.shared if item else None
+        self.digest, self.seen = identity.digest(
+            name, task.__wrapped__, args, kwargs, is_reused, shared
+        )
         with runner.lock:
             # Only their order would tell a restart which of these calls had which result.
             unread = self.seen.unread
@@ -79,8 +96,18 @@ class Call:
             self.is_ambiguous = is_other or self.seen.has_stream
             separator = AMBIGUOUS if self.is_ambiguous else "."
             self.key: str = f"{self.digest}{separator}{self.scope.number(self.digest)}"
-        if runner.has_futures:
-            self.args, self.kwargs, self.needs = map(pinned, (args, kwargs, self.needs))
+        # Searching the shared arguments for each item would make a map quadratic.
+        self.is_plain = bool(item and item.has_plain_arguments)
+        self.has_futures = runner.has_futures
+        if self.has_futures:
+            self.replace_futures(pinned)
+
+    def replace_futures(self, change: Callable[[Any], Any]) -> None:
+        self.needs = change(self.needs)
+        if self.is_plain:
+            self.args = (*change(self.args[:1]), *self.args[1:])
+        else:
+            self.args, self.kwargs = change(self.args), change(self.kwargs)
 
     def kept(self) -> Ending | None:
         """Return the ending of this call in an earlier try of its scope."""
@@ -113,41 +140,11 @@ def raisers(error: BaseException | None) -> list[Call]:
     return [call for it in own if isinstance(call := it.f_locals.get("call"), Call)]
 
 
-def causes(error: BaseException) -> Iterator[BaseException]:
-    """Yield an exception, and all that have led to it."""
-    waiting: list[Any] = [error]
-    seen = set()
-    while waiting:
-        if isinstance(one := waiting.pop(), BaseException) and id(one) not in seen:
-            seen.add(id(one))
-            yield one
-            members = getattr(one, "exceptions", ())
-            waiting += [
-                one.__cause__,
-                one.__context__,
-                *(members if type(members) is tuple else ()),
-            ]
-
-
-class Fallbacks:
-    """The failed `reuse` calls in whose handlers the flow has made another `reuse` call.
-
-    A retry that ran such a call again could have both effects.
-    """
-
-    def __init__(self) -> None:
-        self.failed: dict[str, tuple[Call, BaseException]] = {}
-
-    def notice(self, call: Call) -> None:
-        error = sys.exc_info()[1]
-        if error is not None and call.is_in_handler and call.replay == "reuse":
-            for failed in raisers(error)[:1]:
-                if failed.replay == "reuse":
-                    self.failed[failed.key] = failed, error
-
-    def survived(self, error: BaseException) -> tuple[list[tuple[Call, BaseException]], bool]:
-        """Return those that have not led to `error`, and whether another call has raised it."""
-        chain, failed = list(causes(error)), self.failed.copy()
-        others = [it for it in failed.values() if not any(it[1] is one for one in chain)]
-        last = [call for one in chain for call in raisers(one)[:1]]
-        return others, any(call.key not in failed for call in last)
+def user_frames(trace: Any) -> Any:
+    """Return a traceback without the frames of the runner."""
+    kept = None
+    for frame, line in reversed(list(traceback.walk_tb(trace))):
+        module = frame.f_globals.get("__name__", "")
+        if not module.startswith((f"{_api.__package__}.", "contextlib", "concurrent.futures")):
+            kept = type(trace)(kept, frame, -1, line)
+    return kept

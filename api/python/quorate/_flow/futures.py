@@ -18,9 +18,9 @@ DEPTH_MAX = 4
 class Future(concurrent.futures.Future[Any]):
     """A call that runs beside the flow. Its failure fails the flow, unless the flow reads it."""
 
-    def __init__(self, key: str) -> None:
+    def __init__(self, key: str, on_failure: Callable[[BaseException], None]) -> None:
         super().__init__()
-        self.key, self.is_read = key, False
+        self.key, self.is_read, self.on_failure = key, False, on_failure
 
     def result(self, timeout: float | None = None) -> Any:
         self.exception(timeout)
@@ -30,6 +30,8 @@ class Future(concurrent.futures.Future[Any]):
         with Threads.counted(Threads.blocked):
             error = super().exception(timeout)
         self.is_read = True
+        if error:
+            self.on_failure(error)
         return error
 
     def wait(self, timeout: float | None = None) -> None:
@@ -68,8 +70,8 @@ class Threads:
         finally:
             members.discard(member)
 
-    def start(self, key: str, work: Callable[[], Any]) -> Future:
-        future, self.started = Future(key), self.started + 1
+    def start(self, future: Future, work: Callable[[], Any]) -> Future:
+        self.started += 1
         self.pool = self.pool or concurrent.futures.ThreadPoolExecutor(self.size, self.NAME)
         self.pending.add(future)
         self.open_futures.add(future)
@@ -102,9 +104,11 @@ class Threads:
                 self.pending -= pending
             self.pool.shutdown()
         if error is None:
-            for _, future in sorted(self.failed.items()):
-                if not future.is_read:
-                    future.result()
+            unread = [it for _, it in sorted(self.failed.items()) if not it.is_read]
+            # The first failure stands for all of them.
+            errors = [future.exception() for future in unread]
+            if errors:
+                unread[0].result()
 
 
 def resolved(value: Any) -> Any:

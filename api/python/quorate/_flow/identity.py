@@ -9,12 +9,13 @@ import functools
 import hashlib
 import inspect
 import io
+import itertools
 import json
 import os
 import sys
 import weakref
 from collections import deque
-from collections.abc import Iterator, Mapping, MappingView
+from collections.abc import Iterable, Iterator, Mapping, MappingView
 from concurrent.futures import Future
 from types import AsyncGeneratorType, FunctionType, GeneratorType
 from typing import Any
@@ -29,8 +30,14 @@ DEPTH_MAX = 16
 # a flow that never reuses a result.
 PARTS_MAX = {True: 1_000_000, False: 200}
 
-ARGUMENT_CHARS_MAX = 40
-PREVIEW_CHARS_MAX = 100
+# A string counts as the name of a file if it is an argument, or directly in one.
+PATH_DEPTH_MAX = 4
+PATH_CHARS_MAX = 4096
+
+# The worker masks the secrets in a preview, and only then cuts it.
+ARGUMENT_CHARS_MAX = 300
+PREVIEW_CHARS_MAX = 120
+PREVIEW_ITEMS_MAX = 3
 
 
 # The digest of the values that each function had captured at its first call.
@@ -57,11 +64,49 @@ class Seen:
                 _written[path] = now
 
 
+def note_result(value: Any) -> None:
+    """A file that a `reuse` call returns is its own work."""
+    if isinstance(value, (str, os.PathLike)) and (path := _own_file(os.fsdecode(value))):
+        _written[path] = _state(path)
+
+
+def _own_file(name: str) -> str | None:
+    """Return the whole path, if `name` is that of a file in the attempt's folder."""
+    if len(name) > PATH_CHARS_MAX or not _attempt_folder() or _state(name) is None:
+        return None
+    whole = os.path.abspath(name)
+    return whole if whole.startswith(_attempt_folder()) else None
+
+
+class Shared:
+    """Reads each argument that the items of a map share only once."""
+
+    def __init__(self, values: Iterable[Any]) -> None:
+        self.texts: dict[int, tuple[str, Seen] | None] = {
+            id(it): None for it in values if not scalar_name(it) or isinstance(it, (str, bytes))
+        }
+
+    def text(self, value: Any, reader: _Reader, depth: int) -> str:
+        if not (found := self.texts[id(value)]):
+            own = _Reader(reader.is_thorough)
+            text = own.text(value, depth)
+            found = self.texts[id(value)] = _hash(text) if len(text) > 1000 else text, own.seen
+        reader.seen.unread += found[1].unread
+        reader.seen.has_stream |= found[1].has_stream
+        reader.seen.files |= found[1].files
+        return found[0]
+
+
 def digest(
-    name: str, function: Any, args: Any, kwargs: Mapping[str, Any], is_reused: bool
+    name: str,
+    function: Any,
+    args: Any,
+    kwargs: Mapping[str, Any],
+    is_reused: bool,
+    shared: Shared | None = None,
 ) -> tuple[str, Seen]:
     origin, unread = _origin(inspect.unwrap(function)) if is_reused else ("", [])
-    reader = _Reader(is_reused)
+    reader = _Reader(is_reused, shared)
     given = [getattr(function, "__self__", None), args]
     text = reader.text([name, origin, given, dict(sorted(kwargs.items()))], 0)
     reader.seen.unread += unread
@@ -106,18 +151,27 @@ class _Mark:
 
 
 def preview(args: Any, kwargs: Mapping[str, Any]) -> str:
-    """Show the short arguments. A shortened secret would escape the masks, so nothing is cut."""
-    shown: list[str] = []
-    size = 0
-    for part in [*map(_short, args), *(f"{key}={_short(it)}" for key, it in kwargs.items())]:
-        size += len(part) + 2
-        if size > PREVIEW_CHARS_MAX:
-            return ", ".join([*shown, "..."])
-        shown.append(part)
-    return ", ".join(shown)
+    """Show the first arguments. A shortened secret would escape the masks, so no text is cut."""
+    parts = itertools.chain(
+        map(_short, args), (f"{key}={_short(it)}" for key, it in kwargs.items())
+    )
+    shown = ""
+    for part in parts:
+        if len(shown) > PREVIEW_CHARS_MAX:
+            return shown + ", ..."
+        shown += f", {part}" if shown else part
+    return shown
 
 
-def _short(value: Any) -> str:
+def _short(value: Any, depth: int = 0) -> str:
+    if type(value) in (list, tuple, dict) and depth < 2:
+        first = itertools.islice(value, PREVIEW_ITEMS_MAX)
+        is_dict, more = type(value) is dict, ["..."] * (len(value) > PREVIEW_ITEMS_MAX)
+        parts = [
+            _short(it, depth + 1) + (f": {_short(value[it], depth + 1)}" if is_dict else "")
+            for it in first
+        ]
+        return ("{%s}" if is_dict else "[%s]") % ", ".join(parts + more)
     kind = "None" if value is None else scalar_name(value)
     is_huge = kind == "int" and value.bit_length() > 128
     if kind in (None, "bytes") or is_huge or len(text := str(value)) > ARGUMENT_CHARS_MAX:
@@ -132,7 +186,8 @@ class _Resource(Exception):
 class _Reader:
     """Data counts by its contents. A resource, such as a client, counts by its class."""
 
-    def __init__(self, is_thorough: bool) -> None:
+    def __init__(self, is_thorough: bool, shared: Shared | None = None) -> None:
+        self.shared = shared
         self.is_thorough, self.left = is_thorough, PARTS_MAX[is_thorough]
         self.open: set[int] = set()
         self.seen, self.open_libraries = Seen(), 0
@@ -144,8 +199,11 @@ class _Reader:
             return repr(value)
         if cls is int:
             return hex(value)
+        if self.shared and id(value) in self.shared.texts:
+            return self.shared.text(value, self, depth)
         if cls is str:
-            return ascii(_portable(value))
+            is_file = self.is_thorough and 1 < depth <= PATH_DEPTH_MAX and _own_file(value)
+            return self.path(value) if is_file else ascii(_portable(value))
         if isinstance(value, Future):
             return f"future {getattr(value, 'key', '')}"
         if isinstance(value, enum.Enum):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from .._runtime import Refused
-from . import AMBIGUOUS, Stopped, identity, results
+from . import AMBIGUOUS, Stopped, identity, results, stop
+from .futures import Threads
+from .keys import BadKey
 from .link import Link
 
 if TYPE_CHECKING:
@@ -17,9 +20,6 @@ if TYPE_CHECKING:
 CALLS_MAX = 50_000
 NAME_BYTES_MAX = 64
 ERROR_CHARS_MAX = 1000
-
-# The result of a handled failure that only an operator may allow to run again.
-UNDECIDED = "undecided"
 
 
 class TooManyCalls(BaseException):
@@ -41,8 +41,10 @@ class Journal:
     def __init__(self, link: Link, secrets: Sequence[str]) -> None:
         self.link, self.secrets = link, secrets
         self.lock = threading.Lock()
+        # Until its upgrade has finished, a cluster knows only the requests of the last release.
+        self.has_steps = link.endings is not None
         self.earlier: list[Any] = []
-        while page := self._read(len(self.earlier)):
+        while page := link.ask({"read": len(self.earlier)}):
             self.earlier += page
         self.positions = {call["spec"]["key"]: at for at, call in enumerate(self.earlier)}
         self.length = len(self.earlier)
@@ -54,22 +56,23 @@ class Journal:
         # A call that a retry in this process makes again gets no record twice, and a new position.
         self.claimed: set[str] = set()
         self.begun: set[str] = set()
-
-    def _read(self, position: int) -> list[Any]:
-        self.link.wait(self.link.send({"read": position}))
-        return self.link.calls
+        # The positions of the calls that are running, each with the time of its start.
+        self.running: dict[int, float] = {}
+        # A finished call that would hold the flow at a restart.
+        self.unreplayable: str | None = None
 
     def _end(self, position: int) -> dict[str, Any]:
         end: dict[str, Any] = (self.earlier[position]["end"] or [0, {}])[1]
         return end
 
     def _is_due(self, position: int) -> bool:
-        is_optional = self.earlier[position]["spec"]["is_optional"]
-        return self._end(position).get("result") is not None and not is_optional
+        call, end = self.earlier[position], self._end(position)
+        is_open_step = bool(call.get("step")) and not end and call["attempt"] > 0
+        return (end.get("result") is not None or is_open_step) and not call["spec"]["is_optional"]
 
     @property
     def must_stop(self) -> bool:
-        return self.is_stopped or self.link.is_refused
+        return self.is_stopped or self.link.is_refused or stop.was_handled()
 
     def check(self) -> None:
         if self.must_stop:
@@ -90,19 +93,21 @@ class Journal:
         if call.replay != "reuse" or not end:
             return None
         if end["result"] is None:
-            if end["error"] is None and spec["replay"] == "reuse" and not spec["is_optional"]:
+            if spec["is_optional"] or spec["replay"] != "reuse":
+                return None
+            if end["error"] is None:
                 self.diverge(f"{self.describe(position)} has succeeded, but has no recorded result")
-            return None
-        if end["result"] == UNDECIDED:
-            if not spec["is_optional"]:
+            if self.earlier[position].get("is_handled"):
                 self.diverge(
-                    f"{spec['arguments']} has failed, and the flow has made a `reuse` call in its "
-                    "place; if it runs again, both may take effect"
+                    f"{self.describe(position)} has failed, and may have taken effect or been "
+                    "replaced by a later call; to let a retry repeat the failures that the flow "
+                    "has collected, raise its error `from` the first of them"
                 )
             return None
+        call.position = position
         try:
             return results.restore(end["result"])
-        except Refused as error:
+        except (Refused, StopIteration) as error:
             self.diverge(f"the result of {self.describe(position)} cannot be read: {error}")
 
     def _refuse_ambiguous(self, call: Call) -> None:
@@ -151,23 +156,24 @@ class Journal:
         self.link.wait(self.link.send({"change": {"diverge": text}}))
         raise Stopped
 
-    def begin(self, call: Call) -> int:
+    def begin(self, call: Call, is_step: bool = False) -> int:
         """Ask to start a call. Returns the number that `confirm` takes."""
         function = call.name.encode(errors="replace")[:NAME_BYTES_MAX].decode(errors="ignore")
         spec = {
             "key": call.key,
             "function": function,
-            "arguments": identity.preview(call.args, call.kwargs),
+            "arguments": call.shown or identity.preview(call.args, call.kwargs),
             "replay": call.replay,
-            "on_lost": call.on_lost,
+            "on_lost": call.on_lost or ("retry" if call.retry.limit else None),
+            "index": call.index if self.has_steps else None,
             # A restart that reuses the outer call never makes the inner one.
             "is_optional": call.is_in_handler or call.outer is not None,
         }
-        call.position, number = self._begin(call.key, spec)
+        call.position, number = self._begin(call.key, spec, is_step)
         call.label = f"{function}#{call.position + 1}"
         return number
 
-    def _begin(self, key: str, spec: dict[str, Any]) -> tuple[int, int]:
+    def _begin(self, key: str, spec: dict[str, Any], is_step: bool) -> tuple[int, int]:
         with self.lock:
             self.check()
             position = self.length if key in self.begun else self.positions.get(key, self.length)
@@ -176,26 +182,55 @@ class Journal:
                 raise TooManyCalls(f"a flow may make {CALLS_MAX:,} calls; {advice}")
             self.length = max(self.length, position + 1)
             self.begun.add(key)
+            if not is_step:
+                self.running[position] = time.monotonic()
             return position, self.link.send({"change": {"begin": [position, spec]}})
 
-    def keep_handled(self, call: Call, error: BaseException | None) -> None:
-        """Make a retry raise `error` again, or else hold the flow.
-
-        The cluster drops the results of failed calls, so this adds a successful one with that key.
-        """
-        if self.must_stop or self.length >= CALLS_MAX:
-            return
+    def record_in_child(self, name: str, replay: str | None) -> None:
+        """Record that a child process is about to call a task, so that a restart is held."""
         spec = {
-            "key": call.key,
-            "function": "except",
-            "arguments": call.name,
-            "replay": "reuse",
-            "on_lost": "retry",
+            "key": f"child.{identity.digest(name, None, (), {}, False)[0]}",
+            "function": name.encode()[:NAME_BYTES_MAX].decode(errors="ignore"),
+            "arguments": "in a child process",
+            "replay": replay,
+            "on_lost": None,
             "is_optional": False,
         }
-        result = error and self._stored(call, None, error)
-        end = {"tries": 1, "error": None, "result": result or UNDECIDED}
-        self.link.send({"change": {"end": [self._begin(call.key, spec)[0], end]}})
+        position = self._begin(str(spec["key"]), spec, True)[0]
+        self.unreplayable = name
+        self.link.send_end(position, {"tries": 1, "error": None, "result": None})
+        self.confirm(self.link.sent)
+
+    def handle(self, call: Call, handling: str) -> None:
+        """Say what a retry does with a failed call."""
+        if self.has_steps and call.position >= 0 and not self.must_stop:
+            self.link.send({"change": {"handle": [call.position, handling]}})
+
+    def ask_step(self, call: Call, task: str | None) -> dict[str, Any] | None:
+        """Start the step of a call if `task` is given. Returns its ending, if it has one."""
+        ended = self.link.ask({"step": {"position": call.position, "task": task}})
+        self.check()
+        end: dict[str, Any] | None = ended[0]["end"][1] if ended else None
+        return end
+
+    def check_suspension(self, call: Call) -> None:
+        if call.outer:
+            message = f"step {call.name} cannot suspend the flow from within a task"
+            raise BadKey(message, "call it in the flow, or set suspend=False")
+        if self.unreplayable:
+            raise BadKey(
+                f"step {call.name} cannot suspend the flow, because a restart could not replay the "
+                f"earlier call of {self.unreplayable}",
+                'give that task replay="run", or "reuse" with a result that can be recorded',
+            )
+
+    def suspend_if_idle(self) -> None:
+        """End the process, unless a call is running or could not be replayed."""
+        with self.lock:
+            if self.running or self.unreplayable or Threads.running_calls:
+                return
+            self.confirm(self.link.send({"change": {"suspend": True}}))
+            stop.end_process()
 
     def confirm(self, number: int) -> None:
         self.link.wait(number)
@@ -204,21 +239,26 @@ class Journal:
     def end(self, call: Call, value: Any, error: BaseException | None) -> None:
         """The next call waits until this is committed, so nothing needs to wait here."""
         result = self._stored(call, value, error) if call.replay == "reuse" else None
+        if call.replay != "run" and result is None:
+            self.unreplayable = call.name
         text = None if error is None else summary(error)
-        end = {"tries": call.tries, "error": text, "result": result}
-        self.link.send({"change": {"end": [call.position, end]}})
+        self.link.send_end(call.position, {"tries": call.tries, "error": text, "result": result})
+        self.running.pop(call.position, None)
 
     def _stored(self, call: Call, value: Any, error: BaseException | None) -> str | None:
         try:
             if error is not None:
-                return results.store_error(error, self.secrets)
+                seconds = time.monotonic() - self.running[call.position]
+                return results.store_error(error, self.secrets, seconds)
             return results.store(value, self.secrets)
         except Exception as problem:  # noqa: BLE001 - the work is done, so nothing may fail it
-            if error is None and call.name not in self.unrecorded:
+            if call.name not in self.unrecorded:
                 self.unrecorded.add(call.name)
                 why = str(problem).split(";")[0] if type(problem) is Refused else summary(problem)
                 print(f"note: a restart cannot reuse this result: {why}", file=sys.stderr)
             return None
 
     def flush(self) -> None:
-        self.link.wait(self.link.sent)
+        """After SIGTERM there may be no cluster to wait for, and the worker has the endings."""
+        if not (self.has_steps and stop.was_handled()):
+            self.link.wait(self.link.sent)

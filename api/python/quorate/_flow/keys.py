@@ -87,17 +87,6 @@ def must_not_repeat(keys: Mapping[str, Any]) -> bool:
     return keys.get("replay") == "reuse" or keys.get("on_lost") == "hold"
 
 
-def check_in_child(task: Any) -> None:
-    """Refuse a call in a child process of a flow if it relies on its record."""
-    if must_not_repeat(task.settings):
-        message = (
-            f"task {task.__name__} must not repeat, but a child process of the flow calls it, and "
-            "those calls are not recorded"
-        )
-        # A pool passes on only an `Exception`, and hangs after any other.
-        raise RuntimeError(f"{message}; use its `map`, or let it use the pool for a plain function")
-
-
 def check_choices(name: str, keys: Mapping[str, Any]) -> None:
     for key, choices in CHOICES.items():
         if keys.get(key) not in (None, *choices):

@@ -14,10 +14,12 @@ from collections import deque
 from typing import Any
 
 from .._runtime import dumps, loads
+from .endings import Endings
 
 
 class Link:
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, endings: str | None) -> None:
+        self.endings = Endings(endings) if endings else None
         self.listener = socket.socket(socket.AF_UNIX)
         self.listener.setblocking(True)
         # The path of a socket may have only 107 bytes.
@@ -32,18 +34,28 @@ class Link:
         self.sent = self.answered = 0
         # Whether the cluster has refused a request. It then refuses every later call too.
         self.is_refused = False
-        self.calls: list[Any] = []
+        self.answers: dict[int, list[Any]] = {}
         self.unread: tuple[Any, bytearray] = (None, bytearray())
 
     def send(self, request: Any) -> int:
         """Return the number to `wait` for."""
         with self.sending:
-            line = dumps([self.sent + 1, request]).decode(errors="replace").encode() + b"\n"
+            line = _line([self.sent + 1, request])
             self.sent += 1
             self.unanswered.append((self.sent, line))
             if self.peer is None or not self._write(self.peer, line):
                 self._accept()
             return self.sent
+
+    def send_end(self, position: int, end: dict[str, Any]) -> None:
+        saved = self.endings and self.endings.saved(_line([position, end]))
+        with saved or contextlib.nullcontext():
+            self.send({"change": {"end": [position, end]}})
+
+    def ask(self, request: Any) -> list[Any]:
+        """Return the calls in the answer."""
+        self.wait(number := self.send(request))
+        return self.answers.pop(number, [])
 
     def wait(self, number: int) -> None:
         while self.answered < number:
@@ -96,9 +108,17 @@ class Link:
                 self.peer = None if self.peer is peer else self.peer
         buffer += data
         while (end := buffer.find(b"\n")) >= 0:
-            number, may_go_on, self.calls = loads(bytes(buffer[:end]))
+            number, may_go_on, calls = loads(bytes(buffer[:end]))
             del buffer[: end + 1]
             self.is_refused |= not may_go_on
+            if calls:
+                self.answers[number] = calls
             self.answered = number
             while self.unanswered and self.unanswered[0][0] <= number:
                 self.unanswered.popleft()
+        if self.endings:
+            self.endings.clear_if(lambda: self.answered == self.sent and not self.is_refused)
+
+
+def _line(value: Any) -> bytes:
+    return dumps(value).decode(errors="replace").encode() + b"\n"

@@ -10,14 +10,19 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from .._api import Step, StepFailed
 from .._runtime import Refused, dumps, is_plain, loads
 from .._types import find_class
 from .._values import Files, decode, encode
 
 BYTES_MAX = 256 * 1024
 
-# `OSError` keeps these outside of `args` and `__dict__`.
-OS_FIELDS = ("errno", "strerror", "filename", "filename2")
+# `OSError` and `SystemExit` keep these outside of `args` and `__dict__`.
+SLOTS = {OSError: ("errno", "strerror", "filename", "filename2"), SystemExit: ("code",)}
+
+
+class Cancelled(Exception):
+    """The flow has cancelled an `async` call after so many seconds, as `wait_for` does."""
 
 
 class _Inlined(Files):
@@ -55,15 +60,50 @@ def store(value: Any, secrets: Sequence[str]) -> str:
         return _text({"exact": exact}, dict(files.contents()), secrets)
 
 
-def store_error(error: BaseException, secrets: Sequence[str]) -> str:
+def store_error(error: BaseException, secrets: Sequence[str], seconds: float) -> str:
+    """`seconds` is how long the call has run."""
     cls = type(error)
     fields = dict(vars(error))
-    if isinstance(error, OSError):
-        fields |= {it: getattr(error, it) for it in OS_FIELDS if getattr(error, it) is not None}
-    parts = [f"{cls.__module__}:{cls.__qualname__}", *encode([error.args, fields])[0]]
+    if cls.__name__ == "CancelledError" and not isinstance(error, Exception):
+        return _text({"cancelled": seconds}, {}, secrets)
+    slots = [it for base, names in SLOTS.items() if isinstance(error, base) for it in names]
+    fields |= {it: getattr(error, it) for it in slots if getattr(error, it) is not None}
+    args = [it if _encoded(it) else str(it) for it in error.args]
+    parts = [_class_name(cls), encode(tuple(args))[0], *_fields(fields, is_outer=True)]
     if not isinstance(error, Exception) or str(_rebuild(parts)) != str(error):
         raise Refused(f"a {cls.__name__} cannot be rebuilt")
     return _text({"error": parts}, {}, secrets)
+
+
+def _class_name(cls: type) -> str:
+    return f"{cls.__module__}:{cls.__qualname__}"
+
+
+def _encoded(value: Any) -> list[Any]:
+    """Return the exact form of a small value in a list, or else an empty list."""
+    with contextlib.suppress(Refused):
+        return [] if _exceeds(value, [BYTES_MAX // 4]) else [encode(value)[0]]
+    return []
+
+
+def _fields(fields: dict[str, Any], is_outer: bool) -> list[Any]:
+    """Keep the data of an exception, and of its objects, such as a response. Leave out the rest."""
+    data = {name: it for name, it in fields.items() if _encoded(it)}
+    objects = {
+        name: [_class_name(type(it)), *_fields(vars(it), is_outer=False)]
+        for name, it in fields.items()
+        if is_outer and name not in data and _is_plain_object(it)
+    }
+    return [encode(data)[0], objects]
+
+
+def _is_plain_object(value: Any) -> bool:
+    """Whether an object can be rebuilt without its `__init__`, and then holds no resource."""
+    cls = type(value)
+    with contextlib.suppress(Refused):
+        is_bare = cls.__new__ is object.__new__ and not hasattr(cls, "__del__")
+        return is_bare and hasattr(value, "__dict__") and find_class(_class_name(cls)) is cls
+    return False
 
 
 def restore(text: str) -> tuple[Any, BaseException | None]:
@@ -71,6 +111,11 @@ def restore(text: str) -> tuple[Any, BaseException | None]:
     data = loads(text.encode())
     if "error" in data:
         return None, _rebuild(data["error"])
+    if "cancelled" in data:
+        return None, Cancelled(data["cancelled"])
+    if found := data.get("step"):
+        step = Step(found["state"], {} if found["outputs"] is None else found["outputs"])
+        return (step, None) if found["error"] is None else (None, StepFailed(found["error"]))
     if "plain" in data:
         return data["plain"], None
     if "files" not in data:
@@ -86,10 +131,18 @@ def _rebuild(parts: list[Any]) -> BaseException:
     """An `__init__` may take other arguments than it passes on, so it is not called."""
     cls = find_class(parts[0])
     error: BaseException = cls.__new__(cls)
-    error.args, fields = decode(parts[1:], "")
-    for name, value in fields.items():
-        object.__setattr__(error, name, value)
+    error.args = decode(parts[1], "")
+    _fill(error, *parts[2:])
     return error
+
+
+def _fill(target: Any, data: Any, objects: Any = ()) -> Any:
+    fields = decode(data, "")
+    for name, (cls, *inner) in dict(objects).items():
+        fields[name] = _fill(object.__new__(find_class(cls)), *inner)
+    for name, value in fields.items():
+        object.__setattr__(target, name, value)
+    return target
 
 
 def _exceeds(value: Any, room: list[int], depth: int = 0) -> bool:

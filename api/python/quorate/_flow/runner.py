@@ -5,17 +5,22 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import inspect
+import os
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from .. import _api
+from .._tables import Previews
 from .._types import SCALARS, Results
-from . import Stopped, identity, keys
-from .call import Call, Ending, Fallbacks, Scope, current, inherited, innermost
-from .futures import Future, Threads, resolved, unpinned
+from . import Exited, Stopped, carry, identity, keys, stop
+from .call import Call, Ending, Item, Scope, current, inherited, innermost, user_frames
+from .failures import Failures
+from .futures import Future, Threads, pinned, resolved, unpinned
+from .results import Cancelled
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -56,7 +61,9 @@ class Runner:
         self.scope = Scope(settings.get("max_parallel") or THREADS_DEFAULT)
         self.handled = sys.exc_info()[1]
         self.has_futures = False
-        self.fallbacks = Fallbacks()
+        self.suspends = bool(settings.get("suspend"))
+        self.failures = Failures(lambda *it: self.journal.handle(*it) if self.journal else None)
+        self.previews = Previews()
         # The calls of async tasks that nothing has awaited yet.
         self.unawaited: set[Call] = set()
         self.awaiting: dict[Call, Any] = {}
@@ -75,27 +82,47 @@ class Runner:
 
     def call(self, task: Any, args: Any, kwargs: dict[str, Any]) -> Any:
         call = Call(self, task, args, kwargs)
-        self.fallbacks.notice(call)
+        self.failures.called(call)
         if not inspect.iscoroutinefunction(task.__wrapped__):
-            return self.execute(call, may_defer=True)
+            with self.watched(call):
+                return self.execute(call, may_defer=True)
         self.unawaited.add(call)
         return self.execute_async(call)
 
-    def submit(self, task: Any, args: Any, kwargs: dict[str, Any], threads: Any = None) -> Future:
+    @contextlib.contextmanager
+    def watched(self, call: Call) -> Iterator[None]:
+        """Note the exception of a call that its caller waits for."""
+        try:
+            yield
+        except (Stopped, GeneratorExit):
+            raise
+        except BaseException as error:
+            self.failures.raised(call, error)
+            raise
+
+    def submit(self, task: Any, args: Any, kwargs: dict[str, Any]) -> Future:
         call = Call(self, task, args, kwargs)
+        return self.start(call, call.scope.threads)
+
+    def start(self, call: Call, threads: Threads) -> Future:
         self.has_futures = True
-        self.fallbacks.notice(call)
-        threads = threads or call.scope.threads
-        future: Future = threads.start(call.key, lambda: self.execute(call, may_defer=False))
-        return future
+        self.failures.called(call)
+        future = Future(call.key, lambda error: self.failures.raised(call, error))
+        return threads.start(future, lambda: self.execute(call, may_defer=False))
 
     def map(self, task: Any, items: Iterable[Any], args: Any, kwargs: dict[str, Any]) -> Results:
         keys.check(task.__name__, task.settings)
         items = items.result() if isinstance(items, Future) else items
         _check_shared(task, args, kwargs)
         size = task.settings.get("max_parallel") or self.scope.threads.size
+        given = [*args, *kwargs.values()]
+        shared, is_plain = identity.Shared(given), pinned(given) is given
         with Threads(size, bool(task.settings.get("fail_fast"))) as threads:
-            futures = [self.submit(task, (it, *args), dict(kwargs), threads) for it in items]
+            calls = (
+                Call(self, task, (it, *args), dict(kwargs), Item(at, shared, is_plain))
+                for at, it in enumerate(items)
+            )
+            futures = [self.start(call, threads) for call in calls]
         return Results(future.result() for future in futures)
 
     def call_flow(self, flow: Any, args: Any, kwargs: dict[str, Any]) -> Any:
@@ -138,9 +165,11 @@ class Runner:
     def execute(self, call: Call, may_defer: bool) -> Any:
         """With `may_defer`, a function that returns a coroutine makes the call a coroutine too."""
         journal = self.prepare(call)
-        if recorded := _recorded(call, journal):
+        if recorded := self.recorded(call, journal):
             is_async = inspect.iscoroutinefunction(inspect.unwrap(call.task)) and _has_loop()
-            return _replay_async(call, recorded) if is_async and may_defer else _replay(recorded)
+            if is_async and may_defer:
+                return self.replay_async(call, recorded)
+            return _replay(recorded)
         if journal:
             for pause in self.turn(journal, call):
                 time.sleep(pause)
@@ -148,7 +177,7 @@ class Runner:
         pauses = call.retry.pauses()
         with self.recording(call) as ending:
             while True:
-                with self.trying(call, pauses) as one:
+                with self.trying(call, pauses) as one, _exits(ending):
                     value = call.task.__wrapped__(*call.args, **call.kwargs)
                     if inspect.iscoroutine(value) and may_defer and _has_loop():
                         return self.finish_async(call, pauses, value)
@@ -174,7 +203,8 @@ class Runner:
         self.unawaited.discard(call)
         self.awaiting[call] = _asyncio().current_task()
         try:
-            return await self.begin_async(call)
+            with self.watched(call):
+                return await self.begin_async(call)
         finally:
             del self.awaiting[call]
 
@@ -182,8 +212,8 @@ class Runner:
         asyncio = _asyncio()
         journal = await asyncio.to_thread(self.prepare, call) if self.has_futures else None
         journal = journal or self.prepare(call)
-        if recorded := _recorded(call, journal):
-            return _replay(recorded)
+        if recorded := self.recorded(call, journal):
+            return await self.replay_async(call, recorded)
         if journal:
             for pause in self.turn(journal, call):
                 await asyncio.sleep(pause)
@@ -194,7 +224,7 @@ class Runner:
         call.tries -= begun is not None
         with self.recording(call) as ending:
             while True:
-                with self.trying(call, pauses) as one:
+                with self.trying(call, pauses) as one, _exits(ending):
                     coroutine, begun = (
                         begun or call.task.__wrapped__(*call.args, **call.kwargs),
                         None,
@@ -206,11 +236,26 @@ class Runner:
 
     def prepare(self, call: Call) -> Journal | None:
         """Wait for the futures that the call takes. Returns the journal if the call belongs in it."""
-        if self.has_futures:
-            call.needs, call.args, call.kwargs = map(unpinned, (call.needs, call.args, call.kwargs))
+        if call.has_futures:
+            call.replace_futures(unpinned)
         if self.journal:
             self.journal.check()
         return self.journal if call.is_recorded else None
+
+    def recorded(self, call: Call, journal: Journal | None) -> Ending | None:
+        found = call.kept()
+        if not found and (found := journal.claim(call) if journal else None) and found[1] is None:
+            call.keep(found[0])
+        if found and found[1] is None:
+            self.failures.succeeded(call)
+        return found
+
+    async def replay_async(self, call: Call, recorded: Ending) -> Any:
+        """`raisers` finds the call in this frame."""
+        if isinstance(recorded[1], Cancelled) and self.journal:
+            await _asyncio().sleep(2 * recorded[1].args[0] + PATIENCE_SECONDS)
+            self.journal.diverge(f"it has cancelled a call of {call.name} before, but not now")
+        return _replay(recorded)
 
     def turn(self, journal: Journal, call: Call) -> Iterator[float]:
         """Yield pauses while a new call waits for the recorded ones, or stop the flow."""
@@ -229,21 +274,36 @@ class Runner:
         """Record the exception of the block, or the value that it has added to the list."""
         ending: list[Any] = []
         error: BaseException | None = None
-        with _set(current, call), Threads.counted(Threads.running_calls):
+        with _set(current, call), carry.entered(call.key), Threads.counted(Threads.running_calls):
             try:
-                yield ending
+                with stop.interruptible():
+                    yield ending
             except (Stopped, KeyboardInterrupt, GeneratorExit):
                 raise
             except BaseException as raised:
                 error = raised
                 raise
             finally:
-                if self.journal and call.is_recorded and (ending or error is not None):
-                    self.journal.end(call, ending[0] if ending else None, error)
+                if ending or error is not None:
+                    self.end(call, ending[0] if ending else None, error)
                 error = None
-                call.seen.note_writes()
-                if ending:
-                    call.keep(ending[0])
+
+    def end(self, call: Call, value: Any, error: BaseException | None) -> None:
+        if self.journal and stop.has_begun():
+            # The signal may have cut its work short, whatever it returns.
+            raise Stopped
+        if self.journal and call.is_recorded:
+            self.journal.end(call, value, error)
+            if isinstance(error, Exception):
+                trace = user_frames(error.__traceback__)
+                traceback.print_exception(type(error), error, trace, chain=False)
+            self.previews.add(call.label, value)
+        call.seen.note_writes()
+        if error is None:
+            if call.replay == "reuse":
+                identity.note_result(value)
+            self.failures.succeeded(call)
+            call.keep(value)
 
     @contextlib.contextmanager
     def trying(self, call: Call, pauses: Iterator[float]) -> Iterator[_Try]:
@@ -262,9 +322,9 @@ class Runner:
                 yield
         except Exception as error:
             if kept is not None:
-                survived, is_from_call = self.fallbacks.survived(error)
-                for failed, handled in survived if is_from_call else ():
-                    failed.keep(None, handled)
+                for failed, handled, handling in self.failures.judge(error):
+                    if handling != "repeat":
+                        failed.keep(None, handled)
             raise
 
 
@@ -295,24 +355,25 @@ def _set(variable: contextvars.ContextVar[Any], value: Any) -> Iterator[None]:
         variable.set(before)
 
 
-def _recorded(call: Call, journal: Journal | None) -> Ending | None:
-    if found := call.kept():
-        return found
-    found = journal.claim(call) if journal else None
-    if found and found[1] is None:
-        call.keep(found[0])
-    return found
+@contextlib.contextmanager
+def _exits(ending: list[Any]) -> Iterator[None]:
+    """Let `sys.exit` end only its call, unless its code skips or reschedules the flow."""
+    pid = os.getpid()
+    try:
+        yield
+    except SystemExit as exit:
+        declared = [os.environ.get(f"QUORATE_EXIT_{it}") for it in ("SKIP", "RESCHEDULE")]
+        if isinstance(exit, Exited) or os.getpid() != pid or repr(exit.code) in declared:
+            raise
+        if exit.code not in (0, None):
+            raise Exited(exit.code).with_traceback(exit.__traceback__) from None
+        ending.append(None)
 
 
 def _replay(recorded: Ending) -> Any:
     if recorded[1] is not None:
         raise recorded[1]
     return recorded[0]
-
-
-async def _replay_async(call: Call, recorded: Ending) -> Any:
-    """`raisers` finds the call in this frame."""
-    return _replay(recorded)
 
 
 def _asyncio() -> Any:

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_model::{Call, Replay, Task};
+use quorate_model::{Call, Replay, RunId, Task};
 use serde::{Deserialize, Serialize};
 
 use super::task::TaskState;
@@ -39,6 +39,12 @@ pub struct CallView {
     /// Summary of the exception.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The position of the item, from 0, for a call of a map.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u32>,
+    /// The child run of a step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<RunId>,
 }
 
 impl CallView {
@@ -57,13 +63,16 @@ impl CallView {
             duration_ms: end.map(|(at, _)| at.0.saturating_sub(call.started_at.0)),
             tries: end.map(|(_, end)| end.tries),
             error: end.and_then(|(_, end)| end.error.clone()),
+            index: *call.spec.index,
+            run: *call.step,
         })
     }
 }
 
 impl fmt::Display for CallView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}({})", self.id, self.arguments)
+        write!(f, "{}({})", self.id, self.arguments)?;
+        self.index.map_or(Ok(()), |index| write!(f, " [{index}]"))
     }
 }
 
@@ -76,6 +85,7 @@ fn state_of(task: &Task, call: &Call) -> TaskState {
     match call.end {
         Some(_) if call.has_succeeded() => TaskState::Succeeded,
         Some(_) => TaskState::Failed,
+        None if task.open_steps().any(|run| Some(run) == *call.step) => TaskState::Running,
         None if task.running_attempt().is_some_and(|it| it.attempt == call.attempt) => {
             TaskState::Running
         }

@@ -573,7 +573,10 @@ fn waits_for(
         TaskStatus::Asking { until: Some(at) } => timed("approval until ", MessagePart::time(*at)),
         TaskStatus::Asking { until: None } => plain("approval"),
         TaskStatus::Held => plain("a manual decision"),
-        TaskStatus::Nested => plain(&format!("child run {}", task.child()?.run)),
+        TaskStatus::Nested => {
+            let run = task.child().map(|child| child.run).or_else(|| task.open_steps().next())?;
+            plain(&format!("child run {run}"))
+        }
         TaskStatus::Running(_) | TaskStatus::Ended(_) => None,
     }
 }

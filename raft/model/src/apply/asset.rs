@@ -63,7 +63,7 @@ impl State {
     /// Each item of a loop has events, and the loop itself has none.
     fn asset_events_of(&self, task: TaskId) -> Option<(Name, Vec<AssetEvent>)> {
         let (own, done, _) = self.task_in_run(task).ok()?;
-        let parent = own.parent.as_deref().filter(|_| own.items().is_some());
+        let parent = own.parent.as_deref().filter(|_| own.items().is_some() && !own.is_step());
         let (owner, item) = parent.map_or((task, None), |it| (it.task, Some(task.index)));
         let (run, _, spec) = self.task_in_run(owner).ok()?;
         if spec.outlets.is_empty()

@@ -6,6 +6,7 @@ use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::alert::AlertKind;
 use crate::types::effect::Event;
+use crate::types::exit::Reschedule;
 use crate::types::id::{Attempt, DurationMs, TaskId, WorkerId};
 use crate::types::job::JobEnd;
 use crate::types::reason::{Reason, ReasonCode};
@@ -148,6 +149,15 @@ fn finish(
     }
     if running.ruling.is_none() {
         next_step = consult_journal(state, (task, running.attempt), next_step, &outcome);
+    }
+    let journal = state.task_mut(task).journal.0.as_mut();
+    if journal.is_some_and(|it| std::mem::take(&mut it.is_suspending.0))
+        && matches!(next_step, Disposition::Return | Disposition::Loss(_))
+        && journal::obstacle(state, task, running.attempt).is_none()
+    {
+        let request = Reschedule { code: 0, after: DurationMs(0), state: None };
+        (outcome, next_step) =
+            (Outcome::Rescheduled(request.into()), Disposition::Later(DurationMs(0)));
     }
     let version = state.cluster_version();
     let job = Since(running.job.as_ref().and_then(|job| job.record(job_end, version)));
@@ -343,6 +353,10 @@ fn in_doubt(next_step: Disposition, on_lost: OnLost) -> Disposition {
 
 /// Retries a task that failed or timed out, or ends it if no retry applies.
 pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
+    if let Some((on_lost, reason)) = journal::obstacle_after_failure(state, task) {
+        state.set_note(task, Some(&reason));
+        return handle_loss(state, output, task, on_lost);
+    }
     let Ok((_, found, spec)) = state.task_in_run(task) else { return };
     let outcome = found.attempts.last().map(|last| &last.outcome);
     let is_retried = spec.retries(end, outcome, state.cluster_version());
@@ -367,7 +381,7 @@ pub(crate) fn retry_or_fail(state: &mut State, output: &mut Output, task: TaskId
     output.events.push(Event::Task(task));
 }
 
-fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: OnLost) {
+pub(super) fn handle_loss(state: &mut State, output: &mut Output, task: TaskId, on_lost: OnLost) {
     let held = state.stamp();
     let found = state.task_mut(task);
     found.losses = found.losses.saturating_add(1);

@@ -119,6 +119,7 @@ impl Command {
             | Self::AdjustLease(_)
             | Self::UpdateJob(_)
             | Self::RecordCalls(_)
+            | Self::StartStep(_)
             | Self::DeferTask(_)
             | Self::RecordCondition(_)
             | Self::TakeOverJob(_)

@@ -106,6 +106,7 @@ impl State {
 
     /// Releases a task's worker resources and pool slots, however its attempt ended.
     pub(crate) fn release_capacity(&mut self, worker: WorkerId, task: TaskId, mut claim: Claim) {
+        self.set_waiting(worker, task, claim.owner, false);
         if let Some(PoolShare { name, .. }) = claim.pool.take() {
             self.pools.entry(name).and_modify(|pool| pool.release(task));
         }
@@ -116,6 +117,24 @@ impl State {
             self.count_active(task, -1);
         }
         self.release_slot(worker, task, &claim);
+    }
+
+    /// Says whether a running flow waits, and so takes no slot of its worker or its namespace.
+    /// Returns whether that has changed.
+    pub(super) fn set_waiting(
+        &mut self,
+        worker: WorkerId,
+        task: TaskId,
+        owner: usize,
+        waits: bool,
+    ) -> bool {
+        let Some(holder) = self.workers.get_mut(&worker) else { return false };
+        let has_changed =
+            if waits { holder.waiting.0.insert(task) } else { holder.waiting.0.remove(&task) };
+        if let Some(owner) = self.shares.0.get_mut(owner).filter(|_| has_changed) {
+            owner.running = owner.running.saturating_add_signed(if waits { -1 } else { 1 });
+        }
+        has_changed
     }
 
     /// Releases a task's slot and resources on a worker, if it still has them.

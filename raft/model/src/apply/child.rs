@@ -4,7 +4,7 @@
 //! and stopping or pausing the parent run propagates to the child.
 
 use crate::apply::output::Output;
-use crate::apply::{attempt, concurrency, gate, intervention, journal, propagate};
+use crate::apply::{attempt, concurrency, gate, intervention, journal, propagate, step};
 use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::child::{COLLECTED_BYTES_MAX, Child, Items, OnceOnly, Parent};
@@ -54,6 +54,9 @@ pub(crate) fn end(state: &mut State, output: &mut Output, id: RunId, end: RunEnd
     let Some(run) = state.runs.get(&id).filter(|run| run.is_awaited()) else { return };
     let Some(parent) = &run.parent else { return };
     let (task, is_sub_workflow) = (parent.task, parent.items.is_none());
+    if run.is_step() {
+        return step::end(state, output, id, task);
+    }
     let definition = state.definition(run.definition);
     let collected = (!is_sub_workflow && end == RunEnd::Succeeded).then(|| collect_outputs(run));
     let has_items = !is_sub_workflow && state.has(Feature::CompleteDates);

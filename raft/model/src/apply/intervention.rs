@@ -75,10 +75,11 @@ pub(crate) fn limit_grace_period(
 ) {
     let tasks = state.runs.get(&run).map_or(0, |found| found.tasks.len());
     for task in (0..tasks).map(|position| TaskId::new(run, position)) {
-        let child = state.task(task).ok().and_then(|found| found.child()).map(|child| child.run);
-        if let Some(child) = child {
+        let children = state.task(task).map(|found| Vec::from_iter(found.awaited_runs()));
+        for child in children.unwrap_or_default() {
             limit_grace_period(state, output, child, grace);
-        } else if state
+        }
+        if state
             .task(task)
             .is_ok_and(|found| found.running_attempt().is_some_and(|f| f.stop.is_some()))
             && let TaskStatus::Running(running) = &mut state.task_mut(task).status

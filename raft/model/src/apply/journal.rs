@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::format::Feature;
 use crate::state::State;
 use crate::types::id::{Attempt, TaskId};
 use crate::types::journal::{Call, Replay};
@@ -48,6 +49,30 @@ pub(super) fn obstacle(state: &State, task: TaskId, attempt: Attempt) -> Option<
     Some((OnLost::Hold, reason?))
 }
 
+/// Like [`obstacle`], for a flow whose process has failed. Its `retry` allows a restart, but not
+/// the repeat of a guarded call that was still running.
+pub(super) fn obstacle_after_failure(state: &State, task: TaskId) -> Option<(OnLost, Reason)> {
+    let found = state.task(task).ok().filter(|_| state.has(Feature::Steps))?;
+    let is_cut = |call: &Call| {
+        call.attempt == found.attempts_begun && call.end.is_none() && is_guarded(call)
+    };
+    let is_unsafe = found.journal.as_ref()?.is_restored || found.calls().iter().any(is_cut);
+    is_unsafe.then(|| obstacle(state, task, found.attempts_begun))?
+}
+
+/// Returns why the process of a flow has not succeeded, although it has exited with 0.
+pub(super) fn undone(state: &State, task: TaskId, attempt: Attempt) -> Option<String> {
+    let journal =
+        state.task(task).ok()?.journal.as_deref().filter(|_| state.has(Feature::Steps))?;
+    let is_open = |it: &&Call| it.attempt == attempt && it.end.is_none();
+    let calls = functions(journal.calls.iter().filter(is_open).chain(journal.open_steps()))?;
+    Some(format!("the flow's process has exited before these calls ended: {calls}"))
+}
+
+fn is_guarded(call: &Call) -> bool {
+    call.spec.on_lost.is_some_and(|it| it != OnLost::Retry)
+}
+
 /// Whether the author has said of a recorded call that it may be replayed or repeated.
 pub(super) fn allows_restart(task: &Task) -> bool {
     let mut calls = task.journal.iter().flat_map(|journal| &journal.calls);
@@ -57,9 +82,7 @@ pub(super) fn allows_restart(task: &Task) -> bool {
 /// Whether a stop has cut off a call whose author forbids its repeat.
 pub(super) fn has_cut_guarded_call(task: &Task) -> bool {
     task.calls().iter().any(|call| {
-        !call.has_succeeded()
-            && task.end() == Some(TaskEnd::Cancelled)
-            && call.spec.on_lost.is_some_and(|it| it != OnLost::Retry)
+        !call.has_succeeded() && task.end() == Some(TaskEnd::Cancelled) && is_guarded(call)
     })
 }
 
@@ -83,13 +106,15 @@ pub(super) fn release(state: &mut State, task: TaskId) {
     state.set_note(task, None);
 }
 
-/// Drops the results that no later attempt may use: the errors after a failure, and all results
+/// Drops the results that no later attempt may use: the unhandled errors after a failure, and all results
 /// after a success. If the attempt's background jobs were killed, any of its calls may lack its work.
 pub(super) fn settle(state: &mut State, task: TaskId, has_succeeded: bool) {
     let found = state.task_mut(task);
     let Some(journal) = found.journal.0.as_mut() else { return };
     let unfinished = found.attempts.last().filter(|last| last.outcome == Outcome::unfinished());
     let is_unfinished = |call: &Call| unfinished.is_some_and(|last| last.attempt == call.attempt);
-    journal.drop_results(|call| has_succeeded || !call.has_succeeded() || is_unfinished(call));
+    journal.drop_results(|call| {
+        has_succeeded || !call.outlasts_failure() || is_unfinished(call) && call.step.is_none()
+    });
     state.set_note(task, None);
 }

@@ -47,6 +47,7 @@ mod reschedule;
 mod restore;
 mod schedule;
 mod schedule_switch;
+mod step;
 mod teardown;
 mod trigger;
 mod turns;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::apply::output::Output;
 use crate::apply::verdict::{evaluate_with_note, unhandled_failures};
 use crate::apply::{
-    alert, child, concurrency, gate, import, job, preemption, teardown, turns, wait, writers,
+    alert, child, concurrency, gate, import, job, preemption, step, teardown, turns, wait, writers,
 };
 use crate::format::Feature;
 use crate::state::trigger_rule::{self, Readiness};
@@ -206,6 +206,9 @@ pub(crate) fn queue(state: &mut State, output: &mut Output, task: TaskId, status
 /// A ready or running task must already be dequeued or removed from its worker.
 pub(crate) fn end_task(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd) {
     let Some((definition, graph)) = dag_of(state, task.run) else { return };
+    if step::await_all(state, output, task, Some(end)) {
+        return;
+    }
     mark_ended(state, output, task, end);
     let ended = propagate(state, output, &definition, &graph, VecDeque::from([task]));
     advance_run(state, output, task.run, &ended);
@@ -455,7 +458,8 @@ pub(crate) fn stop_run(state: &mut State, output: &mut Output, run: RunId, why: 
     let open = state.open_tasks(run).into_iter().filter(|task| !hooks.contains(task));
     let (spared, open): (Vec<TaskId>, Vec<TaskId>) =
         open.partition(|&task| has_begun && teardown::is_spared(state, task));
-    let is_nested = |&task: &TaskId| state.task(task).is_ok_and(|found| found.child().is_some());
+    let is_nested =
+        |&task: &TaskId| state.task(task).is_ok_and(|it| it.awaited_runs().next().is_some());
     let (nested, mut others): (Vec<TaskId>, Vec<TaskId>) = open.into_iter().partition(is_nested);
     others.retain(|&task| stop_task(state, output, task));
     if let Some((definition, graph)) = dag_of(state, run).filter(|_| !spared.is_empty()) {
@@ -480,7 +484,11 @@ pub(crate) fn cancel_run(state: &mut State, output: &mut Output, run: RunId, rea
 
 /// Returns whether the task has ended at once.
 fn stop_task(state: &mut State, output: &mut Output, task: TaskId) -> bool {
-    let has_ended = !withdraw(state, output, task);
+    let is_running = withdraw(state, output, task);
+    if is_running {
+        step::cancel(state, output, task);
+    }
+    let has_ended = !is_running && !step::await_all(state, output, task, Some(TaskEnd::Cancelled));
     if has_ended {
         mark_ended(state, output, task, TaskEnd::Cancelled);
     }
@@ -538,9 +546,11 @@ pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> 
                 state.unset_timer(at, Timer::Answer(task));
             }
         }
+        // A flow has no child run of this kind, and its steps go on until it ends.
         TaskStatus::Nested => {
+            let has_child = !state.task(task).is_ok_and(Task::has_open_steps);
             child::stop(state, output, task);
-            return true;
+            return has_child;
         }
         TaskStatus::Waiting(_) | TaskStatus::Held | TaskStatus::Awaiting | TaskStatus::Ended(_) => {
         }

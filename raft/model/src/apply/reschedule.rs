@@ -12,6 +12,9 @@ const DELAY_MIN: DurationMs = DurationMs(1_000);
 
 /// Delays a task that is neither queued nor on a worker.
 pub(super) fn delay(state: &mut State, output: &mut Output, task: TaskId, after: DurationMs) {
+    if super::step::await_all(state, output, task, None) {
+        return;
+    }
     let at = state.now().after(after.max(DELAY_MIN));
     state.task_mut(task).status = TaskStatus::Delayed { at };
     state.set_timer(at, Timer::Ready(task));

@@ -1,12 +1,15 @@
 //! Prepares a state for the new cluster that a restore or a recovery makes from it.
 
+use crate::apply::output::Output;
+use crate::apply::{attempt, propagate};
 use crate::format::Feature;
 use crate::state::State;
 use crate::types::checkpoint::{Checkpoint, RESTORED_CHECKPOINT};
 use crate::types::id::TaskId;
 use crate::types::job::{Job, JobPhase};
+use crate::types::reason::Reason;
 use crate::types::task::TaskStatus;
-use crate::types::workflow::KindFacts;
+use crate::types::workflow::{KindFacts, OnLost};
 
 impl State {
     /// Drops what is true only if no later entry exists. In particular, a database session that had
@@ -17,6 +20,7 @@ impl State {
             (0..found.tasks.len()).map(move |position| TaskId::new(run, position))
         });
         let flows: Vec<TaskId> = tasks.clone().filter(|&task| self.is_running_flow(task)).collect();
+        let queued: Vec<TaskId> = tasks.clone().filter(|&task| self.restarts_flow(task)).collect();
         let jobs: Vec<TaskId> = tasks.clone().filter(|&task| self.is_guarded_job(task)).collect();
         let sessions: Vec<TaskId> = tasks.filter(|&task| self.may_have_session(task)).collect();
         for task in jobs {
@@ -24,6 +28,13 @@ impl State {
         }
         for task in flows {
             self.task_mut(task).journal.0.get_or_insert_default().is_restored = true;
+        }
+        // The new leader derives what to do from the state, so it needs no output.
+        let output = &mut Output::default();
+        for task in queued {
+            propagate::withdraw(self, output, task);
+            self.set_note(task, Some(&Reason::flow_restored()));
+            attempt::handle_loss(self, output, task, OnLost::Hold);
         }
         for task in sessions {
             let TaskStatus::Running(running) = &mut self.task_mut(task).status else { continue };
@@ -49,6 +60,21 @@ impl State {
     fn is_running_flow(&self, task: TaskId) -> bool {
         self.task_in_run(task).is_ok_and(|(_, found, spec)| {
             found.running_attempt().is_some() && spec.conduct.has_journal
+        })
+    }
+
+    /// Whether a flow has begun, and is going to start again without an operator.
+    fn restarts_flow(&self, task: TaskId) -> bool {
+        self.task_in_run(task).is_ok_and(|(_, found, spec)| {
+            let is_between = matches!(
+                found.status,
+                TaskStatus::Ready
+                    | TaskStatus::Retrying { .. }
+                    | TaskStatus::Delayed { .. }
+                    | TaskStatus::Nested
+            );
+            let goes_on = found.journal.as_ref().is_some_and(|it| it.ending.is_none());
+            spec.conduct.has_journal && is_between && goes_on && !found.attempts.is_empty()
         })
     }
 

@@ -139,5 +139,6 @@ features! {
         HoldAlerts: "The alert for a held task names `quorate decide`, and counts as a failure",
         Turns: "The runs that Quorate starts take turns",
         Credentials: "The credentials of channels are encrypted, and fetched secrets are masked",
+        Steps: "The steps of flows, and the checks of their open calls at every restart",
     }
 }

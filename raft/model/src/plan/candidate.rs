@@ -7,6 +7,7 @@ use crate::state::State;
 use crate::state::ready_queue::QueueKey;
 use crate::state::share::{Share, WorkerScope};
 use crate::types::id::{DurationMs, TaskId, WorkerId};
+use crate::types::journal::WAITING_FLOWS_MAX;
 use crate::types::worker::Worker;
 use crate::types::workflow::Requirements;
 
@@ -84,7 +85,10 @@ impl<'s> Cluster<'s> {
 
     /// An orphaned job needs any worker, because it is running already.
     pub(super) fn tolerates(self, task: &Candidate<'_>, worker: &Worker) -> bool {
-        task.key.is_none() || self.state.tolerates(task.task, worker)
+        let is_one_flow_too_many = worker.waiting.len() >= WAITING_FLOWS_MAX
+            && self.state.task_definition(task.task).is_ok_and(|spec| spec.conduct.has_journal)
+            && !self.state.is_within_step(task.task.run);
+        task.key.is_none() || self.state.tolerates(task.task, worker) && !is_one_flow_too_many
     }
 
     pub(super) fn scope_of(self, (id, worker): (WorkerId, &Worker)) -> WorkerScope<'s> {

@@ -123,6 +123,7 @@ fn imagine(state: &State, offer: &WorkerOffer) -> Option<Worker> {
         credential: Since(None),
         kinds: Since(offer.kinds.clone()),
         remote_running: Since(0),
+        waiting: Since::default(),
         extension: Since(None),
         is_outdated: Since(false),
         is_ephemeral: Since(true),

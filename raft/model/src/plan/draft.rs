@@ -169,7 +169,10 @@ impl Draft {
 /// Keeps only the items of a loop's run, because templates cannot read its tasks. While the excerpt
 /// shares a run, apply must copy all its tasks to change one.
 fn drop_item_tasks(excerpt: &mut State, id: RunId) {
-    let Some(run) = excerpt.runs.get_mut(&id).filter(|run| run.items().is_some()) else { return };
+    let Some(run) = excerpt.runs.get_mut(&id).filter(|run| run.items().is_some() && !run.is_step())
+    else {
+        return;
+    };
     let empty =
         Run::new(run.workflow.clone(), run.version, run.definition, Vec::new(), run.created);
     *run = Arc::new(Run { parent: run.parent.clone(), vars: run.vars.clone(), ..empty });

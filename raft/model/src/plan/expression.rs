@@ -209,7 +209,7 @@ impl Rendering {
 }
 
 /// The run and task definition that a task's expressions refer to. For a `for_each` item, these are
-/// the parent run and the `for_each` task.
+/// the parent run and the `for_each` task. A step has the run of its flow.
 #[derive(Clone, Copy)]
 pub(super) struct TaskScope<'a> {
     id: RunId,
@@ -242,6 +242,9 @@ impl<'a> TaskScope<'a> {
             && let Some(items) = &parent.items
         {
             let outer = Self::of(state, parent.task)?;
+            if run.is_step() {
+                return Some(Self { task: state.task_definition(id).ok()?, ..outer });
+            }
             let name = &outer.task.for_each.as_ref()?.name;
             let item = Some((name, items.values.get(id.position())?, id.position()));
             return Some(Self { item, ..outer });

@@ -106,7 +106,7 @@ impl State {
     /// Returns the limits of a task, each with its scope.
     pub(crate) fn limits_of(&self, id: TaskId) -> Vec<(Scope, u32)> {
         let Ok((run, _, spec)) = self.task_in_run(id) else { return Vec::new() };
-        let parent = run.parent.as_ref().filter(|parent| parent.items.is_some());
+        let parent = run.parent.as_ref().filter(|it| it.items.is_some() && !*it.is_step);
         let (owner, task) = parent.map_or((id.run, &spec.id), |it| (it.task.run, &it.name));
         let of_task = || Scope::Task { workflow: run.workflow.clone(), task: task.clone() };
         let per_run = spec.active_limits.per_run.map(|limit| (Scope::Run(owner), limit));

@@ -122,9 +122,7 @@ pub(super) fn open_windows(state: &State, id: RunId) -> Vec<(&Name, Range<UnixMs
     let gated = run.awaited_date().map(|gap| (&gap.workflow, gap.at..gap.at.after(DurationMs(1))));
     let mut found = Vec::from_iter(gated);
     for (task, spec) in run.tasks.iter().zip(&state.definition(run.definition).tasks) {
-        if let Some(child) = task.child() {
-            found.extend(open_windows(state, child.run));
-        }
+        found.extend(task.awaited_runs().flat_map(|child| open_windows(state, child)));
         let Some((awaited, wait)) = task.awaited.as_ref().zip(spec.wait()) else { continue };
         for pair in wait.terms().zip(&awaited.terms) {
             let (Term::Runs(wanted), Progress::Runs(windows)) = pair else { continue };

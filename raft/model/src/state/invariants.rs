@@ -138,6 +138,15 @@ impl State {
                 ensure(is_valid, || format!("{id} lists {task} without a valid attempt"))?;
                 has_older |= epoch != Some(worker.epoch) || is_pinned;
             }
+            let flows = worker.running.iter().filter_map(|&it| Some((it, self.task(it).ok()?)));
+            let waits = |(_, task): &(TaskId, &Task)| {
+                let mut open = task.journal.iter().flat_map(|it| it.open_steps());
+                open.any(|call| call.attempt == task.attempts_begun)
+            };
+            let waiting: BTreeSet<_> = flows.clone().filter(waits).map(|(it, _)| it).collect();
+            ensure(waiting == *worker.waiting, || format!("on {id}, {waiting:?} wait for steps"))?;
+            // A flow goes on after its step, even if its slot has been given away.
+            has_older |= flows.flat_map(|(_, task)| task.calls()).any(|call| call.step.is_some());
             let full = worker.slots_taken_of(SlotKind::Local) > worker.slots as usize;
             ensure(!full || has_older, || format!("{id} runs more tasks than it has slots"))?;
             let demands = worker.running.iter().filter_map(|&id| self.task_definition(id).ok());
@@ -379,50 +388,54 @@ impl State {
         let has_teardowns = conventions.teardown_timeout.is_some();
         let spec = &self.definition(run.definition).tasks[id.position()];
         let stopping = matches!(&run.status, RunStatus::Stopping(stop) if !(has_teardowns && spec.outlasts(stop.end())));
-        let waits = match &task.status {
-            TaskStatus::Waiting(counts) if run.status == RunStatus::Queued => {
-                *counts == UpstreamCounts::default()
-            }
-            TaskStatus::Waiting(_) if self.is_final_hook(id, run) => {
-                matches!(run.status, RunStatus::Running | RunStatus::Stopping(_))
-                    || has_teardowns && run.is_ending()
-            }
-            // The item waits for a free place, which `respects_parallelism` checks.
-            TaskStatus::Waiting(_) if run.items().is_some() => !stopping,
-            TaskStatus::Waiting(counts) => !stopping && self.is_undecided(id, run, *counts),
-            TaskStatus::Ready => {
-                let queued = self.queue_key(id).is_some_and(|(place, spec)| {
-                    let queue = self.queue_of(self.share_of(id.run));
-                    let demand = &spec.tasks[id.position()].demand;
-                    queue.contains(demand, place) != self.is_parked(demand, place)
-                });
-                !stopping
-                    && queued == (run.can_start_tasks() && !self.awaits_turn(id))
-                    && self.has_dispatch_timer(id, task, queued)
-            }
-            TaskStatus::Deciding => {
-                let queued = task.ready.is_some_and(|r| self.deciding.contains(&(r.index, id)));
-                !stopping && queued == run.can_start_tasks()
-            }
-            TaskStatus::Running(running) => {
-                let holder = self.workers.get(&running.worker);
-                let is_detached = running.is_orphaned() && !running.is_pinned();
-                holder.is_some_and(|worker| worker.running.contains(&id)) != is_detached
-                    && (!stopping || running.stop.is_some())
-                    && self.has_timeout_timer(id, running)
-            }
-            TaskStatus::Retrying { at } | TaskStatus::Delayed { at } => {
-                !stopping && self.has_timer(*at, Timer::Ready(id))
-            }
-            TaskStatus::Asking { until } => {
-                let is_timed = until.is_none_or(|at| self.has_timer(at, Timer::Answer(id)));
-                !stopping && is_timed && task.question.is_some()
-            }
-            TaskStatus::Held => !stopping && task.held.is_some() && has_unknown_result(task),
-            TaskStatus::Awaiting => !stopping && task.awaited.is_some(),
-            TaskStatus::Nested => self.has_live_child(id, task, stopping),
-            TaskStatus::Ended(_) => task.ended.is_some(),
-        };
+        let waits =
+            match &task.status {
+                TaskStatus::Waiting(counts) if run.status == RunStatus::Queued => {
+                    *counts == UpstreamCounts::default()
+                }
+                TaskStatus::Waiting(_) if self.is_final_hook(id, run) => {
+                    matches!(run.status, RunStatus::Running | RunStatus::Stopping(_))
+                        || has_teardowns && run.is_ending()
+                }
+                // The item waits for a free place, which `respects_parallelism` checks.
+                TaskStatus::Waiting(_) if run.items().is_some() => !stopping,
+                TaskStatus::Waiting(counts) => !stopping && self.is_undecided(id, run, *counts),
+                TaskStatus::Ready => {
+                    let queued = self.queue_key(id).is_some_and(|(place, spec)| {
+                        let queue = self.queue_of(self.share_of(id.run));
+                        let demand = &spec.tasks[id.position()].demand;
+                        queue.contains(demand, place) != self.is_parked(demand, place)
+                    });
+                    !stopping
+                        && queued == (run.can_start_tasks() && !self.awaits_turn(id))
+                        && self.has_dispatch_timer(id, task, queued)
+                }
+                TaskStatus::Deciding => {
+                    let queued = task.ready.is_some_and(|r| self.deciding.contains(&(r.index, id)));
+                    !stopping && queued == run.can_start_tasks()
+                }
+                TaskStatus::Running(running) => {
+                    let holder = self.workers.get(&running.worker);
+                    let is_detached = running.is_orphaned() && !running.is_pinned();
+                    holder.is_some_and(|worker| worker.running.contains(&id)) != is_detached
+                        && (!stopping || running.stop.is_some())
+                        && self.has_timeout_timer(id, running)
+                }
+                TaskStatus::Retrying { at } | TaskStatus::Delayed { at } => {
+                    !stopping && self.has_timer(*at, Timer::Ready(id))
+                }
+                TaskStatus::Asking { until } => {
+                    let is_timed = until.is_none_or(|at| self.has_timer(at, Timer::Answer(id)));
+                    !stopping && is_timed && task.question.is_some()
+                }
+                TaskStatus::Held => !stopping && task.held.is_some() && has_unknown_result(task),
+                TaskStatus::Awaiting => !stopping && task.awaited.is_some(),
+                TaskStatus::Nested if task.has_open_steps() => {
+                    !stopping || task.journal.as_ref().is_some_and(|it| it.ending.is_some())
+                }
+                TaskStatus::Nested => self.has_live_child(id, task, stopping),
+                TaskStatus::Ended(_) => task.ended.is_some() && !task.has_open_steps(),
+            } && task.open_steps().all(|it| self.runs.get(&it).is_some_and(|run| !run.has_ended()));
         ensure(waits, || format!("{id} is {} and nothing will change that", task.status))?;
         let is_woken = |at| self.has_timer(at, Timer::Wait(id));
         let wakes = task.awaited.is_none() || wakes_at(task).is_some_and(is_woken);
@@ -437,7 +450,7 @@ impl State {
     /// Whether a run is the one that its task waits for.
     fn is_child(&self, id: RunId, run: &Run) -> bool {
         let task = run.parent.as_ref().and_then(|parent| self.task(parent.task).ok());
-        task.and_then(Task::child).is_some_and(|child| child.run == id)
+        task.is_some_and(|task| task.awaited_runs().any(|child| child == id))
     }
 
     /// Whether the task's child run is active, or has outputs that the leader will evaluate.
@@ -526,7 +539,7 @@ fn has_unknown_result(task: &Task) -> bool {
     last.is_some_and(|it| {
         matches!(it.outcome, Outcome::Lost | Outcome::Stopped)
             || it.job.is_some()
-            || it.outcome == Outcome::Preempted && task.journal.is_some()
+            || task.journal.is_some()
     })
 }
 

@@ -104,5 +104,5 @@ impl State {
 
 /// Returns the `for_each` task whose items a run executes.
 fn for_each_task(run: &Run) -> Option<TaskId> {
-    run.parent.as_ref().filter(|parent| parent.items.is_some()).map(|parent| parent.task)
+    run.parent.as_ref().filter(|it| it.items.is_some() && !*it.is_step).map(|parent| parent.task)
 }

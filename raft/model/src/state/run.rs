@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::state::State;
 use crate::types::id::{RunId, TaskId, UnixMs};
 use crate::types::run::{ArchivedRun, Run};
+use crate::types::task::Task;
 use crate::types::timer::Timer;
 use crate::types::workflow::{Action, OnMasterLoss};
 
@@ -41,6 +42,11 @@ impl State {
         })
     }
 
+    /// Whether a run executes a step of a flow, or works for one.
+    pub(crate) fn is_within_step(&self, run: RunId) -> bool {
+        self.self_and_ancestors(run).any(|(_, run)| run.is_step())
+    }
+
     /// Returns the id in the idempotency keys of a live run. All runs that resume one call have the
     /// same, and so do their own child runs.
     #[must_use]
@@ -64,7 +70,7 @@ impl State {
     /// Returns the child runs that a live run's tasks wait for.
     pub(crate) fn children_of(&self, run: RunId) -> Vec<RunId> {
         let tasks = self.runs.get(&run).map_or(&[][..], |found| &found.tasks);
-        tasks.iter().filter_map(|task| task.child()).map(|child| child.run).collect()
+        tasks.iter().flat_map(Task::awaited_runs).collect()
     }
 
     /// Sets the timer that stops the run at its timeout.

@@ -206,7 +206,8 @@ impl Shares {
                 continue;
             };
             let Some(at) = self.position(run.workflow.namespace_str()) else { continue };
-            self.all[at].running += 1;
+            let holder = worker.and_then(|id| state.workers.get(&id));
+            self.all[at].running += u64::from(holder.is_none_or(|it| !it.waiting.contains(&task)));
             if let Some(worker) = worker {
                 self.all[at].hold(worker, spec.demand.slot(), spec.demand.resources);
             }

@@ -123,6 +123,9 @@ pub struct Parent {
     /// Whether the parent run may call the same workflow from other tasks or items too.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_siblings: Since<4, bool>,
+    /// Whether the task is a flow, and the run executes one of its steps. `items` is then empty.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_step: Since<6, bool>,
 }
 
 /// The items of a `for_each` task. Each is one task of the child run.
@@ -144,6 +147,12 @@ impl Run {
     #[must_use]
     pub fn items(&self) -> Option<&Items> {
         self.parent.as_ref()?.items.as_ref()
+    }
+
+    /// Whether the run executes a step of a flow.
+    #[must_use]
+    pub fn is_step(&self) -> bool {
+        self.parent.as_ref().is_some_and(|parent| *parent.is_step)
     }
 
     /// Returns the output limit for one task of this run, in bytes.

@@ -1,8 +1,13 @@
 //! The journal of a flow: the calls that its process has made, and the results that it may reuse.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
-use crate::types::id::{Attempt, UnixMs};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::format::Since;
+use crate::types::id::{Attempt, Json, RunId, UnixMs};
+use crate::types::task::{ForcedResult, TaskEnd};
 use crate::types::workflow::OnLost;
 
 /// Maximum number of calls in a journal.
@@ -14,6 +19,12 @@ pub const CALL_RESULT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of a journal's results, arguments and errors in bytes. Further ones are left out.
 /// With [`CALLS_MAX`], this keeps the journal of a rerun within one log entry.
 pub const JOURNAL_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Maximum number of unfinished steps of one flow.
+pub const OPEN_STEPS_MAX: usize = 1_000;
+
+/// A worker on which this many flows wait takes no further flow, except for a step.
+pub(crate) const WAITING_FLOWS_MAX: usize = 100;
 
 /// Maximum size of a call's key and of its function's name in bytes.
 pub(crate) const CALL_NAME_BYTES_MAX: usize = 64;
@@ -44,6 +55,9 @@ pub struct CallSpec {
     pub on_lost: Option<OnLost>,
     /// Whether a later attempt may pass over the call, or repeat it if it has no result.
     pub is_optional: bool,
+    /// The position of the item, for a call of a map.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub index: Since<6, Option<u32>>,
 }
 
 /// How a call ended.
@@ -57,6 +71,28 @@ pub struct CallEnd {
     pub result: Option<String>,
 }
 
+impl CallEnd {
+    /// Describes the end of a step. The flow reads its result as JSON.
+    #[must_use]
+    pub fn of_step(end: TaskEnd, outputs: Option<&Json>, error: Option<String>) -> Self {
+        let step =
+            json!({"state": end.to_string(), "outputs": outputs.map(Json::value), "error": error});
+        Self { tries: 1, error, result: Some(json!({"step": step}).to_string()) }
+    }
+}
+
+/// What a retry of the flow does with a failed call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Handling {
+    /// The call runs again.
+    Repeat,
+    /// The call raises its error again, because the flow has caught it and gone on.
+    Replay,
+    /// Only an operator may let the call run again.
+    Ask,
+}
+
 /// The latest execution of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Call {
@@ -68,6 +104,13 @@ pub struct Call {
     pub started_at: UnixMs,
     /// When and how it ended.
     pub end: Option<(UnixMs, CallEnd)>,
+    /// The latest child run of a step.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub step: Since<6, Option<RunId>>,
+    /// Whether the call has failed, and must not run again by itself. Without a result, it holds
+    /// the flow.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_handled: Since<6, bool>,
 }
 
 impl Call {
@@ -75,6 +118,11 @@ impl Call {
     #[must_use]
     pub fn has_succeeded(&self) -> bool {
         self.end.as_ref().is_some_and(|(_, end)| end.error.is_none())
+    }
+
+    /// Whether a retry of the flow keeps the call's ending.
+    pub(crate) fn outlasts_failure(&self) -> bool {
+        self.has_succeeded() || *self.is_handled
     }
 
     /// Whether the call has a result that a later attempt can reuse.
@@ -102,9 +150,55 @@ pub struct Journal {
     pub(crate) divergence: Option<String>,
     /// Whether a restore may have dropped later calls.
     pub(crate) is_restored: bool,
+    /// The unfinished child runs of steps, each with the position of its call.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub steps: Since<6, BTreeMap<RunId, u32>>,
+    /// Whether the running attempt is about to end its process until a step has finished.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) is_suspending: Since<6, bool>,
+    /// The task's result, while its steps are being stopped.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) ending: Since<6, Option<ForcedResult>>,
 }
 
 impl Journal {
+    /// Returns the calls of the unfinished steps.
+    pub fn open_steps(&self) -> impl Iterator<Item = &Call> {
+        self.steps.values().filter_map(|&at| self.calls.get(at as usize))
+    }
+
+    /// Reserves room for a text. Returns `None` if the journal is full.
+    pub(crate) fn stored(&mut self, text: String) -> Option<String> {
+        let total = self.bytes + text.len() as u64;
+        let fits = text.len() <= CALL_RESULT_BYTES_MAX && total <= JOURNAL_BYTES_MAX as u64;
+        fits.then(|| {
+            self.bytes = total;
+            text
+        })
+    }
+
+    /// Records the end of a call that `is_meant` accepts, unless it has one. Returns whether it did.
+    pub(crate) fn finish(
+        &mut self,
+        at: u32,
+        (now, end): (UnixMs, CallEnd),
+        is_meant: impl Fn(&Call) -> bool,
+    ) -> bool {
+        let is_open =
+            self.calls.get(at as usize).is_some_and(|it| it.end.is_none() && is_meant(it));
+        if is_open {
+            let result = end.result.and_then(|text| self.stored(text));
+            let error = end.error.map(|text| self.stored(text).unwrap_or_default());
+            self.calls[at as usize].end = Some((now, CallEnd { tries: end.tries, error, result }));
+        }
+        is_open
+    }
+
+    /// Whether a call waits for its child run.
+    pub(crate) fn is_open_step(&self, call: &Call) -> bool {
+        call.step.is_some_and(|run| self.steps.contains_key(&run))
+    }
+
     /// Drops the results of the calls that `is_dropped` selects.
     pub(crate) fn drop_results(&mut self, is_dropped: impl Fn(&Call) -> bool) {
         for call in self.calls.iter_mut().filter(|call| is_dropped(call)) {
@@ -116,11 +210,11 @@ impl Journal {
     /// Returns the journal with which a rerun starts, unless it would reuse nothing.
     pub(crate) fn for_rerun(&self) -> Option<Self> {
         let mut kept = Self { divergence: None, is_restored: false, ..self.clone() };
-        kept.drop_results(|call| !call.has_succeeded());
+        kept.drop_results(|call| !call.outlasts_failure());
         for call in &mut kept.calls {
             call.attempt = Attempt(0);
-            call.spec.is_optional |= !call.is_recorded();
+            call.spec.is_optional |= !call.is_recorded() && !*call.is_handled;
         }
-        kept.calls.iter().any(Call::is_recorded).then_some(kept)
+        kept.calls.iter().any(|it| it.is_recorded() || it.step.is_some()).then_some(kept)
     }
 }

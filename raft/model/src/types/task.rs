@@ -11,7 +11,7 @@ use crate::types::child::Child;
 use crate::types::connection::AttemptConnections;
 use crate::types::exit::Reschedule;
 use crate::types::id::{
-    Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, UnixMs, WorkerId,
+    Attempt, DurationMs, Epoch, FencingToken, Json, LogIndex, RunId, UnixMs, WorkerId,
 };
 use crate::types::job::{Job, JobRecord, TAKE_OVERS_MAX};
 use crate::types::journal::{Call, Journal};
@@ -176,6 +176,20 @@ impl Task {
     #[must_use]
     pub fn child(&self) -> Option<&Child> {
         self.children.last().filter(|_| self.status == TaskStatus::Nested)
+    }
+
+    /// Returns the unfinished child runs of a flow's steps.
+    pub fn open_steps(&self) -> impl Iterator<Item = RunId> {
+        self.journal.iter().flat_map(|journal| journal.steps.keys().copied())
+    }
+
+    pub(crate) fn has_open_steps(&self) -> bool {
+        self.open_steps().next().is_some()
+    }
+
+    /// Returns all child runs that the task waits for.
+    pub(crate) fn awaited_runs(&self) -> impl Iterator<Item = RunId> {
+        self.child().map(|child| child.run).into_iter().chain(self.open_steps())
     }
 
     /// Returns the result, if the task has finished.

@@ -104,6 +104,9 @@ pub struct Worker {
     /// Whether neither the worker's process nor its disk will return.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_ephemeral: Since<5, bool>,
+    /// The `running` flows that wait for a step, and so take no slot.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub waiting: Since<6, BTreeSet<TaskId>>,
 }
 
 /// A user's request to assign no more tasks to a worker.
@@ -261,7 +264,7 @@ impl Worker {
     pub fn slots_taken_of(&self, slot: SlotKind) -> usize {
         let remote = *self.remote_running as usize;
         match slot {
-            SlotKind::Local => self.running.len().saturating_sub(remote),
+            SlotKind::Local => self.running.len().saturating_sub(remote + self.waiting.len()),
             SlotKind::Remote => remote,
         }
     }

@@ -122,6 +122,7 @@ impl Cluster {
             is_job_over,
             error,
             files: Since(None),
+            calls: Default::default(),
         }));
     }
 }

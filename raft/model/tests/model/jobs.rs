@@ -212,7 +212,7 @@ fn job_commands(rng: &mut Rng, state: &State) -> Vec<Command> {
                 let report = ReportTask {
                     task, attempt, token, worker, epoch, outcome, usage, is_job_over,
                     error: Since(None),
-                    files: Since(None),
+                    files: Since(None), calls: Default::default(),
                 };
                 Command::ReportTask(report)
             }

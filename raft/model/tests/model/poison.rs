@@ -77,6 +77,7 @@ fn unknown_ids_are_rejected() {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         };
         let commands = [
             Command::AssignTask(AssignTask {
@@ -242,6 +243,7 @@ fn outputs_take_at_most_64_kib() {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         };
         propose(&mut replicas, 0, Command::ReportTask(report)).expect("a report is taken");
         let found = &replicas.state.task(task).expect("the run is live").status;

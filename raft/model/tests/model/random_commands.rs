@@ -352,6 +352,7 @@ impl RandomCommands {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         }
     }
 

@@ -162,7 +162,7 @@ impl Case {
         #[rustfmt::skip]
         let report = ReportTask {
             task, attempt, token, worker, epoch, outcome, usage: Default::default(),
-            is_job_over: Default::default(), error: Default::default(), files: Default::default(),
+            is_job_over: Default::default(), error: Default::default(), files: Default::default(), calls: Default::default(),
         };
         commit(replicas, Command::ReportTask(report));
     }

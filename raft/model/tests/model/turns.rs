@@ -156,6 +156,7 @@ impl Cluster {
         #[rustfmt::skip]
         self.apply(Command::ReportTask(ReportTask {
             task, attempt, token, worker, epoch, outcome, usage, is_job_over, error, files,
+            calls: Default::default(),
         }));
     }
 

@@ -137,6 +137,7 @@ fn skipped_for_each_runs_do_not_count_towards_the_limit() {
             attempt: quorate_model::Attempt(1),
             depth: 1,
             is_awaited: true,
+            is_step: quorate_model::format::Since(false),
             timeout: None,
             deadline: None,
             items,

@@ -97,6 +97,7 @@ fn report() -> Request {
         is_job_over: Default::default(),
         error: Default::default(),
         files: Default::default(),
+        calls: Default::default(),
     };
     Command::ReportTask(report).into()
 }

@@ -30,7 +30,7 @@ fn row(call: &CallView) -> Vec<Cell> {
     let tries = call.tries.filter(|&tries| tries > 1).map(|tries| format!(" ({tries} tries)"));
     let span = |ms| format!("{}{}", Span(DurationMs(ms)), tries.unwrap_or_default());
     vec![
-        call.to_string().into(),
+        call.run.map_or_else(|| call.to_string(), |run| format!("{call} in run {run}")).into(),
         Cell::state(call.state.text()),
         call.attempt.map_or_else(|| "reused".to_owned(), |number| format!("#{number}")).into(),
         local_time::show(call.started_at).into(),

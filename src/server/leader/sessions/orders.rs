@@ -99,12 +99,19 @@ impl Sessions {
             has_api_access,
             origin,
             requires_jobs,
+            waiting_flows,
         } = start;
         if let Some((project, origin)) = task.project.0.as_mut().zip(origin) {
             project.prefers_installed.0 = self.import_orders.prefers_installed(&origin);
         }
         if requires_jobs && format.has(Feature::Completion) {
             task.project.0.get_or_insert_default().requires_jobs = Since(true);
+        }
+        if let Some(waiting) = waiting_flows.filter(|_| format.has(Feature::Steps))
+            && (waiting > 0 || task.project.is_some())
+        {
+            let project = task.project.0.get_or_insert_default();
+            (project.has_steps.0, project.lent_slots.0) = (*project.has_journal, waiting);
         }
         if may_resume(&task) {
             task.project.0.get_or_insert_default().resumes = Since(true);
@@ -152,6 +159,8 @@ struct SealedStart {
     connections: Option<AttemptConnections>,
     origin: Option<ScriptOrigin>,
     requires_jobs: bool,
+    /// How many flows wait on the worker. `None` if the cluster has no steps yet.
+    waiting_flows: Option<u32>,
 }
 
 impl SealedStart {
@@ -247,7 +256,13 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
         has_api_access,
         origin,
         requires_jobs,
+        waiting_flows: waiting_flows(state, dispatch),
     })
+}
+
+fn waiting_flows(state: &State, dispatch: Dispatch) -> Option<u32> {
+    let worker = state.workers().get(&dispatch.worker).filter(|_| state.has(Feature::Steps))?;
+    worker.waiting.len().try_into().ok()
 }
 
 /// Tells a task its time zone and the rule for types. A `TZ` of the task's own wins.
@@ -327,6 +342,8 @@ fn project(
         has_journal: Since(spec.conduct.has_journal),
         omits_previews: Since(spec.conduct.omits_previews),
         requires_jobs: Since(false),
+        has_steps: Since(false),
+        lent_slots: Since(0),
         escort: Since(quorate_runtime::protocol::project::Escort {
             tracks_yarn: spec.conduct.tracks_yarn,
             kerberos: None,

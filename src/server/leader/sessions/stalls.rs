@@ -66,7 +66,7 @@ pub(super) fn returned(dispatch: Dispatch) -> Request {
     #[rustfmt::skip]
     let report = ReportTask {
         task, attempt, token, worker, epoch, outcome: Outcome::Returned, usage: Usage::default(),
-        is_job_over: Since(false), error: Since(None), files: Since(None),
+        is_job_over: Since(false), error: Since(None), files: Since(None), calls: Since::default(),
     };
     Command::ReportTask(report).into()
 }

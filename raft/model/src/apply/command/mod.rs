@@ -86,6 +86,7 @@ mod skip_task;
 mod start_backfill;
 mod start_child;
 mod start_run;
+mod start_step;
 mod take_branch;
 mod take_outputs;
 mod take_over_job;
@@ -189,6 +190,7 @@ pub use skip_task::SkipTask;
 pub use start_backfill::{BackfillSegment, StartBackfill};
 pub use start_child::{ChildWork, StartChild};
 pub use start_run::{PARAMS_BYTES_MAX, ResolvedParams, StartRun, WorkflowSource};
+pub use start_step::StartStep;
 pub use take_branch::TakeBranch;
 pub use take_outputs::TakeOutputs;
 pub use take_over_job::TakeOverJob;
@@ -426,6 +428,9 @@ pub enum Command {
     /// See [`ImportAssets`].
     #[serde(serialize_with = "crate::format::since::<5, _, _>")]
     ImportAssets(ImportAssets),
+    /// See [`StartStep`].
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    StartStep(Box<StartStep>),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -578,6 +583,7 @@ impl Command {
             Self::ExchangeToken(c) => c.apply(state),
             Self::DeferTask(c) => c.apply(state, output),
             Self::RecordCalls(c) => c.apply(state, output),
+            Self::StartStep(c) => c.apply(state, output),
             Self::TakeOverJob(c) => c.apply(state, output),
             Self::AbandonJob(c) => c.apply(state, output),
         }

@@ -4,13 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use super::truncate_reason;
 use crate::apply::output::Output;
+use crate::apply::step;
+use crate::format::Since;
 use crate::state::State;
 use crate::types::effect::{Dispatch, Event};
 use crate::types::id::{Attempt, UnixMs};
 use crate::types::job::JobError;
 use crate::types::journal::{
-    CALL_NAME_BYTES_MAX, CALL_RESULT_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec,
-    JOURNAL_BYTES_MAX, Journal,
+    CALL_NAME_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, Handling, Journal,
 };
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
@@ -38,6 +39,12 @@ pub enum CallChange {
     End(u32, CallEnd),
     /// The flow does not make the recorded calls, as this text explains. It is about to stop.
     Diverge(String),
+    /// Says what a retry does with the failed call at this position.
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    Handle((u32, Handling)),
+    /// The flow is about to end its process, and starts again when one of its steps has finished.
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    Suspend(bool),
 }
 
 impl RecordCalls {
@@ -50,10 +57,13 @@ impl RecordCalls {
         for change in changes {
             match change {
                 CallChange::Begin(at, spec) => begin(journal, at as usize, spec, (attempt, now)),
-                CallChange::End(at, end) => finish(journal, at as usize, end, (attempt, now)),
+                CallChange::End(at, end) => _ = finish(journal, at, end, (attempt, now)),
                 CallChange::Diverge(text) => journal.divergence = Some(truncate_reason(text)),
+                CallChange::Handle((at, handling)) => handle(journal, at as usize, handling),
+                CallChange::Suspend(is_suspending) => journal.is_suspending.0 = is_suspending,
             }
         }
+        step::lend_slot(state, output, task);
         output.events.push(Event::Task(task));
         Ok(Reply::Done)
     }
@@ -80,36 +90,45 @@ impl RecordCalls {
     }
 }
 
-/// Reserves room for a text. Returns `None` if the journal is full.
-fn stored(bytes: &mut u64, text: String) -> Option<String> {
-    let total = *bytes + text.len() as u64;
-    let fits = text.len() <= CALL_RESULT_BYTES_MAX && total <= JOURNAL_BYTES_MAX as u64;
-    fits.then(|| {
-        *bytes = total;
-        text
-    })
-}
-
 fn begin(journal: &mut Journal, at: usize, spec: CallSpec, (attempt, now): (Attempt, UnixMs)) {
-    let Journal { calls, bytes, .. } = journal;
-    match calls.get(at) {
-        Some(earlier) if earlier.attempt == attempt => return,
-        Some(earlier) => *bytes = bytes.saturating_sub(earlier.bytes() as u64),
+    let step = journal.calls.get(at).and_then(|earlier| *earlier.step);
+    match journal.calls.get(at) {
+        // A step may have finished since the flow has read its journal.
+        Some(it) if it.attempt == attempt || step.is_some() && it.is_recorded() => return,
+        Some(earlier) if journal.is_open_step(earlier) => {
+            journal.calls[at].attempt = attempt;
+            return;
+        }
+        Some(earlier) => journal.bytes = journal.bytes.saturating_sub(earlier.bytes() as u64),
         None => {}
     }
-    let arguments = stored(bytes, spec.arguments).unwrap_or_default();
-    let call = Call { spec: CallSpec { arguments, ..spec }, attempt, started_at: now, end: None };
-    match calls.get_mut(at) {
+    let arguments = journal.stored(spec.arguments).unwrap_or_default();
+    let (spec, step, is_handled) = (CallSpec { arguments, ..spec }, Since(step), Since(false));
+    let call = Call { spec, attempt, started_at: now, end: None, step, is_handled };
+    match journal.calls.get_mut(at) {
         Some(earlier) => *earlier = call,
-        None => calls.push(call),
+        None => journal.calls.push(call),
     }
 }
 
-fn finish(journal: &mut Journal, at: usize, end: CallEnd, (attempt, now): (Attempt, UnixMs)) {
-    let Journal { calls, bytes, .. } = journal;
-    let call = calls.get_mut(at).filter(|call| call.attempt == attempt && call.end.is_none());
-    let Some(call) = call else { return };
-    let result = end.result.and_then(|text| stored(bytes, text));
-    let error = end.error.map(|text| stored(bytes, truncate_reason(text)).unwrap_or_default());
-    call.end = Some((now, CallEnd { tries: end.tries, error, result }));
+/// Records the end of a call of an attempt. Only its child run ends a step.
+pub(super) fn finish(
+    journal: &mut Journal,
+    at: u32,
+    mut end: CallEnd,
+    (attempt, now): (Attempt, UnixMs),
+) -> bool {
+    let is_step = journal.calls.get(at as usize).is_some_and(|it| journal.is_open_step(it));
+    end.error = end.error.map(truncate_reason);
+    journal.finish(at, (now, end), |call| call.attempt == attempt && !is_step)
+}
+
+fn handle(journal: &mut Journal, at: usize, handling: Handling) {
+    let Some(call) = journal.calls.get_mut(at).filter(|it| !it.has_succeeded()) else { return };
+    let Some((_, end)) = &mut call.end else { return };
+    call.is_handled.0 = handling != Handling::Repeat;
+    if handling == Handling::Ask {
+        let freed = end.result.take().map_or(0, |it| it.len() as u64);
+        (journal.bytes, call.spec.is_optional) = (journal.bytes.saturating_sub(freed), false);
+    }
 }

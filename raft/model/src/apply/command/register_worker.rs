@@ -75,8 +75,10 @@ impl RegisterWorker {
             cancel_removal(state, worker);
         }
         let kept = worker.and_then(|worker| state.workers.get(&worker));
-        let (running, taken, remote_running) = kept
-            .map(|kept| (kept.running.clone(), kept.taken, kept.remote_running))
+        let (running, taken, remote_running, waiting) = kept
+            .map(|kept| {
+                (kept.running.clone(), kept.taken, kept.remote_running, kept.waiting.clone())
+            })
             .unwrap_or_default();
         let minted = state.allocate_id();
         let (worker, epoch) = (worker.unwrap_or(WorkerId(minted)), Epoch(minted));
@@ -90,7 +92,7 @@ impl RegisterWorker {
             name, labels, slots, resources, taken, containment, lease, epoch, registered, status,
             running, drain, leaving: None, quarantine, changed: registered,
             credential: Since(None), kinds: Since(kinds.0.bounded()), remote_running, extension,
-            is_outdated: Since(false), is_ephemeral: Since(false),
+            is_outdated: Since(false), is_ephemeral: Since(false), waiting,
         };
         state.workers.insert(worker, new);
         output.events.push(Event::Worker(worker));

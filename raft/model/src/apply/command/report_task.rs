@@ -2,14 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::truncate_reason;
+use super::{record_calls, truncate_reason};
 use crate::apply::output::Output;
-use crate::apply::{attempt, job, late_result};
-use crate::format::Since;
+use crate::apply::{attempt, job, journal, late_result};
+use crate::format::{Feature, Since};
 use crate::state::State;
 use crate::types::checksum::AttemptFiles;
+use crate::types::effect::Event;
 use crate::types::exit::SAVED_STATE_BYTES_MAX;
 use crate::types::id::{Attempt, Epoch, FencingToken, TaskId, WorkerId};
+use crate::types::journal::CallEnd;
 use crate::types::late_result::LateReport;
 use crate::types::reason::Reason;
 use crate::types::rejection::Rejection;
@@ -50,12 +52,63 @@ pub struct ReportTask {
     /// The checksums of the log and the artifacts.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub files: Since<3, Option<AttemptFiles>>,
+    /// The endings of a flow's calls that its process could not report, by position. They count
+    /// even if the attempt was declared lost, unless the call has started again.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub calls: Since<6, Vec<(u32, CallEnd)>>,
 }
 
 impl ReportTask {
-    pub(super) fn apply(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
-        let Self { task, attempt, token, worker, epoch, outcome, usage, is_job_over, error, files } =
-            self;
+    pub(super) fn apply(
+        mut self,
+        state: &mut State,
+        output: &mut Output,
+    ) -> Result<Reply, Rejection> {
+        let has_recorded = self.record_calls(state);
+        output.events.extend(has_recorded.then_some(Event::Task(self.task)));
+        if matches!(self.outcome, Outcome::Succeeded { .. })
+            && let Some(reason) = journal::undone(state, self.task, self.attempt)
+        {
+            self.outcome = Outcome::Broken { reason };
+        }
+        // A rejection must change nothing.
+        self.end_attempt(state, output)
+            .or_else(|why| has_recorded.then_some(Reply::Done).ok_or(why))
+    }
+
+    /// Returns whether the journal has changed.
+    fn record_calls(&mut self, state: &mut State) -> bool {
+        let is_own = |found: &Task| {
+            let running = found.running_attempt().map(|it| (it.attempt, it.token, it.worker));
+            let past = found.attempts.iter().map(|it| (it.attempt, it.token, it.worker));
+            past.chain(running).any(|it| it == (self.attempt, self.token, self.worker))
+        };
+        if self.calls.is_empty() || !state.task(self.task).is_ok_and(is_own) {
+            return false;
+        }
+        let now = state.now();
+        let Some(journal) = state.task_mut(self.task).journal.0.as_mut() else { return false };
+        let mut has_changed = false;
+        for (at, end) in std::mem::take(&mut self.calls.0) {
+            has_changed |= record_calls::finish(journal, at, end, (self.attempt, now));
+        }
+        has_changed
+    }
+
+    fn end_attempt(self, state: &mut State, output: &mut Output) -> Result<Reply, Rejection> {
+        let Self {
+            task,
+            attempt,
+            token,
+            worker,
+            epoch,
+            outcome,
+            usage,
+            is_job_over,
+            error,
+            files,
+            ..
+        } = self;
         let error = error.0.map(truncate_reason);
         let outcome = state.with_valid_skips(task, outcome);
         let is_running_or_held = state.task(task).is_ok_and(|found| {
@@ -100,6 +153,8 @@ impl ReportTask {
             && found.attempts.last().is_some_and(|last| {
                 (last.attempt, last.token, last.worker) == (attempt, token, worker)
                     && (last.job.is_none() || *is_job_over)
+                    // This very report may have led to the hold of a flow.
+                    && (found.journal.is_none() || !state.has(Feature::Steps) || matches!(last.outcome, Outcome::Lost | Outcome::Stopped))
             });
         let (outcome, reason) = bounded(outcome, bytes_max);
         if is_awaited && attempt::apply_late_report(state, output, task, (outcome, usage, error)) {

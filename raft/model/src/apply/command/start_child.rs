@@ -91,6 +91,7 @@ impl StartChild {
         let parent = Parent {
             task, name: spec.id.clone(), attempt, depth, is_awaited: true, timeout: None,
             deadline: None, items: None, is_foreign: Since(false), has_siblings: Since(false),
+            is_step: Since(false),
             vars_hash: Since(parent_run.vars_hash().filter(|_| has_dates)),
         };
         let (new, parent, made) = match (work, &spec.action) {

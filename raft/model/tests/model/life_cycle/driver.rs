@@ -165,6 +165,7 @@ impl<'p> Driver<'p> {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         };
         self.propose(Command::ReportTask(report)).expect("it is the attempt in flight");
     }

@@ -43,6 +43,7 @@ impl Script {
             is_job_over: Since(take(args, "over")?.unwrap_or(false)),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         })
     }
 }

@@ -346,6 +346,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::AdjustLease(_)
         | Command::UpdateJob(_)
         | Command::RecordCalls(_)
+        | Command::StartStep(_)
         | Command::DeferTask(_)
         | Command::RecordCondition(_)
         | Command::ExchangeToken(_)

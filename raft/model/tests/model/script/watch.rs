@@ -49,6 +49,7 @@ impl Script {
             replay: None,
             on_lost: None,
             is_optional: false,
+            index: quorate_model::format::Since(None),
         };
         Ok(RecordCalls { dispatch, changes: vec![CallChange::Begin(position, spec)] })
     }

@@ -198,6 +198,7 @@ impl Node {
             is_job_over: Default::default(),
             error: Default::default(),
             files: Default::default(),
+            calls: Default::default(),
         });
     }
 }

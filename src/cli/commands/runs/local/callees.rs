@@ -31,7 +31,10 @@ pub(super) fn load(
     namespace: &Namespace,
 ) -> anyhow::Result<Callees> {
     let calls = |workflow: &LocalWorkflow| -> Vec<Name> {
-        workflow.parsed.definition.tasks.iter().filter_map(|it| called(it, namespace)).collect()
+        let of_steps =
+            workflow.calls.iter().filter_map(|it| Some(namespace.resolve(&it.parse().ok()?)));
+        let tasks = workflow.parsed.definition.tasks.iter();
+        tasks.filter_map(|it| called(it, namespace)).chain(of_steps).collect()
     };
     let (mut open, mut files, mut found) = (calls(main), None, Callees::new());
     let mut seen = BTreeSet::from([namespace.resolve(&main.parsed.name)]);
