@@ -106,7 +106,10 @@ def task_context(
         "QUORATE_EXIT_RESCHEDULE": "98",
         "QUORATE_OUTPUT": os.devnull,
         **(secrets or {}),
-        **{f"VARIABLE_{context._prefix(it)}": json.dumps(to) for it, to in (variables or {}).items()},
+        **{
+            f"VARIABLE_{context._prefix(it)}": json.dumps(to)
+            for it, to in (variables or {}).items()
+        },
     }
     for name, given in zip(context._TIMES, [date, interval_start or date, date]):
         if given is not None:

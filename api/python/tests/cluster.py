@@ -41,11 +41,20 @@ class Node:
 
 
 @contextmanager
-def started(data: Path, role: str, *flags: str, isolation: str = "none", slots: int = 4, address: str = "") -> Iterator[Node]:
+def started(
+    data: Path, role: str, *flags: str, isolation: str = "none", slots: int = 4, address: str = ""
+) -> Iterator[Node]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = address or f"127.0.0.1:{probe.getsockname()[1]}"
     log = data.with_suffix(".log")
-    command = [str(BINARY), role, f"--data={data}", f"--isolation={isolation}", f"--slots={slots}", *flags]
+    command = [
+        str(BINARY),
+        role,
+        f"--data={data}",
+        f"--isolation={isolation}",
+        f"--slots={slots}",
+        *flags,
+    ]
     command += [f"--listen={address}"] if role == "server" else []
     env = {"PATH": os.defpath, "HOME": str(data.with_suffix(".home"))}
     Path(env["HOME"]).mkdir(parents=True, exist_ok=True)

@@ -26,9 +26,8 @@ def project(tmp_path: Path, address: str) -> Project:
     return Project(tmp_path, address)
 
 
-def retried(project: Project, run: str, *flags: str) -> str:
-    until(lambda: "ended_at" in project.json("describe", run)["run"])
-    return project.json("retry", run, *flags)["id"]
+def retried(project: Project, run: str) -> str:
+    return project.json("retry", run)["id"]
 
 
 def test_a_call_that_ends_during_a_long_outage_is_not_repeated(tmp_path: Path) -> None:
@@ -68,7 +67,7 @@ def test_calls_that_a_stop_ends_run_again(tmp_path: Path, body: str) -> None:
     with ExitStack() as stack:
         flags = "--no-tokens", "--no-worker"
         server = stack.enter_context(started(tmp_path / "server", "server", *flags))
-        flags = f"--server={server.address}", "--ephemeral", "--drain=0s"
+        flags = f"--server={server.address}", "--ephemeral"
         first = stack.enter_context(started(tmp_path / "a", "worker", *flags))
         project = Project(tmp_path, server.address)
         source = f"""

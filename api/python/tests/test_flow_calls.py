@@ -88,7 +88,7 @@ class Declined(Exception):
 
 def test_recorded_errors_are_rebuilt() -> None:
     for error in Declined("A-1", 402), FileNotFoundError(2, "missing", "a.csv"), KeyError(3):
-        rebuilt = results.restore(results.store_error(error, []))[1]
+        rebuilt = results.restore(results.store_error(error, [], 0))[1]
         assert (type(rebuilt), str(rebuilt)) == (type(error), str(error))
         for name in "code", "errno", "filename":
             assert getattr(rebuilt, name, None) == getattr(error, name, None)

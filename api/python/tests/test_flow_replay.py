@@ -9,12 +9,11 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from textwrap import dedent
 
 import pytest
 from cluster import started, until
-from flows import HEAD, outcome, submit, task_of
-from project import FILE, Project
+from flows import outcome, submit, task_of
+from project import Project
 
 from quorate.client import Client
 

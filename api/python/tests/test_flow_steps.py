@@ -153,13 +153,13 @@ def test_a_suspended_flow_outlives_its_worker(tmp_path: Path) -> None:
         """
         with started(tmp_path / "a", "worker", f"--server={server.address}"):
             run = submit(project, source)
-            child = step_run(project, run)
+            step_run(project, run)
             until(lambda: "ended_at" in task_of(project, run)["attempts"][0])
             [worker] = Client(server.address).request("GET", "/v1/workers")["items"]
             assert (worker["running"], project.notes()) == (0, ["'charge' 1"])
-            project.cli("worker", "drain", worker["id"])
+            project.cli("worker", "drain", str(worker["id"]))
         stack.enter_context(started(tmp_path / "b", "worker", f"--server={server.address}"))
-        project.cli("approve", child, "ok")
+        project.cli("approve", run, "ok")
         assert outcome(project, run) == "succeeded"
         assert project.notes() == ["'charge' 2", "'finally'"]
 

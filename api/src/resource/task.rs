@@ -96,8 +96,8 @@ pub(crate) fn look_up(
     Ok((TaskId::new(found.id, position), found.definition.tasks[position].clone()))
 }
 
-/// Finds a task by ID, or an item of a `for_each` task such as `load[3]`. For an item, returns the
-/// child run that executes it. The position indexes the tasks of the returned run.
+/// Finds a task by ID, or an item of a `for_each` task such as `load[3]`, or a step of a
+/// flow. For those, returns the child run that executes it. The position indexes the tasks of the returned run.
 pub(crate) fn find_indexed(
     app: &AppState,
     run: RunId,
@@ -106,6 +106,10 @@ pub(crate) fn find_indexed(
     let (index, found) = run::find_indexed(app, run)?;
     if let Some(position) = position(&found, task) {
         return Ok((index, (found, position)));
+    }
+    if let Some(child) = step(&found, task)? {
+        let (index, found) = run::find_indexed(app, child)?;
+        return Ok((index, (found, 0)));
     }
     let item = item(task).and_then(|(task, at)| {
         let around = found.run.tasks.get(position(&found, task)?)?;
@@ -117,6 +121,19 @@ pub(crate) fn find_indexed(
         return Err(no_such_task(run, task));
     }
     Ok((index, (found, at)))
+}
+
+/// Returns the child run of a flow's unfinished step with this ID, or else of the last such step.
+fn step(found: &ArchivedRun, id: &str) -> Result<Option<RunId>, ApiError> {
+    let calls = found.run.tasks.iter().flat_map(|task| task.calls());
+    let steps = calls.filter(|call| call.spec.function == id && call.step.is_some());
+    let (open, ended): (Vec<_>, Vec<_>) = steps.partition(|call| call.end.is_none());
+    if open.len() > 1 {
+        let detail =
+            format!("{} unfinished steps have the id {id}; name the run of one", open.len());
+        return Err(ApiError::new(Code::Conflict, detail).of_run(found.id));
+    }
+    Ok(open.last().or(ended.last()).and_then(|call| *call.step))
 }
 
 fn position(found: &ArchivedRun, task: &str) -> Option<usize> {

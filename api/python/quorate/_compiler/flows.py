@@ -102,7 +102,9 @@ def _check(flow: Flow) -> None:
     for key in given.keys() & keys.RENAMED.keys():
         raise Mistake(f"flow {flow.__name__} has the unknown key `{key}`", keys.RENAMED[key])
     try:
-        keys.check(flow.__name__, {it: given.get(it) for it in ("replay", "max_parallel", "on_lost")})
+        keys.check(
+            flow.__name__, {it: given.get(it) for it in ("replay", "max_parallel", "on_lost")}
+        )
     except keys.BadKey as error:
         raise Mistake(error.message, error.advice) from None
 
@@ -208,7 +210,9 @@ def variables(function: Any, root: Any) -> dict[str, str]:
     names = {it.value for it in given if isinstance(it, ast.Constant) and type(it.value) is str}
     by_key = {f"VARIABLE_{context._prefix(name)}": name for name in sorted(names)}
     for name in names - set(by_key.values()):
-        raise Mistake(f"a task reads variable {name}, and another with nearly its name", "rename one")
+        raise Mistake(
+            f"a task reads variable {name}, and another with nearly its name", "rename one"
+        )
     return {
         key: template(f"{member('vars', name)} | default(none) | json")
         for key, name in by_key.items()

@@ -99,7 +99,7 @@ def _fields(fields: dict[str, Any], is_outer: bool) -> list[Any]:
 
 def _is_plain_object(value: Any) -> bool:
     """Whether an object can be rebuilt without its `__init__`, and then holds no resource."""
-    cls = type(value)
+    cls: Any = type(value)
     with contextlib.suppress(Refused):
         is_bare = cls.__new__ is object.__new__ and not hasattr(cls, "__del__")
         return is_bare and hasattr(value, "__dict__") and find_class(_class_name(cls)) is cls

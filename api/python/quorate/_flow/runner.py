@@ -217,7 +217,12 @@ class Runner:
         if journal:
             for pause in self.turn(journal, call):
                 await asyncio.sleep(pause)
-            await asyncio.to_thread(journal.confirm, journal.begin(call))
+            number = journal.begin(call)
+            try:
+                await asyncio.to_thread(journal.confirm, number)
+            except asyncio.CancelledError as cancel:
+                self.end(call, None, cancel)
+                raise
         return await self.finish_async(call, call.retry.pauses(), None)
 
     async def finish_async(self, call: Call, pauses: Iterator[float], begun: Any) -> Any:

@@ -35,7 +35,9 @@ CODE_KEYS = ("run", "query")
 def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.CodeType | None) -> Step:
     journal = runner.journal
     if not journal:
-        raise RuntimeError(f"step {name!r} needs `quorate run` or a cluster, and the flow's process")
+        raise RuntimeError(
+            f"step {name!r} needs `quorate run` or a cluster, and the flow's process"
+        )
     if not journal.has_steps:
         raise RuntimeError(f"step {name!r} needs a cluster whose upgrade to 0.6.0 has finished")
     suspends = keys.pop("suspend", runner.suspends and not current.get())

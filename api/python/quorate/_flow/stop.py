@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from . import Stopped
 
@@ -31,7 +31,7 @@ _sleep = time.sleep
 def patch_sleep() -> None:
     """Let a stop end a thread's sleep. Call this before the flow's file can import the function."""
 
-    def sleep(seconds: float, /) -> None:
+    def sleep(seconds: Any, /) -> None:
         if threading.get_ident() in _threads and not _handled.is_set() and seconds > 0:
             _handled.wait(min(float(seconds), threading.TIMEOUT_MAX))
         else:
@@ -68,7 +68,7 @@ def _handle(*_: object) -> None:
 
 def _interrupt_threads() -> None:
     # A thread that handles an exception may be in its `finally` block already.
-    handled = getattr(sys, "_current_exceptions", dict)()
+    handled: dict[int, Any] = getattr(sys, "_current_exceptions", dict)()
     for thread in _threads.copy():
         error = handled.get(thread)
         if (error[1] if type(error) is tuple else error) is None:

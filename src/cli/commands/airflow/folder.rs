@@ -35,7 +35,7 @@ airflow.cfg
 /webserver_config.py
 /simple_auth_manager_passwords.json*
 /standalone_admin_password.txt
-/docker-compose*.{yaml,yml}
+/{docker-compose,compose}*.{yaml,yml}
 /connections.{json,yaml,yml,env}
 /variables.json";
 

@@ -310,6 +310,12 @@ impl RunContext {
             last.and_then(why_ended)
         };
         let note = task.note.clone().or_else(|| approval_question(task)).or_else(|| held(task));
+        let note = note.map(|note| match task.held && task.calls.is_some() {
+            true => {
+                format!("{note}; to go on, run `quorate decide {} {} retry`", self.run.id, task.id)
+            }
+            false => note,
+        });
         note.or(waits).or_else(ended).unwrap_or_default()
     }
 

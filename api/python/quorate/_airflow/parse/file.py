@@ -22,7 +22,10 @@ from .watch import Watch, is_installed
 # `quorate airflow apply --prune` deletes only the workflows that have this label.
 LABEL = {"airflow": "dag"}
 
-PAST = re.compile(r"\b(?:prev_\w+_success|include_prior_dates|get_previous_\w+|inlet_events)\b")
+PAST = re.compile(
+    r"\b(?:prev_\w+_success|include_prior_dates|inlet_events"
+    r"|get_previous_(?:ti|dagrun|scheduled_dagrun|start_date|execution_date))\b"
+)
 REST_API = re.compile(rb"\bairflow_client\b|/(?:api/v[12]/(?:dags|importErrors)|dagRuns)\b")
 
 
