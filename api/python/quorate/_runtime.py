@@ -167,7 +167,19 @@ def extend_package() -> None:
 
 def cache_bytecode(cache: str) -> None:
     """Compile this package for later attempts. Python checks each file against the source's hash."""
-    folder, suffix = os.path.dirname(__file__), f".{sys.implementation.cache_tag}.pyc"
+    folder = os.path.dirname(__file__)
+    _compile(folder, cache, "context _values _types _scopes _tables _runtime _api".split())
+    if JOURNAL in os.environ and os.path.islink(f"{folder}/__pycache__"):
+        names = [it[:-3] for it in os.listdir(f"{folder}/_flow") if it.endswith(".py")]
+        _compile(f"{folder}/_flow", f"{cache}/flow", [it for it in names if it != "__init__"])
+        try:
+            os.symlink(f"{cache}/flow", f"{folder}/_flow/__pycache__")
+        except OSError:
+            return
+
+
+def _compile(folder: str, cache: str, names: list[str]) -> None:
+    suffix = f".{sys.implementation.cache_tag}.pyc"
     if not os.path.isabs(cache) or os.path.exists(f"{cache}/__init__{suffix}"):
         return
     try:
@@ -177,7 +189,7 @@ def cache_bytecode(cache: str) -> None:
         import py_compile
 
         mode = py_compile.PycInvalidationMode.CHECKED_HASH
-        for name in ("context", "_values", "_types", "_scopes", "_runtime", "_api", "__init__"):
+        for name in (*names, "__init__"):
             source, target = f"{folder}/{name}.py", f"{cache}/{name}{suffix}"
             py_compile.compile(source, target, optimize=0, invalidation_mode=mode)
     except OSError:

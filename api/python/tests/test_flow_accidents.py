@@ -303,6 +303,19 @@ def test_a_retry_sees_a_corrected_variable(project: Project) -> None:
     assert project.notes() == ["'high' 7 'high' 'own'", "'low' 7 'low' 'own'"]
 
 
+def test_later_flows_start_from_cached_bytecode(project: Project) -> None:
+    source = """
+        import importlib.util, sys
+        @flow
+        def main():
+            cached = importlib.util.cache_from_source(sys.modules["quorate._flow.runner"].__file__)
+            note(os.path.isfile(cached) and "/.cache/quorate/" in os.path.realpath(cached))
+    """
+    for _ in range(2):
+        assert outcome(project, submit(project, source)) == "succeeded"
+    assert "True" in project.notes()
+
+
 def test_a_map_reads_its_shared_argument_once(project: Project) -> None:
     source = """
         reads = []

@@ -53,7 +53,8 @@ if __name__ == '__main__':
 @functools.cache
 def runtime_digest() -> str:
     """Give each release of the runtime its own cache."""
-    files = sorted(Path(__file__).parents[1].glob("_*.py"))
+    package = Path(__file__).parents[1]
+    files = sorted([*package.glob("_*.py"), *package.glob("_flow/*.py")])
     return hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()[:12]
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import inspect
-import random
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
@@ -53,7 +52,8 @@ class Retry(NamedTuple):
         delay = min(self.delay, self.max_delay)
         for _ in range(self.limit):
             # The flow's own sequence of random numbers must stay as it is.
-            yield delay * (1 + random.SystemRandom().uniform(-self.jitter, self.jitter))
+            chance = __import__("random").SystemRandom()
+            yield delay * (1 + chance.uniform(-self.jitter, self.jitter))
             delay = min(delay * self.backoff, self.max_delay)
 
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import base64
+import binascii
 import contextlib
 import os
-import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -25,6 +24,11 @@ class Cancelled(Exception):
     """The flow has cancelled an `async` call after so many seconds, as `wait_for` does."""
 
 
+def _temporary_folder() -> Any:
+    """Few results need one, and the import would slow every flow."""
+    return __import__("tempfile").TemporaryDirectory()
+
+
 class _Inlined(Files):
     """Keeps the files of tables in a temporary folder. A path is only a name."""
 
@@ -35,7 +39,7 @@ class _Inlined(Files):
         self.cleanup, self.root = cleanup, ""
 
     def locate(self, path: str) -> str:
-        self.root = self.root or self.cleanup.enter_context(tempfile.TemporaryDirectory())
+        self.root = self.root or self.cleanup.enter_context(_temporary_folder())
         return f"{self.root}/{path}"
 
     def save(self, path: Any) -> tuple[Any, Any]:
@@ -120,10 +124,10 @@ def restore(text: str) -> tuple[Any, BaseException | None]:
         return data["plain"], None
     if "files" not in data:
         return decode(data["exact"], ""), None
-    with tempfile.TemporaryDirectory() as folder:
+    with _temporary_folder() as folder:
         for name, contents in data["files"].items():
             Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
-            Path(folder, name).write_bytes(base64.b64decode(contents))
+            Path(folder, name).write_bytes(binascii.a2b_base64(contents))
         return decode(data["exact"], folder), None
 
 
@@ -167,7 +171,8 @@ def _text(data: dict[str, Any], files: dict[str, bytes], secrets: Sequence[str])
         if len(secret) >= 4 and (is_in_text or any(raw in it for it in files.values())):
             raise Refused(f"it contains secret {name}")
     if files:
-        text = dumps(data | {"files": {it: base64.b64encode(files[it]).decode() for it in files}})
+        encoded = {it: binascii.b2a_base64(files[it], newline=False).decode() for it in files}
+        text = dumps(data | {"files": encoded})
     if len(text) > BYTES_MAX:
         raise Refused(f"it is larger than {BYTES_MAX // 1024} KiB")
     return text.decode()
