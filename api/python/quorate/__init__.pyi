@@ -31,6 +31,7 @@ _R = TypeVar("_R")
 class _StepKeys(StepKeys, total=False):
     hook: Literal["start", "success", "failure", "cancel", "finally"]
     suspend: bool
+    replay: Literal["reuse", "run"]
 
 class _FunctionKeys(FunctionKeys, total=False):
     hook: Literal["start", "success", "failure", "cancel", "finally"]
@@ -102,6 +103,9 @@ class Step:
 
 class StepFailed(Exception):
     """A step of a flow, or a workflow that a flow has called, has not succeeded."""
+
+    state: str
+    """How it ended, such as `failed`, `timed_out` or `lost`."""
 
 class _TaskDecorator:
     @overload

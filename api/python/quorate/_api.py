@@ -154,6 +154,9 @@ class Step:
     def __init__(self, state: str, outputs: Any) -> None:
         self.state, self.outputs = state, outputs
 
+    def __bool__(self) -> bool:
+        raise TypeError("a step is neither true nor false; test its `state` or its `outputs`")
+
     def file(self, path: str) -> Any:
         raise RuntimeError(f"a flow cannot read {path} of a step; store it, and pass its location")
 
@@ -161,7 +164,9 @@ class Step:
 class StepFailed(Exception):
     """A step of a flow has not succeeded."""
 
-    is_lost = False
+    def __init__(self, message: str, state: str = "failed") -> None:
+        super().__init__(message)
+        self.state = state
 
 
 class Unevaluated:
@@ -203,7 +208,7 @@ def step(id: str, **keys: Any) -> Step:
     if runner and not graph:
         from ._flow import steps
 
-        return steps.step(runner, id, keys, sys._getframe(1).f_code)
+        return steps.step(runner, id, keys, sys._getframe(1))
     if not graph:
         raise RuntimeError(f"step {id!r} works only in a @flow or @workflow under `quorate run`")
     return graph.step(id, keys)

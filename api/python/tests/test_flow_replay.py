@@ -184,7 +184,7 @@ def test_a_retry_keeps_the_successful_calls_for_the_same_values(project: Project
         def main(order: int = 1):
             log(); charge(order)
             try: load()
-            except OSError: charge("alarm"); raise
+            except OSError: charge.options(replay="run")("alarm"); raise
             charge("last")
     """
     run = submit(project, source)

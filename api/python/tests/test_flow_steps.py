@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import signal
 import sqlite3
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -52,7 +53,7 @@ def test_steps_run_once_and_keep_data_as_text(project: Project) -> None:
         from quorate import StepFailed
         @flow
         def main():
-            odd = "".join(["${", "{ ds }} $HOME {{ x }}"])
+            odd = "".join(["${", "{ run.id }} $HOME {{ x }}"])
             url = f"sqlite://{HOME}/shop.db"
             step("make", sql={"connection": url, "query": "create table t (v)"})
             step("add", sql={"connection": url, "query": "insert into t values (:v)", "params": {"v": odd}})
@@ -66,7 +67,7 @@ def test_steps_run_once_and_keep_data_as_text(project: Project) -> None:
     assert outcome(project, submit(project, source)) == "succeeded"
     assert project.notes() == ["'succeeded' True True", "bad"]
     with closing(sqlite3.connect(project.folder / "shop.db")) as database:
-        assert database.execute("select v from t").fetchall() == [("${{ ds }} $HOME {{ x }}",)]
+        assert database.execute("select v from t").fetchall() == [("${{ run.id }} $HOME {{ x }}",)]
 
 
 CALLEE = """
@@ -91,9 +92,73 @@ def test_a_retry_resumes_the_called_workflow(project: Project) -> None:
     project.add("down", "")
     run = deploy(project, CALLEE)
     assert outcome(project, run) == "failed"
-    (project.folder / "down").unlink()
+    project.write(HEAD + dedent(CALLEE).replace('"/down"', '"/gone"'))
+    project.cli("apply", FILE)
+    latest = "retry", run, "--version=latest"
+    assert "the successful calls of double run again" in project.cli(*latest, code=None)
     assert outcome(project, project.json("retry", run)["id"]) == "succeeded"
     assert project.notes() == ["'first'", "41"]
+
+
+@pytest.mark.parametrize("inner, outer", [(2, 0), (0, 2)])
+def test_the_tries_of_a_step_are_counted_and_share_a_key(project: Project, inner, outer) -> None:
+    source = f"""
+        @flow(retry={{"limit": {inner}, "delay": "1ms"}})
+        def send():
+            step("a", run=f"echo $QUORATE_IDEMPOTENCY_KEY >> {{HOME}}/ledger; false", suspend=True)
+        @flow(retry={{"limit": {outer}, "delay": "1ms"}})
+        def main(): step("pause", delay="10ms"); send()
+    """
+    assert outcome(project, deploy(project, source)) == "failed"
+    keys = project.notes()
+    assert keys == keys[:1] * 3
+
+
+def test_a_lost_step_raises_and_is_not_repeated(tmp_path: Path) -> None:
+    source = """
+        from quorate import StepFailed
+        @flow(retry={"limit": 1, "delay": "1ms"})
+        def main():
+            script = f"echo once >> {HOME}/ledger; sleep 60"
+            try: step("a", run=script, on_lost="fail", suspend=True)
+            except StepFailed as error: note(error.state); raise
+    """
+    with started(tmp_path / "server", "server", "--no-tokens", "--no-worker") as server:
+        project = Project(tmp_path, server.address)
+        with started(tmp_path / "a", "worker", f"--server={server.address}") as worker:
+            run = submit(project, source)
+            until((tmp_path / "ledger").exists)
+            until(lambda: "ended_at" in task_of(project, run)["attempts"][0])
+            worker.process.send_signal(signal.SIGINT)
+            worker.process.wait(60)
+        with started(tmp_path / "b", "worker", f"--server={server.address}"):
+            assert outcome(project, run) == "held"
+    assert project.notes() == ["'lost'", "once"]
+
+
+def test_a_workflow_returns_the_declared_types(project: Project) -> None:
+    source = """
+        @task
+        def check() -> bool: return False
+        @workflow
+        def checks() -> dict[str, bool]: return {"ok": check()}
+        @flow
+        def main(): note(checks())
+    """
+    assert outcome(project, deploy(project, source)) == "succeeded"
+    assert project.notes() == ["{'ok': False}"]
+
+
+@pytest.mark.parametrize("replay, state", [("reuse", "held"), ("run", "succeeded")])
+def test_a_retry_after_a_cleanup_is_held(project: Project, replay: str, state: str) -> None:
+    source = f"""
+        @flow(retry={{"limit": 1, "delay": "1ms"}})
+        def main():
+            charge(1)
+            try: step("ship", run=f"test -e {{HOME}}/up || ! touch {{HOME}}/up")
+            except Exception: step("undo", run="true", replay="{replay}"); raise
+    """
+    assert outcome(project, submit(project, source)) == state
 
 
 def test_flows_that_call_each_other_finish_on_one_slot(project: Project) -> None:
@@ -171,6 +236,7 @@ def test_a_suspended_flow_outlives_its_worker(tmp_path: Path) -> None:
         ("step('a', run='true', secrets=['OTHER'])", 'add secrets=["OTHER"] to @flow'),
         ("step('a', sql={'connection': 'shop', 'query': 'select 1'})", 'connections=["shop"]'),
         ("step('a', run='echo ' + context.secret('OWN'))", "contain a secret"),
+        ("step('a', run=f'echo ${{{{ ds }}}} {HOME}')", "in a computed string"),
         ("step('a', rn='true')", "rn"),
     ],
 )

@@ -96,6 +96,8 @@ class Call:
             self.is_ambiguous = is_other or self.seen.has_stream
             separator = AMBIGUOUS if self.is_ambiguous else "."
             self.key: str = f"{self.digest}{separator}{self.scope.number(self.digest)}"
+        # A further try of a step has another key, but the same place among the kept endings.
+        self.place = self.key
         # Searching the shared arguments for each item would make a map quadratic.
         self.is_plain = bool(item and item.has_plain_arguments)
         self.has_futures = runner.has_futures
@@ -111,12 +113,12 @@ class Call:
 
     def kept(self) -> Ending | None:
         """Return the ending of this call in an earlier try of its scope."""
-        found = (self.scope.kept or {}).get(self.key)
+        found = (self.scope.kept or {}).get(self.place)
         return found and (_copied(found[0]), found[1])
 
     def keep(self, value: Any, error: BaseException | None = None) -> None:
         if self.scope.kept is not None and self.replay == "reuse" and not self.is_ambiguous:
-            self.scope.kept[self.key] = _copied(value), error
+            self.scope.kept[self.place] = _copied(value), error
 
 
 def _copied(value: Any) -> Any:

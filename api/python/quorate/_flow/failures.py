@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from .._api import StepFailed
 from .call import Call, raisers
 
 
@@ -38,7 +39,8 @@ class Failures:
         # By key, each with the time at which the flow got it.
         self.seen: dict[str, tuple[Call, BaseException, int]] = {}
         self.unfollowed: list[Call] = []
-        self.last_success = 0
+        # When the flow made its first and its last successful call, and the last in a handler.
+        self.first_success, self.last_success, self.last_cleanup = math.inf, 0, 0
 
     def raised(self, call: Call, error: BaseException) -> None:
         is_known = self.seen.get(call.key, [None])[0] is call
@@ -55,7 +57,11 @@ class Failures:
                 self.handle(one, "replay")
 
     def succeeded(self, call: Call) -> None:
-        self.last_success = max(self.last_success, call.made_at)
+        if call.made_at:
+            self.first_success = min(self.first_success, call.made_at)
+            self.last_success = max(self.last_success, call.made_at)
+            if call.is_in_handler and call.replay == "reuse":
+                self.last_cleanup = max(self.last_cleanup, call.made_at)
 
     def judge(self, error: BaseException) -> Iterator[tuple[Call, BaseException, str]]:
         """Say what a retry after `error` does with each failure: "repeat", "replay" or "ask"."""
@@ -64,5 +70,11 @@ class Failures:
         # Without a failed call to run again, a replay would end in the same way for ever.
         can_heal = any(raisers(one) for one in chain.values())
         for call, one, at in seen:
-            is_replaced = at < min(fatal, self.last_success)
-            yield call, one, "repeat" if not is_replaced else "replay" if can_heal else "ask"
+            if at == fatal and self.first_success < at < self.last_cleanup:
+                # The handler may have undone a call that a retry would skip.
+                yield call, one, "ask"
+            elif at < min(fatal, self.last_success):
+                yield call, one, "replay" if can_heal else "ask"
+            else:
+                is_lost = isinstance(one, StepFailed) and one.state == "lost"
+                yield call, one, "ask" if is_lost else "repeat"

@@ -99,9 +99,9 @@ class Journal:
                 self.diverge(f"{self.describe(position)} has succeeded, but has no recorded result")
             if self.earlier[position].get("is_handled"):
                 self.diverge(
-                    f"{self.describe(position)} has failed, and may have taken effect or been "
-                    "replaced by a later call; to let a retry repeat the failures that the flow "
-                    "has collected, raise its error `from` the first of them"
+                    f"{self.describe(position)} has failed, and may have taken effect, or a later "
+                    "call may have replaced it or undone earlier work; `quorate retry --all` runs "
+                    "every call again"
                 )
             return None
         call.position = position
@@ -141,7 +141,7 @@ class Journal:
             self.diverge(f"{event}, but has not called {self.describe(position)}")
 
     def refuse_new(self, call: Call) -> None:
-        shown = f"{call.name}({identity.preview(call.args, call.kwargs)})"
+        shown = f"{call.name}({call.shown or identity.preview(call.args, call.kwargs)})"
         if any(self.describe(it) == shown for it in list(self.unclaimed.values())):
             self.diverge(
                 f"an argument of {shown}, or a variable that the task captures, has other contents "

@@ -118,8 +118,10 @@ def restore(text: str) -> tuple[Any, BaseException | None]:
     if "cancelled" in data:
         return None, Cancelled(data["cancelled"])
     if found := data.get("step"):
-        step = Step(found["state"], {} if found["outputs"] is None else found["outputs"])
-        return (step, None) if found["error"] is None else (None, StepFailed(found["error"]))
+        state = found["state"].replace(" ", "_")
+        if found["error"] is not None:
+            return None, StepFailed(found["error"], state)
+        return Step(state, {} if found["outputs"] is None else found["outputs"]), None
     if "plain" in data:
         return data["plain"], None
     if "files" not in data:

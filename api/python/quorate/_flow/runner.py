@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 import traceback
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -64,6 +65,7 @@ class Runner:
         self.suspends = bool(settings.get("suspend"))
         self.failures = Failures(lambda *it: self.journal.handle(*it) if self.journal else None)
         self.previews = Previews()
+        self.step_tries: Counter[str] = Counter()
         # The calls of async tasks that nothing has awaited yet.
         self.unawaited: set[Call] = set()
         self.awaiting: dict[Call, Any] = {}

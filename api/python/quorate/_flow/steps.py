@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import inspect
 import json
+import re
 import time
 import types
 from collections.abc import Iterator, Mapping
@@ -32,7 +33,7 @@ BYTES_MAX = 256 * 1024
 CODE_KEYS = ("run", "query")
 
 
-def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.CodeType | None) -> Step:
+def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.FrameType | None) -> Step:
     journal = runner.journal
     if not journal:
         raise RuntimeError(
@@ -40,19 +41,28 @@ def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.CodeType
         )
     if not journal.has_steps:
         raise RuntimeError(f"step {name!r} needs a cluster whose upgrade to 0.6.0 has finished")
-    suspends = keys.pop("suspend", runner.suspends and not current.get())
-    written = set(_strings(caller.co_consts)) if caller else set()
+    replay = keys.pop("replay", "reuse")
+    suspends = keys.pop("suspend", runner.suspends and not current.get() and replay == "reuse")
+    if suspends and replay == "run":
+        raise call_keys.BadKey(f"step {name} would suspend at each start", "remove `replay`")
+    if keys.keys() == {"delay"}:
+        keys["noop"] = True
+    written = set(_written(caller)) if caller else set()
     text = json.dumps(_data({**keys, "id": name}, written), sort_keys=True)
     if len(text) > BYTES_MAX:
         raise StepFailed(f"the keys of step {name} are larger than {BYTES_MAX // 1024} KiB")
-    task = Task(step, {"id": name, "replay": "reuse", "on_lost": "retry"}, {})
+    task = Task(step, {"id": name, "replay": replay, "on_lost": "retry"}, {})
     call = Call(runner, task, (text,), {})
+    call.is_recorded = True
+    # A restart must find each try of an inner `retry`, or it would count them from the start.
+    runner.step_tries[call.place] += 1
+    if (tries := runner.step_tries[call.place]) > 1:
+        call.key += f"+{tries}"
     call.shown = ", ".join(keys)
     runner.failures.called(call)
     value, error = runner.recorded(call, journal) or _run(runner, journal, call, suspends)
     if error:
-        if not getattr(error, "is_lost", False):
-            runner.failures.raised(call, error)
+        runner.failures.raised(call, error)
         raise error
     runner.failures.succeeded(call)
     call.keep(value)
@@ -74,9 +84,13 @@ def _run(runner: Runner, journal: Journal, call: Call, suspends: bool) -> Any:
         end = journal.ask_step(call, None)
     if end["result"]:
         return results.restore(end["result"])
-    error = StepFailed(end["error"] or f"the journal has no room for the result of {call.name}")
-    error.is_lost = True
-    return None, error
+    return None, StepFailed(f"the journal has no room for the result of {call.name}", "lost")
+
+
+def _written(caller: types.FrameType) -> Iterator[str]:
+    """Yield the literals of a function, and the constants of its module that it names."""
+    named = [caller.f_globals.get(it) for it in caller.f_code.co_names]
+    return _strings([*caller.f_code.co_consts, *named])
 
 
 def _strings(constants: Any) -> Iterator[str]:
@@ -103,6 +117,10 @@ def _data(value: Any, written: set[str], key: str = "") -> Any:
     marks = ["${{"] if key in CODE_KEYS else ["$", "{{"]
     if value in written or not any(mark in value for mark in marks):
         return value
+    for found in re.findall(r"\$\{\{[^{}]*\}\}", value):
+        if any(found in it for it in written):
+            message = f"a step gets {found} in a computed string, where it could be data"
+            raise call_keys.BadKey(message, "use a value of Python, such as context.date()")
     escapes = {ord(char): f"\\u{ord(char):04x}" for char in "${}"}
     return "${{ " + json.dumps(value, ensure_ascii=False).translate(escapes) + " }}"
 
@@ -134,9 +152,15 @@ def _result(finished: Step, hint: Any, module: str) -> Any:
     if kind == "any" or kinds.has_files(kind):
         return finished
     if kinds.head(base) in ("dict", "record"):
-        return finished.outputs
-    text = finished.outputs.get("result")
+        return {key: _typed(it, kinds.part(base, key)) for key, it in finished.outputs.items()}
+    return _typed(finished.outputs.get("result"), kind)
+
+
+def _typed(text: str | None, kind: Any) -> Any:
+    base = kinds.required(kind)
     if text is None or text == "" and base != kind:
         return None
+    if kind == "any":
+        return text
     value = json.loads(text) if kinds.head(base) in kinds.PARSED else text
     return conform(value, kind, "the result of a workflow", True)

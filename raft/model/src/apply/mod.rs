@@ -19,6 +19,7 @@
 mod alert;
 mod alert_outbox;
 mod alert_problem;
+mod archive;
 mod asset;
 mod attempt;
 mod audit;

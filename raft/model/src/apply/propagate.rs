@@ -19,7 +19,7 @@ use crate::types::concurrency::DateOptions;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::{Attempt, Name, RunId, TaskId};
 use crate::types::reason::Reason;
-use crate::types::run::{ArchivedRun, Run, RunEnd, RunStatus, RunStop};
+use crate::types::run::{Run, RunEnd, RunStatus, RunStop};
 use crate::types::task::{ForcedResult, StopReason, Task, TaskEnd, TaskStatus};
 use crate::types::timer::Timer;
 use crate::types::workflow::{
@@ -556,24 +556,4 @@ pub(crate) fn withdraw(state: &mut State, output: &mut Output, task: TaskId) -> 
         }
     }
     false
-}
-
-impl State {
-    /// Moves a finished run out of the live state.
-    pub(crate) fn archive_run(&mut self, output: &mut Output, id: RunId) {
-        let Some(run) = self.runs.remove(&id) else { return };
-        let applied = self.applied();
-        if let Some(workflow) = self.workflows.get_mut(&run.workflow) {
-            workflow.left = applied;
-        }
-        if let Some(others) = self.runs_of.get_mut(&run.workflow) {
-            others.remove(&id);
-            if others.is_empty() {
-                self.runs_of.remove(&run.workflow);
-            }
-        }
-        let definition = Arc::clone(self.definition(run.definition));
-        self.release_definition(run.definition);
-        output.retired.push(ArchivedRun { id, run, definition });
-    }
 }

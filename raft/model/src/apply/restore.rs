@@ -36,6 +36,7 @@ impl State {
             self.set_note(task, Some(&Reason::flow_restored()));
             attempt::handle_loss(self, output, task, OnLost::Hold);
         }
+        self.runs.update_index();
         for task in sessions {
             let TaskStatus::Running(running) = &mut self.task_mut(task).status else { continue };
             let reserved = Job::reserved(task, running.attempt, running.assigned_at);

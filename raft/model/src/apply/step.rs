@@ -32,19 +32,19 @@ pub(super) fn end(state: &mut State, output: &mut Output, id: RunId, task: TaskI
     else {
         return;
     };
-    let end = step.end().unwrap_or(TaskEnd::Cancelled);
+    let (is_lost, has_parts, now) = (step.is_lost(spec), !step.children.is_empty(), state.now());
+    let end = if is_lost { TaskEnd::Lost } else { step.end().unwrap_or(TaskEnd::Cancelled) };
     let error = end.is_failure().then(|| {
         let cause = child::failure_cause(state, id, run).map(|it| format!(": {}", it.error));
         format!("step {} ended as {end}{}", spec.id, cause.unwrap_or_default())
     });
-    let mut ended = CallEnd::of_step(end, step.outputs.as_ref(), error);
-    let (is_lost, now) = (step.is_lost(spec), state.now());
-    ended.result.take_if(|_| is_lost);
+    let ended = CallEnd::of_step(end, step.outputs.as_ref(), error);
     let found = state.task_mut(task);
     let Some(journal) = found.journal.0.as_mut() else { return };
     let Some(at) = journal.steps.0.remove(&id) else { return };
     journal.finish(at, (now, ended), |_| true);
     let call = &mut journal.calls[at as usize];
+    call.has_parts.0 = has_parts;
     (call.is_handled.0, call.spec.is_optional) = (is_lost, call.spec.is_optional && !is_lost);
     output.events.push(Event::Task(task));
     if found.status != TaskStatus::Nested {

@@ -54,6 +54,14 @@ impl State {
         let mut runs = self.self_and_ancestors(id);
         let (Some((_, run)), Some((outer, caller))) = (runs.next(), runs.next()) else { return id };
         let Some(task) = run.parent.as_ref().map(|parent| parent.task) else { return id };
+        if run.is_step() {
+            // Each further try of a step has a suffix.
+            let journal = self.task(task).ok().and_then(|it| it.journal.as_deref());
+            let call = journal.and_then(|it| it.calls.get(*it.steps.get(&id)? as usize));
+            let key = call.and_then(|it| it.spec.key.split('+').next()).unwrap_or_default();
+            let seed = [&self.key_of_run(outer).0.as_bytes()[..], key.as_bytes()].concat();
+            return RunId(Uuid::from_u128(xxh3_128(&seed)));
+        }
         let resumes = *self.definition(caller.definition).has_safe_defaults
             && self.task_definition(task).is_ok_and(|spec| {
                 matches!(&spec.action, Action::Workflow(call) if !*call.restarts)

@@ -111,6 +111,9 @@ pub struct Call {
     /// the flow.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub is_handled: Since<6, bool>,
+    /// Whether the step had child runs of its own, in which some tasks may have succeeded.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub has_parts: Since<6, bool>,
 }
 
 impl Call {

@@ -6,7 +6,7 @@ use quorate_api::spec;
 use quorate_model::command::StartStep;
 use quorate_model::plan::{connections_named_by, resumable, secrets_named_by};
 use quorate_model::workflow::{Action, Definition, TaskDefinition};
-use quorate_model::{Dispatch, ReusedTasks, RunId, SettingKind, State};
+use quorate_model::{Call, Dispatch, Replay, ReusedTasks, RunId, SettingKind, State, Task};
 use quorate_raft::{Node, platform};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -22,15 +22,21 @@ pub(super) async fn plan(
     let planned = platform::blocking(move || {
         let parsed = parse(&task);
         let (definition, earlier, live) = node.with_state(|state| {
-            let call =
-                state.task(dispatch.task).ok().and_then(|it| it.calls().get(position as usize));
-            let earlier = call.and_then(|call| *call.step);
+            let calls = state.task(dispatch.task).map(Task::calls).unwrap_or_default();
+            // Each further try of a step has the same key, with a suffix.
+            let stem = |call: &Call| call.spec.key.split('+').next().map(str::to_owned);
+            let own = calls.get(position as usize).and_then(stem);
+            let earlier = calls.iter().filter(|it| it.step.is_some() && stem(it) == own);
+            let earlier = earlier.filter(|it| it.spec.replay == Some(Replay::Reuse));
+            let earlier = earlier.filter_map(|it| *it.step).max();
             let definition = parsed.and_then(|step| within_flow(state, dispatch, step));
             (definition, earlier, earlier.and_then(|id| state.live_run(id)))
         });
         let stored = earlier.filter(|_| live.is_none()).map(|id| node.history().get(id));
         let earlier = live.or(stored.transpose().ok()?.flatten());
-        let ended = Vec::from_iter(earlier.and_then(|run| resumable(&run, 0)));
+        let mut ended = Vec::from_iter(earlier.and_then(|run| resumable(&run, 0)));
+        // A fix of the called workflow must not make its successful tasks run again.
+        ended.iter_mut().for_each(|task| task.keeps_results.0 = true);
         let (run, head_start) = (RunId(Uuid::now_v7()), ReusedTasks { ended, first: None });
         Some(StartStep { dispatch, position, run, definition, head_start })
     });

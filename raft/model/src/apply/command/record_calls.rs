@@ -11,7 +11,7 @@ use crate::types::effect::{Dispatch, Event};
 use crate::types::id::{Attempt, UnixMs};
 use crate::types::job::JobError;
 use crate::types::journal::{
-    CALL_NAME_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, Handling, Journal,
+    CALL_NAME_BYTES_MAX, CALLS_MAX, Call, CallEnd, CallSpec, Handling, Journal, Replay,
 };
 use crate::types::rejection::Rejection;
 use crate::types::reply::Reply;
@@ -93,8 +93,11 @@ impl RecordCalls {
 fn begin(journal: &mut Journal, at: usize, spec: CallSpec, (attempt, now): (Attempt, UnixMs)) {
     let step = journal.calls.get(at).and_then(|earlier| *earlier.step);
     match journal.calls.get(at) {
+        Some(it) if it.attempt == attempt => return,
         // A step may have finished since the flow has read its journal.
-        Some(it) if it.attempt == attempt || step.is_some() && it.is_recorded() => return,
+        Some(it) if step.is_some() && it.is_recorded() && spec.replay == Some(Replay::Reuse) => {
+            return;
+        }
         Some(earlier) if journal.is_open_step(earlier) => {
             journal.calls[at].attempt = attempt;
             return;
@@ -104,7 +107,15 @@ fn begin(journal: &mut Journal, at: usize, spec: CallSpec, (attempt, now): (Atte
     }
     let arguments = journal.stored(spec.arguments).unwrap_or_default();
     let (spec, step, is_handled) = (CallSpec { arguments, ..spec }, Since(step), Since(false));
-    let call = Call { spec, attempt, started_at: now, end: None, step, is_handled };
+    let call = Call {
+        spec,
+        attempt,
+        started_at: now,
+        end: None,
+        step,
+        is_handled,
+        has_parts: Since(false),
+    };
     match journal.calls.get_mut(at) {
         Some(earlier) => *earlier = call,
         None => journal.calls.push(call),

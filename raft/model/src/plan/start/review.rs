@@ -402,7 +402,9 @@ impl<'a> Review<'a> {
     ) -> Result<Repeats, String> {
         let again = |names| format!("the successful calls of {names} run again");
         if let Some(journal) = entry.journal.as_deref() {
-            let names = functions(journal.calls.iter().filter(|call| !call.is_recorded()));
+            // A failed step resumes its child run.
+            let lost = journal.calls.iter().filter(|it| it.has_succeeded() && !it.is_recorded());
+            let names = functions(lost);
             return Ok(Vec::from_iter(names.map(again)));
         }
         let task = self.label(spec);

@@ -142,7 +142,8 @@ fn evaluated(value: Value, context: &Context) -> Value {
 
 /// Names the functions of the successful calls, except those whose author lets them run again.
 pub(super) fn functions<'c>(calls: impl Iterator<Item = &'c Call>) -> Option<String> {
-    let again = calls.filter(|it| it.has_succeeded() && it.spec.replay != Some(Replay::Run));
+    let again = calls
+        .filter(|it| (it.has_succeeded() || *it.has_parts) && it.spec.replay != Some(Replay::Run));
     let names: BTreeSet<&str> = again.map(|it| it.spec.function.as_str()).collect();
     let more = (names.len() > NAMED_MAX).then_some("...");
     let names: Vec<_> = names.into_iter().take(NAMED_MAX).chain(more).collect();

@@ -1,6 +1,8 @@
 //! The verbs for what the leader observes: overdue dates, conditions, stores and the calls of flows.
 
-use quorate_model::command::{CallChange, DeferTask, RecordCalls, RecordCondition, RecordOverdue};
+use quorate_model::command::{
+    CallChange, DeferTask, RecordCalls, RecordCondition, RecordOverdue, StartStep,
+};
 use quorate_model::{CallSpec, Condition, DurationMs, Name, Overdue, Reason, State, UnixMs};
 
 use super::propose::{Args, next, required, take};
@@ -33,6 +35,16 @@ impl Script {
     pub(super) fn defer(&self, args: &mut Args<'_>) -> Outcome<DeferTask> {
         let task = self.names.task(required(args, "task")?)?;
         Ok(DeferTask { task, after: DurationMs(next(args, "delay")?), reason: "Vault".to_owned() })
+    }
+
+    /// `flowstep TASK POSITION RUN WORKFLOW`, from the worker of the latest attempt.
+    pub(super) fn start_step(&self, args: &mut Args<'_>) -> Outcome<StartStep> {
+        let task = self.names.task(required(args, "task")?)?;
+        let attempt = self.replicas.state.task(task)?.attempts_begun;
+        let dispatch = *self.started.get(&(task, attempt)).ok_or("no such attempt")?;
+        let (position, run) = (next(args, "position")?, super::names::run(required(args, "run")?)?);
+        let definition = Ok(crate::notation::workflow(required(args, "workflow")?)?);
+        Ok(StartStep { dispatch, position, run, definition, head_start: Default::default() })
     }
 
     /// `call TASK POSITION`, from the worker of the latest or the given attempt.
