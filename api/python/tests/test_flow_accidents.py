@@ -104,6 +104,21 @@ def test_a_retry_checks_the_open_calls_whatever_ended_the_process(project: Proje
     assert "quorate decide" in project.cli("why", run)
 
 
+def test_a_cancel_of_a_held_flow_is_no_consent_to_repeat_it(project: Project) -> None:
+    source = """
+        @task(on_lost="hold")
+        def pay(): note("pay"); crash()
+        @flow(replay="reuse")
+        def main(): pay()
+    """
+    run = submit(project, source)
+    assert outcome(project, run) == "held"
+    project.cli("cancel", run)
+    assert outcome(project, run) == "cancelled"
+    assert "--yes" in project.cli("retry", run, code=7)
+    assert project.notes() == ["'pay'"]
+
+
 def test_no_run_is_green_with_an_open_call(project: Project) -> None:
     source = """
         @task

@@ -136,6 +136,39 @@ def test_a_lost_step_raises_and_is_not_repeated(tmp_path: Path) -> None:
     assert project.notes() == ["'lost'", "once"]
 
 
+def test_an_inner_retry_resumes_its_step(project: Project) -> None:
+    source = """
+        @flow(retry={"limit": 1, "delay": "1ms"})
+        def send():
+            script = f"echo $I >> {HOME}/ledger; test $I = a || test -e {HOME}/up || ! touch {HOME}/up"
+            step("each", for_each=["a", "b"], env={"I": "${{ item }}"}, run=script)
+        @flow
+        def main(): send()
+    """
+    assert outcome(project, deploy(project, source)) == "succeeded"
+    assert project.notes() == ["a", "b", "b"]
+
+
+def test_a_polling_loop_ends(project: Project) -> None:
+    source = """
+        @task(replay="run")
+        def is_ready(): return context.attempt() > 2
+        @flow
+        def main():
+            while not is_ready(): step("pause", delay="1s", suspend=True)
+            charge(1)
+    """
+    assert outcome(project, submit(project, source)) == "succeeded"
+    assert project.notes() == ["'charge' 1"]
+
+
+def test_a_step_cannot_use_the_pool_of_its_flow(project: Project) -> None:
+    project.cli("pool", "set", "db", "1")
+    run = submit(project, "@flow(pool='db')\ndef main(): step('a', run='true', pool='db')")
+    assert outcome(project, run) == "failed"
+    assert "its flow holds pool db" in task_of(project, run)["attempts"][0]["error"]
+
+
 def test_a_workflow_returns_the_declared_types(project: Project) -> None:
     source = """
         @task

@@ -258,7 +258,7 @@ fn repeated_lost_task<'a>(
     }
     let mut tasks = (0..).zip(earlier.run.tasks.iter().zip(&earlier.definition.tasks));
     let (_, (_, spec)) =
-        tasks.find(|(at, (task, spec))| task.is_lost(spec) && !settled.contains(at))?;
+        tasks.find(|(at, (task, spec))| task.is_unsettled(spec) && !settled.contains(at))?;
     Some(&spec.id)
 }
 

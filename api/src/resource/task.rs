@@ -133,7 +133,7 @@ fn step(found: &ArchivedRun, id: &str) -> Result<Option<RunId>, ApiError> {
             format!("{} unfinished steps have the id {id}; name the run of one", open.len());
         return Err(ApiError::new(Code::Conflict, detail).of_run(found.id));
     }
-    Ok(open.last().or(ended.last()).and_then(|call| *call.step))
+    Ok(open.last().or_else(|| ended.last()).and_then(|call| *call.step))
 }
 
 fn position(found: &ArchivedRun, task: &str) -> Option<usize> {

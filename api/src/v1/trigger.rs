@@ -111,14 +111,7 @@ pub(super) async fn fire(
     write.key = Some(key);
     // The caller is identified by the name of the secret.
     write.context.caller.asker.who = secret.to_string();
-    let begun = begin(&write, start, false, name.clone(), Vec::new()).await.map_err(|failure| {
-        if failure.code != Code::KeyReused {
-            return failure;
-        }
-        let detail = "another event has had the same body, and only the body is signed; put a unique \
-                      value in each body";
-        ApiError::new(Code::Conflict, detail)
-    });
+    let begun = begin(&write, start, false, name.clone(), Vec::new()).await.map_err(of_equal_body);
     if let Err(failure) = &begun
         && failure.code.status().is_client_error()
         && !failure.code.is_retryable()
@@ -134,6 +127,13 @@ pub(super) async fn fire(
         }
     }
     begun
+}
+
+/// Explains the refusal of an event whose key was used by another delivery.
+fn of_equal_body(failure: ApiError) -> ApiError {
+    let detail = "another event has had the same body, and only the body is signed; put a unique \
+                  value in each body";
+    if failure.code == Code::KeyReused { ApiError::new(Code::Conflict, detail) } else { failure }
 }
 
 /// Checks the signature of a delivery, and returns its id.

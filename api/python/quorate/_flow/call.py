@@ -76,6 +76,8 @@ class Call:
         self.kept_inside = self.scope.kept_for(self.retry)
         self.is_in_handler = sys.exc_info()[1] not in (None, runner.handled)
         self.needs = _take_needs(task.__wrapped__, kwargs)
+        # A step that only lets time pass has no effect that a restart could miss.
+        self.is_pause = False
         self.position, self.tries, self.made_at = -1, 0, 0
         self.label: str = self.outer.label if self.outer else ""
         # It is a part of the call around it, unless the task itself must not repeat.

@@ -50,7 +50,7 @@ class Failures:
 
     def called(self, call: Call) -> None:
         """Keep the earlier failures at once, because the process may get no chance later."""
-        if call.is_recorded and call.replay != "run":
+        if call.is_recorded and call.replay != "run" and not call.is_pause:
             call.made_at = next(self.clock)
             failed, self.unfollowed = self.unfollowed, []
             for one in failed:

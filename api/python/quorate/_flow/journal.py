@@ -100,8 +100,8 @@ class Journal:
             if self.earlier[position].get("is_handled"):
                 self.diverge(
                     f"{self.describe(position)} has failed, and may have taken effect, or a later "
-                    "call may have replaced it or undone earlier work; `quorate retry --all` runs "
-                    "every call again"
+                    "call may have replaced it or undone earlier work; to run every call again, "
+                    "cancel the run and use `quorate retry --all`"
                 )
             return None
         call.position = position
@@ -129,7 +129,7 @@ class Journal:
     def is_early(self, call: Call) -> bool:
         """Whether a new call could be a recorded one with other arguments."""
         is_new = call.key not in self.positions and not call.outer
-        return bool(self.unclaimed) and call.replay != "run" and is_new
+        return bool(self.unclaimed) and call.replay != "run" and is_new and not call.is_pause
 
     def describe(self, position: int) -> str:
         spec = self.earlier[position]["spec"]
@@ -167,7 +167,7 @@ class Journal:
             "on_lost": call.on_lost or ("retry" if call.retry.limit else None),
             "index": call.index if self.has_steps else None,
             # A restart that reuses the outer call never makes the inner one.
-            "is_optional": call.is_in_handler or call.outer is not None,
+            "is_optional": call.is_in_handler or call.outer is not None or call.is_pause,
         }
         call.position, number = self._begin(call.key, spec, is_step)
         call.label = f"{function}#{call.position + 1}"

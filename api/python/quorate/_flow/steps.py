@@ -47,13 +47,13 @@ def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.FrameTyp
         raise call_keys.BadKey(f"step {name} would suspend at each start", "remove `replay`")
     if keys.keys() == {"delay"}:
         keys["noop"] = True
-    written = set(_written(caller)) if caller else set()
+    written = list(_written(caller)) if caller else []
     text = json.dumps(_data({**keys, "id": name}, written), sort_keys=True)
     if len(text) > BYTES_MAX:
         raise StepFailed(f"the keys of step {name} are larger than {BYTES_MAX // 1024} KiB")
     task = Task(step, {"id": name, "replay": replay, "on_lost": "retry"}, {})
     call = Call(runner, task, (text,), {})
-    call.is_recorded = True
+    call.is_recorded, call.is_pause = True, "noop" in keys
     # A restart must find each try of an inner `retry`, or it would count them from the start.
     runner.step_tries[call.place] += 1
     if (tries := runner.step_tries[call.place]) > 1:
@@ -101,7 +101,7 @@ def _strings(constants: Any) -> Iterator[str]:
             yield from _strings(value)
 
 
-def _data(value: Any, written: set[str], key: str = "") -> Any:
+def _data(value: Any, written: list[str], key: str = "") -> Any:
     """Only the strings that stand in the caller's code are templates. All others are data."""
     if isinstance(value, Unevaluated):
         return "${{ " + value.text + " }}"
@@ -113,9 +113,9 @@ def _data(value: Any, written: set[str], key: str = "") -> Any:
         return f"{value // datetime.timedelta(milliseconds=1)}ms"
     if not isinstance(value, str):
         plain = encode(value)[1]
-        return _data(plain, set()) if isinstance(plain, (str, list, dict)) else plain
+        return _data(plain, []) if isinstance(plain, (str, list, dict)) else plain
     marks = ["${{"] if key in CODE_KEYS else ["$", "{{"]
-    if value in written or not any(mark in value for mark in marks):
+    if any(value is it for it in written) or not any(mark in value for mark in marks):
         return value
     for found in re.findall(r"\$\{\{[^{}]*\}\}", value):
         if any(found in it for it in written):

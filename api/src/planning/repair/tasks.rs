@@ -140,7 +140,7 @@ impl<'a> Selection<'a> {
             let cell = self.date.task(spec.id.as_str());
             let earlier = cell.and_then(|cell| self.runs.get(&cell.run?));
             let lost = cell.is_some_and(|cell| cell.end == Some(TaskEnd::Lost))
-                || earlier.is_some_and(|it| it.run.tasks[at].is_lost(spec));
+                || earlier.is_some_and(|it| it.run.tasks[at].is_unsettled(spec));
             // A task that only follows another one may still repeat lost work.
             let cause = cause.or_else(|| lost.then_some(RepairCause::Failed));
             let changed =

@@ -231,7 +231,15 @@ impl AttemptView {
                 (AttemptState::Stopped, Some(*code), None, Some(Reason::skipped_itself(code)))
             }
             Outcome::Rescheduled(request) => {
-                (AttemptState::Stopped, Some(request.code), None, Some(Reason::rescheduled()))
+                // No script asks for a later start with the code 0.
+                let suspended = || Reason::text("the flow was suspended for a step");
+                let code = Some(request.code).filter(|&code| code != 0);
+                (
+                    AttemptState::Stopped,
+                    code,
+                    None,
+                    Some(code.map_or_else(suspended, |_| Reason::rescheduled())),
+                )
             }
             Outcome::Returned => (AttemptState::Returned, None, None, None),
             Outcome::Lost => (AttemptState::Lost, None, None, None),

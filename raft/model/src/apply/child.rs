@@ -129,7 +129,9 @@ fn once_only(state: &State, run: &Run, end: RunEnd) -> Option<OnceOnly> {
         return None;
     }
     let tasks = || run.tasks.iter().zip(&state.definition(run.definition).tasks);
-    let is_lost = tasks().any(|(task, spec)| task.is_lost(spec));
+    let is_lost = tasks().any(|(task, spec)| {
+        if state.has(Feature::Steps) { task.is_unsettled(spec) } else { task.is_lost(spec) }
+    });
     let has_any = tasks().any(|(task, spec)| {
         let has_begun = task.attempts_begun.0 > 0 || task.origin.is_some();
         // A reused loop or call may stand for such work in an earlier run.

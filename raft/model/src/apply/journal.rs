@@ -64,8 +64,10 @@ pub(super) fn obstacle_after_failure(state: &State, task: TaskId) -> Option<(OnL
 pub(super) fn undone(state: &State, task: TaskId, attempt: Attempt) -> Option<String> {
     let journal =
         state.task(task).ok()?.journal.as_deref().filter(|_| state.has(Feature::Steps))?;
-    let is_open = |it: &&Call| it.attempt == attempt && it.end.is_none();
-    let calls = functions(journal.calls.iter().filter(is_open).chain(journal.open_steps()))?;
+    // A step of an earlier attempt that the flow may pass over is cancelled.
+    let is_due =
+        |it: &Call| it.attempt == attempt || journal.is_open_step(it) && !it.spec.is_optional;
+    let calls = functions(journal.calls.iter().filter(|it| it.end.is_none() && is_due(it)))?;
     Some(format!("the flow's process has exited before these calls ended: {calls}"))
 }
 

@@ -32,7 +32,8 @@ pub(super) fn end(state: &mut State, output: &mut Output, id: RunId, task: TaskI
     else {
         return;
     };
-    let (is_lost, has_parts, now) = (step.is_lost(spec), !step.children.is_empty(), state.now());
+    let (is_lost, has_parts, now) =
+        (step.is_unsettled(spec), !step.children.is_empty(), state.now());
     let end = if is_lost { TaskEnd::Lost } else { step.end().unwrap_or(TaskEnd::Cancelled) };
     let error = end.is_failure().then(|| {
         let cause = child::failure_cause(state, id, run).map(|it| format!(": {}", it.error));
@@ -72,7 +73,9 @@ pub(super) fn await_all(
     }
     let found = state.task_mut(task);
     let ending = end.map(|end| ForcedResult { end, outputs: found.outputs.take() });
-    found.journal.0.get_or_insert_default().ending.0 = ending;
+    let kept = &mut found.journal.0.get_or_insert_default().ending.0;
+    // A success counts, even if the run is cancelled now.
+    *kept = kept.take().filter(|it| it.end == TaskEnd::Succeeded && end.is_some()).or(ending);
     found.status = TaskStatus::Nested;
     output.events.push(Event::Task(task));
     if end.is_some() {

@@ -554,7 +554,8 @@ fn check_attempts(id: TaskId, task: &Task, spec: &TaskDefinition) -> Result<(), 
         task.decision.as_ref().is_some_and(|made| made.verdict == ManualAction::Succeeded);
     // A running attempt may succeed on its own after an operator marks the task as succeeded.
     let least = usize::from(succeeded && works && !declared && task.origin.is_none());
-    ensure((least..=usize::from(succeeded)).contains(&successes), || {
+    let is_ending = task.journal.as_ref().is_some_and(|it| it.ending.is_some());
+    ensure((least..=usize::from(succeeded || is_ending)).contains(&successes), || {
         format!("{id} succeeded {successes} times")
     })?;
     let kept = task.attempts.len() + usize::from(task.running_attempt().is_some());

@@ -9,7 +9,9 @@ use crate::types::failure::FailedTask;
 use crate::types::id::{Attempt, DurationMs, Json, Name, RunId, TaskId};
 use crate::types::received::Received;
 use crate::types::run::{Run, RunEnd};
-use crate::types::task::{ForcedResult, LogStamp, OUTPUT_BYTES_MAX, Outcome, Task, TaskEnd};
+use crate::types::task::{
+    ForcedResult, LogStamp, ManualAction, OUTPUT_BYTES_MAX, Outcome, Task, TaskEnd,
+};
 use crate::types::workflow::{OnLost, TaskDefinition};
 
 /// Maximum nesting depth, not counting the outermost run: five sub-workflows, each with `for_each`.
@@ -72,6 +74,18 @@ impl Task {
         self.end() == Some(TaskEnd::Lost)
             || was_held
             || self.end().is_none_or(TaskEnd::is_failure) && once_only.is_some_and(|it| it.is_lost)
+    }
+
+    /// Like [`is_lost`](Self::is_lost), but counts every task that was cancelled while it was held.
+    #[must_use]
+    pub fn is_unsettled(&self, spec: &TaskDefinition) -> bool {
+        let is_latest = |held: LogStamp| {
+            let retry = self.decision.as_ref().filter(|it| it.verdict == ManualAction::Retry);
+            let later = self.attempts.last().map(|it| it.ended).into_iter();
+            later.chain(retry.map(|it| it.mark)).all(|it| it.index <= held.index)
+        };
+        self.is_lost(spec)
+            || self.end() == Some(TaskEnd::Cancelled) && self.held.is_some_and(is_latest)
     }
 
     /// Whether the last attempt, or a task in its child run, may have taken effect without

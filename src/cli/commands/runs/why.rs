@@ -312,7 +312,7 @@ impl RunContext {
         let note = task.note.clone().or_else(|| approval_question(task)).or_else(|| held(task));
         let note = note.map(|note| match task.held && task.calls.is_some() {
             true => {
-                format!("{note}; to go on, run `quorate decide {} {} retry`", self.run.id, task.id)
+                format!("{note}; `quorate decide {} {}` ends the hold", self.run.id, task.id)
             }
             false => note,
         });

@@ -34,13 +34,14 @@ impl Sessions {
             Some(self.node.with_state(|state| standing(state, dispatch)))
         } else {
             // The command is proposed before a read too. It proves that the attempt owns the task.
-            let mut commands = vec![Command::RecordCalls(record)];
+            let mut commands = Vec::new();
             if let Some((position, task)) = position.zip(task) {
-                let Some(start) = steps::plan(&self.node, dispatch, position, task).await else {
+                let Some(start) = steps::plan(&self.node, &record, position, task).await else {
                     return;
                 };
                 commands.push(Command::StartStep(Box::new(start)));
             }
+            commands.insert(0, Command::RecordCalls(record));
             self.commit_calls(term, dispatch, commands).await
         };
         let Some(verdict) = verdict else { return debug!(%dispatch, "calls not recorded") };

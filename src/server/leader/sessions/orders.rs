@@ -211,7 +211,7 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     };
     let sealed = slots.iter().map(secret).collect();
     let setup = flight.rendered.as_ref().and_then(|rendered| rendered.setup.0.clone());
-    let kind = task.action.work_kind()?;
+    let (kind, requires_jobs) = (task.action.work_kind()?, workflow.requires_jobs_of(task));
     add_conventions(workflow, kind.as_str(), &mut env);
     let project = project(state, dispatch, setup, &env);
     let job = job_order(state, cluster, dispatch.task, flight);
@@ -225,7 +225,6 @@ fn start_task(state: &State, cluster: ClusterId, effect: &Effect) -> Option<Seal
     if *workflow.has_safe_defaults && WorkKind::Http.is(kind.as_str()) && task.poll.is_none() {
         env.insert(SENDS_ONCE_VARIABLE.to_owned(), true.to_string());
     }
-    let requires_jobs = workflow.requires_jobs_of(task);
     let task = StartTask {
         dispatch,
         workflow: run.workflow.clone(),

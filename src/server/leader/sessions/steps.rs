@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use quorate_api::spec;
-use quorate_model::command::StartStep;
+use quorate_model::command::{CallChange, RecordCalls, StartStep};
 use quorate_model::plan::{connections_named_by, resumable, secrets_named_by};
 use quorate_model::workflow::{Action, Definition, TaskDefinition};
-use quorate_model::{Call, Dispatch, Replay, ReusedTasks, RunId, SettingKind, State, Task};
+use quorate_model::{CallSpec, Dispatch, Replay, ReusedTasks, RunId, SettingKind, State, Task};
 use quorate_raft::{Node, platform};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -14,19 +14,24 @@ use uuid::Uuid;
 /// Returns the command that starts a step, or `None` if its earlier run cannot be read now.
 pub(super) async fn plan(
     node: &Node,
-    dispatch: Dispatch,
+    record: &RecordCalls,
     position: u32,
     task: String,
 ) -> Option<StartStep> {
-    let node = node.clone();
+    let (node, dispatch) = (node.clone(), record.dispatch);
+    let begun = record.changes.iter().find_map(|change| {
+        let CallChange::Begin(at, spec) = change else { return None };
+        (*at == position).then(|| spec.clone())
+    });
     let planned = platform::blocking(move || {
         let parsed = parse(&task);
         let (definition, earlier, live) = node.with_state(|state| {
             let calls = state.task(dispatch.task).map(Task::calls).unwrap_or_default();
             // Each further try of a step has the same key, with a suffix.
-            let stem = |call: &Call| call.spec.key.split('+').next().map(str::to_owned);
-            let own = calls.get(position as usize).and_then(stem);
-            let earlier = calls.iter().filter(|it| it.step.is_some() && stem(it) == own);
+            let stem = |spec: &CallSpec| spec.key.split('+').next().map(str::to_owned);
+            let own = begun.as_ref().or_else(|| Some(&calls.get(position as usize)?.spec));
+            let own = own.and_then(stem);
+            let earlier = calls.iter().filter(|it| it.step.is_some() && stem(&it.spec) == own);
             let earlier = earlier.filter(|it| it.spec.replay == Some(Replay::Reuse));
             let earlier = earlier.filter_map(|it| *it.step).max();
             let definition = parsed.and_then(|step| within_flow(state, dispatch, step));
@@ -81,6 +86,12 @@ fn within_flow(
     };
     if let Some(missing) = needs(&step).difference(&needs(flow)).next() {
         return Err(format!("a step may use only what its flow declares; add {missing} to @flow"));
+    }
+    let pool = |task: &TaskDefinition| task.demand.pool.as_ref().map(|it| it.name.clone());
+    let held = state.task_definition(dispatch.task).ok().and_then(pool);
+    if let Some(name) = held.filter(|it| step.tasks.iter().filter_map(pool).any(|own| own == *it)) {
+        let advice = "set `pool` on only one of them";
+        return Err(format!("the step could wait for ever: its flow holds pool {name}; {advice}"));
     }
     let is_alone = |task: &TaskDefinition| {
         task.hook.is_none() && task.past.is_none() && !matches!(task.action, Action::Switch(_))
