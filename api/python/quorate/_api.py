@@ -149,16 +149,7 @@ class Flow(Workflow):
 
 
 class Step:
-    """A finished step of a flow. A workflow function gets a placeholder instead."""
-
-    def __init__(self, state: str, outputs: Any) -> None:
-        self.state, self.outputs = state, outputs
-
-    def __bool__(self) -> bool:
-        raise TypeError("a step is neither true nor false; test its `state` or its `outputs`")
-
-    def file(self, path: str) -> Any:
-        raise RuntimeError(f"a flow cannot read {path} of a step; store it, and pass its location")
+    """A task or a value that exists only in a run."""
 
 
 class StepFailed(Exception):

@@ -239,10 +239,11 @@ def reached(flow: Any, root: Any, seen: Any = None) -> Iterator[tuple[Decorated,
         cells = zip(function.__code__.co_freevars, function.__closure__ or ())
         names = {name: _contents(cell) for name, cell in cells}
         for value, attribute in _named(function.__code__, function.__globals__, names):
-            if isinstance(value, Decorated) and value is not flow:
+            # `isinstance` would load a lazy object, such as a framework's settings.
+            if issubclass(type(value), Decorated) and value is not flow:
                 yield value, attribute in ("options", "__wrapped__", "fn")
             # The tasks of a workflow run in its own child run.
-            if not isinstance(value, (Task, Flow, types.FunctionType)):
+            if not issubclass(type(value), (Task, Flow, types.FunctionType)):
                 continue
             inner = inspect.unwrap(value.__wrapped__ if isinstance(value, Decorated) else value)
             code = getattr(inner, "__code__", None)

@@ -20,6 +20,19 @@ BYTES_MAX = 256 * 1024
 SLOTS = {OSError: ("errno", "strerror", "filename", "filename2"), SystemExit: ("code",)}
 
 
+class Finished(Step):
+    """A step of a flow that has not failed."""
+
+    def __init__(self, state: str, outputs: Any) -> None:
+        self.state, self.outputs = state, outputs
+
+    def __bool__(self) -> bool:
+        raise TypeError("a step is neither true nor false; test its `state` or its `outputs`")
+
+    def file(self, path: str) -> Any:
+        raise RuntimeError(f"a flow cannot read {path} of a step; store it, and pass its location")
+
+
 class Cancelled(Exception):
     """The flow has cancelled an `async` call after so many seconds, as `wait_for` does."""
 
@@ -121,7 +134,7 @@ def restore(text: str) -> tuple[Any, BaseException | None]:
         state = found["state"].replace(" ", "_")
         if found["error"] is not None:
             return None, StepFailed(found["error"], state)
-        return Step(state, {} if found["outputs"] is None else found["outputs"]), None
+        return Finished(state, {} if found["outputs"] is None else found["outputs"]), None
     if "plain" in data:
         return data["plain"], None
     if "files" not in data:

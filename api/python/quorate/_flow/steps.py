@@ -11,7 +11,7 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from .._api import Step, StepFailed, Task, Unevaluated, Workflow
+from .._api import StepFailed, Task, Unevaluated, Workflow
 from .._compiler import Mistake, kinds
 from .._types import conform
 from .._values import encode
@@ -33,7 +33,9 @@ BYTES_MAX = 256 * 1024
 CODE_KEYS = ("run", "query")
 
 
-def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.FrameType | None) -> Step:
+def step(
+    runner: Runner, name: str, keys: dict[str, Any], caller: types.FrameType | None
+) -> results.Finished:
     journal = runner.journal
     if not journal:
         raise RuntimeError(
@@ -66,7 +68,7 @@ def step(runner: Runner, name: str, keys: dict[str, Any], caller: types.FrameTyp
         raise error
     runner.failures.succeeded(call)
     call.keep(value)
-    finished: Step = value
+    finished: results.Finished = value
     return finished
 
 
@@ -142,7 +144,7 @@ def call_workflow(runner: Runner, callee: Workflow, args: Any, kwargs: dict[str,
     return _result(finished, signature.return_annotation, callee.__module__)
 
 
-def _result(finished: Step, hint: Any, module: str) -> Any:
+def _result(finished: results.Finished, hint: Any, module: str) -> Any:
     """The outputs of a run are text. Only the annotation tells what they mean."""
     try:
         kind = kinds.of(hint, module)
