@@ -168,7 +168,9 @@ def extend_package() -> None:
 def cache_bytecode(cache: str) -> None:
     """Compile this package for later attempts. Python checks each file against the source's hash."""
     folder = os.path.dirname(__file__)
-    _compile(folder, cache, "context _values _types _scopes _tables _runtime _api".split())
+    _compile(
+        folder, cache, ["context", "_values", "_types", "_scopes", "_tables", "_runtime", "_api"]
+    )
     if JOURNAL in os.environ and os.path.islink(f"{folder}/__pycache__"):
         names = [it[:-3] for it in os.listdir(f"{folder}/_flow") if it.endswith(".py")]
         _compile(f"{folder}/_flow", f"{cache}/flow", [it for it in names if it != "__init__"])

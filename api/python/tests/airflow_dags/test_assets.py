@@ -150,5 +150,5 @@ def test_skip_refused_names_the_dags_that_need_one_left_out(
             task(note)()
     """
     user.dag("all", source)
-    said = user.apply("--skip-refused")
+    said = user.apply("--skip-refused", code=1)
     assert "audit waits for source" in said and "fed waits for source" in said

@@ -79,7 +79,8 @@ def test_check_gives_the_line_reason_and_fix_of_each_problem(
     user.dag(
         "good", "import ledger; assert not hasattr(ledger, 'edited')\n" + ONE_TASK.format("'good'")
     )
-    user.dag("importer", "import good, os; os.getenv('STAGE')\n" + ONE_TASK.format("'importer'"))
+    user.dag("importer", "import good\n" + ONE_TASK.format("'importer'"))
+    user.dag("staged", "import os; os.getenv('STAGE')\n" + ONE_TASK.format("'staged'"))
     source = """
         import enum
         Id = enum.Enum("Id", {"A": "a"}, type=str)
@@ -93,11 +94,11 @@ def test_check_gives_the_line_reason_and_fix_of_each_problem(
     assert report["airflow"] == airflow.version
     errors = {Path(it["file"]).stem: it for it in report["problems"] if it["severity"] == "error"}
     assert "zip file" in errors.pop("packed")["message"]
+    assert "$STAGE" in errors.pop("staged")["message"]
     assert errors.keys() == BROKEN.keys()
     for name, (_, line, reason, fix) in BROKEN.items():
         found = errors[name]
         assert found["line"] == line and reason in found["message"] and fix in found["help"], found
-    assert any("$STAGE" in it["message"] for it in report["problems"])
     accepted = {it["id"]: it for it in report["dags"] if it["ok"]}
     assert accepted.keys() == {"good", "importer", "late"}
     assert "name: good" in accepted["good"]["workflows"][0]["source"]

@@ -122,20 +122,16 @@ pub(super) fn selector() -> anyhow::Result<Vec<(Name, String)>> {
 
 /// Fails if a DAG needs one which is left out, unless an earlier version of that one is stored.
 fn check_left_out(folder: &Folder, is_stored: impl Fn(&str) -> bool) -> Result<(), Failure> {
-    let refused = folder.refused();
+    let (refused, mut lines) = (folder.refused(), Vec::new());
     for dag in folder.dags.iter().filter(|it| it.accepted.is_some()) {
-        for other in dag.uses.iter().filter(|it| refused.contains(*it) && !is_stored(it)) {
-            refuse(
-                Warning::AirflowLeftOutUpstream,
-                format_args!(
-                    "{} waits for {other} or starts it, but {other} is left out; keep both in \
-                     Airflow until it is accepted",
-                    dag.id
-                ),
-            )?;
-        }
+        let others = dag.uses.iter().filter(|it| refused.contains(*it) && !is_stored(it));
+        lines.extend(others.map(|it| format!("{} waits for {it} or starts it", dag.id)));
     }
-    Ok(())
+    if lines.is_empty() {
+        return Ok(());
+    }
+    let advice = "keep these DAGs in Airflow until those that are left out are accepted";
+    refuse(Warning::AirflowLeftOutUpstream, format_args!("{}; {advice}", lines.join("; ")))
 }
 
 /// Fails if a DAG is refused, unless the user asked for the others.
