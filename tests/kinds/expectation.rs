@@ -81,15 +81,17 @@ fn a_copy_of_too_few_rows_commits_nothing() {
 
 #[test]
 fn a_tenant_is_compared_with_the_runs_that_have_its_parameters() {
-    let Some(shop) = Shop::with(&COPY.replace("fails: false", "fails: false, tenant: a")) else {
-        return skipped();
-    };
+    let file = COPY.replace("fails: false", "fails: false, tenant: a") + OTHER_WORK;
+    let Some(shop) = Shop::with(&file) else { return skipped() };
     shop.run(2, "-p tenant=large -p rows=6000").exits(0);
     shop.run(2, "-p tenant=small -p rows=60").exits(0);
     shop.run(3, "-p tenant=large -p rows=2000").exits(3).prints("usual.count is 6000");
     shop.run(3, "-p tenant=small -p rows=61").exits(0);
     shop.run(3, "-p tenant=new -p rows=1").exits(0).prints("no earlier date has `count`");
 }
+
+/// Lets a run with other parameters follow a failure of its date.
+const OTHER_WORK: &str = "accept_warnings: [hidden-failure]\n";
 
 const LOOP: &str = r#"
 name: sales
@@ -146,7 +148,7 @@ tasks:
 
 #[test]
 fn a_condition_reads_the_values_of_its_run() {
-    let Some(shop) = Shop::with(VALUES) else { return skipped() };
+    let Some(shop) = Shop::with(&(VALUES.to_owned() + OTHER_WORK)) else { return skipped() };
     shop.run(2, "").exits(0);
     shop.run(3, "").exits(3).prints("ds is \"2026-03-03\"");
     shop.run(2, "-p least=4").exits(3).prints("params.least is 4");
