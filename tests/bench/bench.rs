@@ -178,6 +178,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W16" => local_run::repeated(scale),
         "W18" => secrets::shared(scale).await,
         "W17" => flows::chain(scale).await,
+        "W20" => flows::short(scale).await,
         "W15" => python_tasks::cost(scale).await,
         "F1" => works::failover(scale).await,
         "F2" => recovery::lost_worker(scale).await,

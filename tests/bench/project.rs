@@ -100,7 +100,9 @@ fn time_copy(from: &Path, to: &Path) -> Result<f64> {
 
 /// W12: passes a large artifact from one node to another and measures the growth in memory.
 pub(crate) async fn large_input(scale: Scale) -> Result<Vec<Figure>> {
-    let servers = Servers::start(3, &[]).await?;
+    let keys = tempfile::NamedTempFile::new().map_err(text)?;
+    fs::write(&keys, "5a".repeat(32)).map_err(text)?;
+    let servers = Servers::start(3, &["--secret-keys", &keys.path().to_string_lossy()]).await?;
     let client = servers.client()?;
     // A small artifact first, so that loading the code does not count.
     run(&client, "warm-up", passing(1)).await?;
@@ -110,9 +112,20 @@ pub(crate) async fn large_input(scale: Scale) -> Result<Vec<Figure>> {
     let growth = peaks.iter().map(|(pid, peak)| peak - before.get(pid).unwrap_or(&0.0));
     let growth = growth.fold(0.0, f64::max);
     let size = scale.artifact_mib;
+    // The worker searches the artifacts of a task that has a secret.
+    client.put_secret("KEY", "correct horse battery", None).await.map_err(text)?;
+    let mut times = [Vec::new(), Vec::new()];
+    for round in 0..6 {
+        let source = format!("{}{}", ["secrets: [KEY]\n", ""][round % 2], passing(size));
+        times[round % 2].push(run(&client, "pass", source).await?.as_secs_f64());
+    }
+    let [searched, plain] = times.map(|mut it| median(&mut it));
     Ok(vec![
         Figure::new("W12", 3, &format!("pass {size} MiB between nodes"), took.as_secs_f64(), "s"),
         Figure::new("W12", 3, "largest growth of a process", growth, "MiB").within(GROWTH_MIB_MAX),
+        Figure::new("W12", 3, "the same from a task with a secret", searched, "s")
+            .against("no secret", Some(plain))
+            .aiming(Goal::TimesYardstick(1.1)),
     ])
 }
 

@@ -96,7 +96,7 @@ tasks:
     assert!(!previews.out.contains(MARKER), "{previews:?}");
 }
 
-/// Every task tries to show what it has got. The kinds that need an engine have their own tests.
+/// Every task tries to show what it has got. `tests/engines` checks the kinds that need an engine.
 const LEAKY: &str = r#"
 files: [.]
 decide_early: false

@@ -225,6 +225,7 @@ outputs:
         format!("1234|projectinput|meant-for\ntask| \"meant-for task\" |correct horse|{KEY}\n");
     assert_eq!(fs::read_to_string(rig.shared().join("all.txt")).unwrap(), expected);
     assert_eq!(log.matches("token ***").count(), 1, "{log}");
+    rig.assert_no_route_shows(&run, "correct horse");
     let lines: Vec<u32> = rig.logs(&run, "lines").lines().flat_map(str::parse).collect();
     assert!(lines.iter().copied().eq(1..=40_000), "the log has {} lines", lines.len());
     let calls = fs::read_to_string(podman.file("calls")).unwrap();

@@ -8,6 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_api::{CONSOLE_ROUTES, ROUTES};
+use quorate_test_support::http::Request;
 use serde_json::Value;
 
 use crate::user::{Ran, Running, Server, User, signal};
@@ -101,6 +103,23 @@ impl Rig {
     pub(crate) fn logs(&self, run: &str, task: &str) -> String {
         let Ran { out, err, .. } = self.quorate(&format!("logs {run} {task}"));
         out + &err
+    }
+
+    /// Reads every route and page about a run, and about its task `job`.
+    pub(crate) fn assert_no_route_shows(&self, run: &str, secret: &str) {
+        let address = self.server.url.trim_start_matches("http://").parse().unwrap();
+        let routes = ROUTES.iter().map(|route| (route.method, route.path));
+        let routes = routes.chain(CONSOLE_ROUTES.iter().copied()).filter(|it| it.0 == "get");
+        let paths = routes.filter(|it| it.1.contains("{run}")).map(|(_, path)| {
+            path.replace("{run}", run).replace("{task}", "job").replace("{attempt}", "1")
+        });
+        let mut read = 0;
+        for path in paths.filter(|path| !path.contains('{')) {
+            let response = Request::get(&path).send(address).unwrap();
+            assert!(!response.text().contains(secret), "{path}: {}", response.text());
+            read += usize::from(response.is_ok());
+        }
+        assert!(read > 10, "only {read} requests were answered");
     }
 
     /// Returns the output of `quorate why`.

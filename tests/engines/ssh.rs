@@ -197,6 +197,7 @@ fn script_gets_env_and_secrets_and_leaves_no_process() {
     assert_eq!(fs::read_to_string(host.file("seen")).unwrap(), format!("{TOKEN}|mine"));
     assert!(log.contains("note") && !log.contains("may lack"), "{log}");
     ledger.assert_silent();
+    rig.assert_no_route_shows(&run, "first-line");
     let calls = fs::read_to_string(host.file("calls")).unwrap();
     assert!(!calls.contains("first-line") && !calls.contains("PRIVATE KEY"), "{calls}");
 }

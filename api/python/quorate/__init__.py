@@ -1,5 +1,6 @@
 """Write Quorate workflows in Python. `__init__.pyi` has the signatures and their documentation."""
 
+from . import _api
 from ._api import (
     Flow,
     Step,
@@ -27,3 +28,5 @@ __all__ = [
     "task",
     "workflow",
 ]
+
+_api.flow_module = lambda name: __import__(f"{__name__}._flow.{name}", fromlist=[name])

@@ -9,14 +9,14 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from ._compiler.graph import Graph
-    from ._flow.runner import Runner
 
-# Set only in the process that compiles a workflow file.
-graph: Graph | None = None
+# The higher layers, which this module does not import. The compiler sets its `Graph` in the process
+# that compiles a workflow file, and a flow sets its `Runner` while it runs.
+graph: Any = None
+runner: Any = None
 
-# Set while a flow runs.
-runner: Runner | None = None
+# Set by the package. It returns a module of `_flow`, which most tasks never need.
+flow_module: Any = None
 
 # The variable that tells the children of a flow which process records its calls.
 FLOW_PID = "QUORATE_FLOW_PID"
@@ -72,9 +72,7 @@ class Task(Decorated):
         if graph:
             return graph.call(self, args, kwargs, is_map=False)
         if _is_in_child_of_flow():
-            from ._flow import children
-
-            children.check(self)
+            flow_module("children").check(self)
         if runner:
             return runner.call(self, args, kwargs)
         result = self.__wrapped__(*args, **kwargs)
@@ -95,9 +93,7 @@ class Task(Decorated):
     def submit(self, /, *args: Any, **kwargs: Any) -> Any:
         if graph:
             graph.refuse_submit(self)
-        from ._flow.runner import Runner
-
-        return (runner or Runner({})).submit(self, args, kwargs)
+        return (runner or flow_module("runner").Runner({})).submit(self, args, kwargs)
 
     @property
     def fn(self) -> Any:
@@ -121,16 +117,12 @@ class Workflow(Decorated):
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         if graph:
-            from ._compiler import callee
-
-            return callee.call(graph, self, args, kwargs)
+            return graph.call_workflow(self, args, kwargs)
         return self.run(args, kwargs)
 
     def run(self, args: Any, kwargs: dict[str, Any]) -> Any:
         if runner and (runner.journal or _is_in_child_of_flow()):
-            from ._flow import steps
-
-            return steps.call_workflow(runner, self, args, kwargs)
+            return flow_module("steps").call_workflow(runner, self, args, kwargs)
         return self.__wrapped__(*args, **kwargs)
 
     def options(self, **keys: Any) -> Any:
@@ -141,11 +133,9 @@ class Workflow(Decorated):
 
 class Flow(Workflow):
     def run(self, args: Any, kwargs: dict[str, Any]) -> Any:
-        from ._flow.runner import call_outermost
-
         if runner:
             return runner.call_flow(self, args, kwargs)
-        return call_outermost(self, args, kwargs)
+        return flow_module("runner").call_outermost(self, args, kwargs)
 
 
 class Step:
@@ -195,11 +185,9 @@ def flow(function: Any = None, /, **keys: Any) -> Any:
     return decorate(Flow, function, keys)
 
 
-def step(id: str, **keys: Any) -> Step:
+def step(id: str, **keys: Any) -> Any:
     if runner and not graph:
-        from ._flow import steps
-
-        return steps.step(runner, id, keys, sys._getframe(1))
+        return flow_module("steps").step(runner, id, keys, sys._getframe(1))
     if not graph:
         raise RuntimeError(f"step {id!r} works only in a @flow or @workflow under `quorate run`")
     return graph.step(id, keys)

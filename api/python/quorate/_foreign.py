@@ -10,7 +10,7 @@ import importlib
 from collections.abc import Callable
 from typing import Any
 
-from ._runtime import Refused, loads
+from ._base import Refused, loads
 from ._types import library_class
 
 PANDAS_TABLES = (

@@ -9,7 +9,7 @@ import os
 import zlib
 
 from ._api import Decorated, Step, created
-from ._runtime import Refused
+from ._base import Refused
 from ._types import scalar_name
 
 TYPE_CHECKING = False

@@ -19,7 +19,7 @@ from __future__ import annotations
 import os
 import sys
 
-from ._runtime import Refused
+from ._base import Refused
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 
-from ._runtime import DEPTH_MAX, INPUTS, RESULT, START, Refused, dumps, is_plain
+from ._base import DEPTH_MAX, INPUTS, RESULT, START, Refused, dumps, is_plain
 from ._types import (
     COLLECTIONS,
     Results,

@@ -119,7 +119,7 @@ def secret(name: str) -> str:
 
 def variable(name: str, default: Any = ...) -> Any:
     """Return the value that a variable had when this attempt started."""
-    from ._runtime import loads
+    from ._base import loads
 
     advice = f'write context.variable("{name}") in the task\'s function, or in one that it names'
     value = loads(_read(f"VARIABLE_{_prefix(name)}", advice).encode())

@@ -251,7 +251,9 @@ def test_a_suspended_flow_outlives_its_worker(tmp_path: Path) -> None:
         """
         with started(tmp_path / "a", "worker", f"--server={server.address}"):
             run = submit(project, source)
-            step_run(project, run)
+            child = step_run(project, run)
+            assert child in project.cli("ls", f"--of={run}", "-q")
+            assert "waits for approval" in project.cli("why", run)
             until(lambda: "ended_at" in task_of(project, run)["attempts"][0])
             [worker] = Client(server.address).request("GET", "/v1/workers")["items"]
             assert (worker["running"], project.notes()) == (0, ["'charge' 1"])

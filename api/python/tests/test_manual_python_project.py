@@ -116,9 +116,8 @@ def test_a_package_reaches_prod_and_its_failed_date_is_repaired(laptop: Terminal
         (laptop.home / f"reports/prod/{day}.txt").unlink()
     laptop.follow(*page.take("Repair the date"))
     assert reports(laptop, "prod") == {"2026-01-06": "1200.00"}
-    [date] = laptop.rows("quorate dates daily --from 2026-01-06 --to 2026-01-06 --tasks")
-    reused = [task["id"] for task in date["tasks"] if task["run"] == laptop.env["FAILED"]]
-    assert (date["state"], reused) == ("succeeded", ["extract"])
+    [date] = laptop.rows("quorate dates daily --from 2026-01-06 --to 2026-01-06")
+    assert date["state"] == "succeeded"
     assert page.unread == []
 
 

@@ -213,8 +213,6 @@ catalog! {
         WithBlockAtDefinition = "with-block-at-definition", Error, Conflict;
         /// A `try` block ends before the tasks in it run.
         TryBlockAtDefinition = "try-block-at-definition", Error, Conflict;
-        /// A broad `except` around the call of a task cannot catch that task's error.
-        UncaughtTaskError = "uncaught-task-error", Error, Conflict;
         /// A task that closes a `with` or `try` block may start early, or not run after a failure.
         IncompleteCleanup = "incomplete-cleanup", Error, Conflict;
         /// `is` or a type test is applied to a task's result that has no annotation.

@@ -431,6 +431,10 @@ impl Listing<'_> {
         let tasks = around.run.tasks.iter().flat_map(|task| &task.children);
         let mut places: Vec<SortKey> =
             tasks.map(|child| SortKey(child.begun.at, child.run)).collect();
+        let calls = around.run.tasks.iter().flat_map(|task| task.calls());
+        for step in calls.filter(|call| call.attempt.0 > 0).filter_map(|call| *call.step) {
+            places.extend(self.app.run(step)?.as_ref().map(SortKey::of));
+        }
         places.retain(|&place| before.is_none_or(|before| place < before));
         places.sort_unstable_by(|one, other| other.cmp(one));
         let knows_full_names = !self.filter.is_unstated || around.run.workflow.is_full();

@@ -36,8 +36,8 @@ const SOURCE_VARIABLE: &str = "QUORATE_PYTHON_SOURCE";
 const TASK_MODULES: [&str; 13] = [
     "__init__.py",
     "_api.py",
-    "_compiler/__init__.py",
-    "_compiler/kinds.py",
+    "_base.py",
+    "_kinds.py",
     "_foreign.py",
     "_frames.py",
     "_runtime.py",

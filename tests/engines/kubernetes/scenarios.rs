@@ -24,6 +24,7 @@ pub(super) fn success_has_log_outputs_and_secrets(scene: &Scene<'_>) {
     assert_eq!(secret["metadata"]["ownerReferences"][0]["uid"], uid);
     scene.rig.quorate(&format!("describe {run}")).exits(0).prints(uid);
     scene.assert_completes_once(&run, &ledger);
+    scene.rig.assert_no_route_shows(&run, "s3cret");
 }
 
 pub(super) fn failure_is_retried_only_by_quorate(scene: &Scene<'_>) {

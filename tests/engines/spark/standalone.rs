@@ -249,4 +249,5 @@ fn driver_in_client_mode_gets_secret_properties_and_survives_a_restart() {
     assert_eq!(outputs["password_hash"], java_hash(PASSWORD).to_string());
     let arguments = fs::read_to_string(shared.join("arguments")).unwrap();
     assert!(!log.contains(PASSWORD) && !arguments.contains("ord #1"), "{log}\n{arguments}");
+    rig.assert_no_route_shows(&run, "ord #1");
 }

@@ -16,15 +16,8 @@ import contextlib
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from .._runtime import Refused
-
-
-class Mistake(BaseException):
-    """An error in the workflow file. An `except Exception` in that file must not hide it."""
-
-    def __init__(self, message: str, help: str | None = None, line: int | None = None) -> None:
-        super().__init__(message)
-        self.help, self.line = help, line
+from .._base import Mistake as Mistake
+from .._base import Refused
 
 
 class Finding(NamedTuple):

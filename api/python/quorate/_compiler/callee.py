@@ -7,11 +7,12 @@ import inspect
 import re
 from typing import Any
 
+from .. import _kinds as kinds
 from .._api import Flow, Workflow
-from .._runtime import dumps
+from .._base import dumps
 from .._types import conform
 from .._values import encode
-from . import Mistake, flows, kinds, refs
+from . import Mistake, flows, refs
 from .graph import Graph, signature_of
 from .refs import Ref, member
 from .templates import escape

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import inspect
 import os
 import sys
 import traceback
@@ -17,7 +18,6 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from .. import _api
 from . import Finding, Mistake
 from .emit import Keys
 from .node import Node
@@ -27,7 +27,7 @@ CLEAN_UP = 'use TASK.options(needs=FIRST, trigger_rule="all_done"), or TASK.opti
 HANDLE = (
     'catch the error inside the task, or use TASK.options(needs=FIRST, when="failure()"), or @flow'
 )
-MOVE = "if a task needs the block, move it into the task, or use @flow in place of @workflow"
+MOVE = "call the task after the block, move the block into the task, or use @flow"
 
 # The keys by which an author says when a task runs.
 ORDERING_KEYS = {"needs", "hook"}
@@ -45,6 +45,8 @@ class Block:
     closing: list[Node] = field(default_factory=list)
     # Whether plain Python would call those after an error too.
     always_closes: bool = False
+    # The error, unless a task closes the block.
+    refusal: Finding | None = None
 
 
 class Blocks:
@@ -82,7 +84,7 @@ class Blocks:
                 elif _holds(statement.body, line):
                     if not block or block.closing:
                         block = self.latest[frame, statement] = self.open(statement, frame)
-                        yield from self.check_guard(statement, frame, node, block.place)
+                        yield from self.check_guard(statement, frame, node, block)
                     block.tasks.append(node)
 
     def open(self, statement: Any, frame: FrameType) -> Block:
@@ -92,36 +94,30 @@ class Blocks:
         return self.all[-1]
 
     def check_guard(
-        self, block: Any, frame: FrameType, node: Node, place: str
+        self, statement: Any, frame: FrameType, node: Node, block: Block
     ) -> Iterator[Finding]:
-        """Find a block that has nothing to guard but tasks, which start after it has ended."""
-        line, has_work = node.line if place else block.lineno, _has_other_work(block.body, frame)
-        ends = f"block{place} ends when the workflow is stored, before its tasks run"
-        if isinstance(block, ast.With):
-            if not has_work and any(self.is_foreign_guard(it, frame) for it in block.items):
-                yield Finding("with-block-at-definition", f"this `with` {ends}", MOVE, line)
-            return
-        message = f"`except`{place} cannot catch the error of task {node.id}"
-        is_hidden = any(map(_hides_any_error, block.handlers))
-        if has_work:
-            if is_hidden:
-                yield Finding("uncaught-task-error", message, HANDLE, line)
-        elif is_hidden or _names_task(block.handlers, frame):
-            raise Mistake(message, HANDLE, line)
-        elif block.handlers or not _names_task(block.finalbody, frame):
-            yield Finding("try-block-at-definition", f"this `try` {ends}", MOVE, line)
+        """Refuse a block around a task, unless it is the project's way to build the graph."""
+        line = node.line if block.place else statement.lineno
+        ends = f"block{block.place} ends when the workflow is stored, before its tasks run"
+        if not block.is_with and statement.handlers:
+            message = f"`except`{block.place} cannot catch the error of task {node.id}"
+            yield Finding("try-block-at-definition", message, HANDLE, line)
+        elif not block.is_with:
+            block.refusal = Finding("try-block-at-definition", f"this `try` {ends}", MOVE, line)
+        elif not all(self.is_own_manager(it.context_expr, frame) for it in statement.items):
+            block.refusal = Finding("with-block-at-definition", f"this `with` {ends}", MOVE, line)
 
-    def is_foreign_guard(self, item: ast.withitem, frame: FrameType) -> bool:
-        """Whether a manager, such as a lock, gives no value and cannot be building the graph."""
-        manager = _value(getattr(item.context_expr, "func", item.context_expr), frame)
-        module = sys.modules.get(getattr(manager, "__module__", ""))
-        is_own = self.source.owns(getattr(module, "__file__", None) or "<built-in>")
-        return manager is not None and not is_own and not item.optional_vars
+    def is_own_manager(self, manager: ast.expr, frame: FrameType) -> bool:
+        value = _value(getattr(manager, "func", manager), frame)
+        module = sys.modules.get(getattr(value, "__module__", ""))
+        return self.source.owns(getattr(module, "__file__", None) or "<built-in>")
 
     def check(self, top: Keys) -> Iterator[Finding]:
         """Find a task that closes a block, but may start before the block's tasks have ended."""
         needs = _needs(top)
         for block in self.all:
+            if block.refusal and not block.closing:
+                yield block.refusal
             inside = {it.id for it in block.tasks} & needs.keys()
             awaited = {it.id: _ancestors(it.id, needs) for it in block.closing}
             # These tasks only prepare a value for one that waits.
@@ -192,26 +188,6 @@ def _holds(body: list[Any], line: int) -> bool:
 
 def _value(node: ast.AST, frame: FrameType) -> Any:
     if isinstance(node, ast.Attribute):
-        return getattr(_value(node.value, frame), "__dict__", {}).get(node.attr)
+        return inspect.getattr_static(_value(node.value, frame), node.attr, None)
     name = getattr(node, "id", "")
     return frame.f_locals.get(name, frame.f_globals.get(name))
-
-
-def _names_task(statements: list[Any], frame: FrameType) -> bool:
-    found = (_value(node, frame) for statement in statements for node in ast.walk(statement))
-    return any(type(it) is _api.Task or it is _api.step for it in found)
-
-
-def _has_other_work(body: list[Any], frame: FrameType) -> bool:
-    """Whether statements do something that can fail on the client, apart from calling tasks."""
-    nodes = [node for statement in body for node in ast.walk(statement)]
-    calls = [it for it in nodes if isinstance(it, ast.Call) and not _names_task([it.func], frame)]
-    others = (ast.Subscript, ast.Import, ast.ImportFrom, ast.Raise, ast.Assert)
-    # If the statements name no task, one of their calls is the way to the tasks.
-    ways = 0 if _names_task(body, frame) else 1
-    return len(calls) > ways or any(isinstance(it, others) for it in nodes)
-
-
-def _hides_any_error(handler: ast.ExceptHandler) -> bool:
-    is_broad = getattr(handler.type, "id", None) in ("Exception", "BaseException")
-    return (is_broad or handler.type is None) and not isinstance(handler.body[-1], ast.Raise)

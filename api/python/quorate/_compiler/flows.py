@@ -13,10 +13,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from .. import _api, context
+from .. import _kinds as kinds
 from .._api import Decorated, Flow, Task, Workflow
+from .._base import Refused
 from .._flow import keys
-from .._runtime import Refused
-from . import Mistake, at_line, imports, intervals, kinds, params
+from . import Mistake, at_line, imports, intervals, params
 from .graph import Graph
 from .node import Argument
 from .refs import Ref, member

@@ -13,9 +13,10 @@ from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, NoReturn
 
 from .. import _api, _scopes
+from .. import _kinds as kinds
 from .._api import Task, Workflow
 from .._values import encode
-from . import Finding, Mistake, at_line, control, kinds, params, questions, refs
+from . import Finding, Mistake, at_line, control, params, questions, refs
 from .node import Argument, Node
 from .refs import Ref
 from .source import Source
@@ -117,6 +118,11 @@ class Graph:
 
     def step(self, name: str, keys: dict[str, Any]) -> Ref:
         return Ref("step", (self.add(name, keys | {"id": name}, {}),), "any", f"step {name}")
+
+    def call_workflow(self, workflow: Any, args: Any, kwargs: dict[str, Any]) -> Ref:
+        from . import callee
+
+        return callee.call(self, workflow, args, kwargs)
 
     def call(self, task: Task, args: tuple[Any, ...], kwargs: dict[str, Any], is_map: bool) -> Ref:
         with at_line(self.line_of(task) or self.line()):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._runtime import RESULT, VALUE
-from . import kinds
+from .. import _kinds as kinds
+from .._base import RESULT, VALUE
 
 
 @dataclass(eq=False)

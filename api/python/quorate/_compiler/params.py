@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Any
 
 from .. import _api
-from .._runtime import dumps
+from .. import _kinds as kinds
+from .._base import dumps
 from .._types import conform, describe, find_class
 from .._values import encode
-from . import Finding, Mistake, kinds, templates
+from . import Finding, Mistake, templates
 from .refs import Ref, member
 
 TYPES = {

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from .. import _api
+from .. import _kinds as kinds
 from .._types import COLLECTIONS, SCALARS, find_class, scalar_class
-from . import Finding, Mistake, kinds, refs
+from . import Finding, Mistake, refs
 from .refs import IN_TASK, Ref
 
 if TYPE_CHECKING:

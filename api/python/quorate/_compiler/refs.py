@@ -18,8 +18,9 @@ from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
 from .. import _api
+from .. import _kinds as kinds
 from .._types import SCALARS, describe, find_class, scalar_class
-from . import Mistake, kinds
+from . import Mistake
 
 COMPARISONS = {"eq": "==", "ne": "!=", "lt": "<", "le": "<=", "gt": ">", "ge": ">="}
 ARITHMETIC = {"add": "+", "sub": "-", "mul": "*", "truediv": "/", "floordiv": "//", "mod": "%"}

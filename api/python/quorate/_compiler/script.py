@@ -12,12 +12,13 @@ import re
 from pathlib import Path
 from typing import Any
 
+from .. import _kinds as kinds
 from .._api import Task
-from .._runtime import INPUTS, RESULT, VALUE, is_plain
+from .._base import INPUTS, RESULT, VALUE, is_plain
 from .._types import ZONE, conform, describe
 from .._values import encode
 from ..context import _TIMES
-from . import Mistake, kinds, refs
+from . import Mistake, refs
 from .imports import Imports
 from .node import Argument, Node
 from .refs import Ref, member

@@ -6,11 +6,12 @@ import datetime
 from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
+from .. import _kinds as kinds
 from .._api import Task
-from .._runtime import INPUTS, RESULT, dumps
+from .._base import INPUTS, RESULT, dumps
 from .._types import describe
 from .._values import encode
-from . import Mistake, kinds, refs
+from . import Mistake, refs
 from .node import Node
 from .refs import Ref, member, quote
 

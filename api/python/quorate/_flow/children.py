@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from .._api import FLOW_PID
-from .._runtime import dumps, loads
+from .._base import dumps, loads
 from . import Stopped, carry, keys
 
 VARIABLE = "QUORATE_FLOW_CHILDREN"

@@ -8,7 +8,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from .._runtime import Refused
+from .._base import Refused
 from . import AMBIGUOUS, Stopped, identity, results, stop
 from .futures import Threads
 from .keys import BadKey

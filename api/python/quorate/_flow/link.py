@@ -13,7 +13,7 @@ import threading
 from collections import deque
 from typing import Any
 
-from .._runtime import dumps, loads
+from .._base import dumps, loads
 from .endings import Endings
 
 

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from .. import _api, _runtime, _support
+from .. import _api, _base, _support
 from .._values import encode
 from . import carry, children, stop
 from .call import raisers, user_frames
@@ -26,7 +26,7 @@ RESULT_BYTES_MAX = 60 * 1024
 
 def run(flow: Any, args: Any, kwargs: dict[str, Any], secrets: Sequence[str], shows: Any) -> None:
     """With `shows`, the flow's value becomes the output `result`. With "exact", also that output."""
-    socket = os.environ.pop(_runtime.JOURNAL)
+    socket = os.environ.pop(_base.JOURNAL)
     journal = Journal(Link(socket, os.environ.pop(ENDINGS, None)), secrets)
     runner, pid = Runner(flow.settings, journal), os.getpid()
     os.environ[_api.FLOW_PID] = str(pid)
@@ -95,15 +95,15 @@ def _report(cls: type[BaseException], error: BaseException, trace: Any) -> None:
 def _show(value: Any, secrets: Sequence[str], is_exact: bool) -> None:
     try:
         exact, plain = encode(value)
-        both = {"result": plain, "exact": _runtime.dumps(exact).decode(errors="surrogateescape")}
-        text = _runtime.dumps(both) if is_exact else b""
+        both = {"result": plain, "exact": _base.dumps(exact).decode(errors="surrogateescape")}
+        text = _base.dumps(both) if is_exact else b""
         if not 0 < len(text) <= RESULT_BYTES_MAX:
-            text = _runtime.dumps({"result": plain})
+            text = _base.dumps({"result": plain})
         if len(text) > RESULT_BYTES_MAX or text.decode(errors="ignore").encode() != text:
-            raise _runtime.Refused(f"it is not JSON of up to {RESULT_BYTES_MAX // 1024} KiB")
-        _runtime.refuse_secrets(text, secrets)
-    except _runtime.Refused as error:
+            raise _base.Refused(f"it is not JSON of up to {RESULT_BYTES_MAX // 1024} KiB")
+        _base.refuse_secrets(text, secrets)
+    except _base.Refused as error:
         why = str(error).split(";")[0]
         print(f"note: the flow's value is not an output of the run: {why}", file=sys.stderr)
         return
-    _runtime.append(os.environ["QUORATE_OUTPUT"], text)
+    _base.append(os.environ["QUORATE_OUTPUT"], text)

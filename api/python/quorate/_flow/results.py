@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .._api import Step, StepFailed
-from .._runtime import Refused, dumps, is_plain, loads
+from .._base import Refused, dumps, is_plain, loads
 from .._types import find_class
 from .._values import Files, decode, encode
 

@@ -11,8 +11,9 @@ import types
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from .. import _kinds as kinds
 from .._api import StepFailed, Task, Unevaluated, Workflow
-from .._compiler import Mistake, kinds
+from .._base import Mistake
 from .._types import conform
 from .._values import encode
 from . import keys as call_keys

@@ -1,24 +1,24 @@
 //! Invariants that hold after every entry. Checked by every test and by the simulation.
 
+mod attempts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::attempts::{check_attempts, has_unknown_result};
 use crate::state::concurrency::check_groups;
 use crate::state::trigger_rule::{self, Readiness};
 use crate::state::{State, task_rules};
 use crate::types::alert_outbox::NotificationBatch;
-use crate::types::child::Child;
 use crate::types::id::{Attempt, LogIndex, Name, RunId, TaskId, UnixMs};
 use crate::types::job::SlotKind;
 use crate::types::run::{Run, RunStatus};
 use crate::types::schedule::ScheduleId;
-use crate::types::task::{
-    AttemptRecord, ManualAction, Outcome, RunningAttempt, Task, TaskEnd, TaskStatus, UpstreamCounts,
-};
+use crate::types::task::{RunningAttempt, Task, TaskStatus, UpstreamCounts};
 use crate::types::timer::Timer;
 use crate::types::token::TOKENS_MAX;
 use crate::types::workflow::validate::SCHEDULES_MAX;
-use crate::types::workflow::{Action, DefinitionId, Hook, PoolShare, Resources, TaskDefinition};
+use crate::types::workflow::{DefinitionId, Hook, PoolShare, Resources};
 
 impl State {
     /// Checks every invariant. The cost grows with the size of the state.
@@ -529,49 +529,6 @@ fn wakes_at(task: &Task) -> Option<UnixMs> {
 
 fn approval_timeout(task: &Task) -> Option<UnixMs> {
     if let TaskStatus::Asking { until } = task.status { until } else { None }
-}
-
-/// Whether the result of the last attempt is unknown.
-fn has_unknown_result(task: &Task) -> bool {
-    // An attempt with an unknown commit can also have an exit code. Records before format 4 lack
-    // `is_in_doubt`, so this accepts every attempt that has a job.
-    let last = task.attempts.last();
-    last.is_some_and(|it| {
-        matches!(it.outcome, Outcome::Lost | Outcome::Stopped)
-            || it.job.is_some()
-            || task.journal.is_some()
-    })
-}
-
-/// A task has one attempt at a time, with increasing fencing tokens, and succeeds at most once.
-fn check_attempts(id: TaskId, task: &Task, spec: &TaskDefinition) -> Result<(), String> {
-    let succeeded = task.status == TaskStatus::Ended(TaskEnd::Succeeded);
-    ensure(succeeded || task.outputs.is_none(), || format!("{id} has outputs but no success"))?;
-    let is_success = |past: &AttemptRecord| matches!(past.outcome, Outcome::Succeeded { .. });
-    let successes = task.attempts.iter().filter(|past| is_success(past)).count();
-    let works = matches!(spec.action, Action::Work { .. }) && !spec.is_nested();
-    let declared =
-        task.decision.as_ref().is_some_and(|made| made.verdict == ManualAction::Succeeded);
-    // A running attempt may succeed on its own after an operator marks the task as succeeded.
-    let least = usize::from(succeeded && works && !declared && task.origin.is_none());
-    let is_ending = task.journal.as_ref().is_some_and(|it| it.ending.is_some());
-    ensure((least..=usize::from(succeeded || is_ending)).contains(&successes), || {
-        format!("{id} succeeded {successes} times")
-    })?;
-    let kept = task.attempts.len() + usize::from(task.running_attempt().is_some());
-    let begun = task.attempts_begun.0 as usize;
-    ensure(kept <= begun, || format!("{id} has {kept} attempts on record of {begun}"))?;
-    let tried = task.attempts.iter().map(|past| (past.attempt, past.token));
-    let tried: Vec<_> =
-        tried.chain(task.running_attempt().map(|now| (now.attempt, now.token))).collect();
-    let is_increasing = tried.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
-    ensure(is_increasing, || {
-        format!("the attempt numbers or fencing tokens of {id} do not increase")
-    })?;
-    let is_child = |(child, at): (&Child, u32)| child.attempt == Attempt(at);
-    ensure(task.children.iter().zip(1..).all(is_child), || format!("{id} has an extra child run"))?;
-    let latest = tried.last().is_none_or(|&(attempt, _)| attempt == task.attempts_begun);
-    ensure(latest, || format!("{id} started an attempt that is not recorded"))
 }
 
 fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Result<(), String> {

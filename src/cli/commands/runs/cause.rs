@@ -22,6 +22,9 @@ pub(super) async fn add_to_notes(client: &Client, tasks: &mut [TaskView]) {
             *note = format!("{note}: {error}");
         }
     }
+    for task in tasks.iter_mut().filter(|task| task.note.is_none()) {
+        task.note = open_step(client, task).await;
+    }
     let failed = tasks.iter_mut().filter(|task| task.state.is_failure() && !task.runs.is_empty());
     for task in failed.take(LOOKUPS_MAX) {
         let Some(child) = task.runs.last() else { continue };
@@ -41,4 +44,15 @@ pub(super) async fn add_to_notes(client: &Client, tasks: &mut [TaskView]) {
             error.as_deref().unwrap_or_else(|| inner.state.text())
         ));
     }
+}
+
+/// Describes the first unfinished step of a flow.
+async fn open_step(client: &Client, flow: &TaskView) -> Option<String> {
+    let mut open = flow.calls.as_ref()?.shown.iter().filter(|it| it.duration_ms.is_none());
+    let (run, id) = open.find_map(|it| Some((it.run?, it.id.rsplit_once('#')?.0)))?;
+    let step = client.task(run, id).await.ok()?;
+    let waits = step.waits_for.as_ref().map(|what| format!(", and waits for {what}"));
+    let advice = step.held.then(|| format!("; `quorate decide {run} {id}` ends the hold"));
+    let state = if step.held { "held" } else { step.state.text() };
+    Some(format!("step {id} is {state}{}{}", waits.unwrap_or_default(), advice.unwrap_or_default()))
 }

@@ -15,7 +15,7 @@ from datetime import timedelta
 from itertools import islice
 from pathlib import Path
 
-from ..._runtime import patiently
+from ..._base import patiently
 from .. import listeners
 from ..cluster import Cluster
 from . import assets, contract, deferral, listened_run, mounts, sdk

@@ -11,9 +11,9 @@ import typing
 from collections import abc
 from typing import Any
 
-from .._types import COLLECTIONS, SCALARS, find_class, library_class, scalar_class
-from .._values import field_names, is_model
-from . import Mistake
+from ._base import Mistake
+from ._types import COLLECTIONS, SCALARS, find_class, library_class, scalar_class
+from ._values import field_names, is_model
 
 LISTS = ("list", "tuple", "fixed", "sequence")
 
