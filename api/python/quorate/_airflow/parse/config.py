@@ -41,7 +41,8 @@ REPLACED = """api/* api_auth/* celery*/* cli/* dag_processor/* database/* edge/*
     webserver/* workers/* core/auth_manager core/dags_are_paused_at_creation core/dags_folder
     core/execution_api_server_url core/executor core/fernet_key core/*internal_api* core/load_*
     core/parallelism core/plugins_folder core/simple_auth_manager_* core/sql_alchemy_*
-    core/test_connection"""
+    core/test_connection core/*_log core/*logging* core/database_* core/donot_pickle
+    core/*serialized_dag* core/max_num_rendered_* *_remote_logging/* elasticsearch*/* opensearch*/*"""
 
 # Without its backend, `Variable.get` would silently return its default.
 BACKENDS = (("secrets", "backend"), ("workers", "secrets_backend"))
