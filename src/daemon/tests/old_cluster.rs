@@ -4,7 +4,7 @@ use quorate_api::client::Client;
 use quorate_model::command::PutSetting;
 use quorate_model::format::{Since, UPGRADE_HOLD};
 use quorate_model::{Command, FormatVersion, Json, SettingValue, State};
-use quorate_raft::{Node, Options, Start, codec};
+use quorate_raft::{Node, OpenError, Options, Start, codec};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -16,7 +16,16 @@ async fn held_at_version_one(dir: &tempfile::TempDir, address: &str) -> Node {
     let open = |start| Box::pin(Node::open(Options::new(dir.path().join("data"), address, start)));
     // Only the founding process starts a cluster at the latest version.
     open(Start::Bootstrap).await.unwrap().shutdown().await;
-    let node = open(Start::Resume).await.unwrap();
+    // A process that another test forks shares the lock on the directory until it calls `exec`.
+    let resumed = async {
+        loop {
+            match open(Start::Resume).await {
+                Err(OpenError::NotHere(_)) => tokio::time::sleep(TIMEOUT / 1_000).await,
+                opened => break opened.unwrap(),
+            }
+        }
+    };
+    let node = tokio::time::timeout(TIMEOUT, resumed).await.unwrap();
     let value = SettingValue::Variable(Json::new(&true.into()));
     let name = UPGRADE_HOLD.parse().unwrap();
     let hold = PutSetting { name, value, expected: None, workflows: Since(None) };
