@@ -6,7 +6,7 @@ use crate::load::WORKFLOWS;
 use crate::works::Result;
 
 /// The last six leave gibibytes for the kernel to write back or discard.
-const TASK_ROWS: [&str; 23] = [
+const TASK_ROWS: [&str; 24] = [
     "W7", "model", "W8", "W6", "W5", "W1", "W15", "W3", "W4", "T1", "F1", "F2", "F3", "R1", "W16",
     "W17", "W20", "W18", "W11", "W12", "W13", "W14", "W19", "W10",
 ];
