@@ -37,7 +37,7 @@ DATE_OPTIONS = [f"AIRFLOW__SCHEDULER__{key.upper()}" for key in OPTIONS["schedul
 
 # The options of the services that Quorate replaces, as patterns for `section/key`.
 REPLACED = """api/* api_auth/* celery*/* cli/* dag_processor/* database/* edge/* execution_api/*
-    fab/* kubernetes_executor/* logging/* metrics/* scheduler/* secrets/* traces/* triggerer/*
+    fab/* *_executor/* logging/* metrics/* scheduler/* secrets/* traces/* triggerer/*
     webserver/* workers/* core/auth_manager core/dags_are_paused_at_creation core/dags_folder
     core/execution_api_server_url core/executor core/fernet_key core/*internal_api* core/load_*
     core/parallelism core/plugins_folder core/simple_auth_manager_* core/sql_alchemy_*
