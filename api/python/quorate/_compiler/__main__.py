@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import traceback
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -141,6 +142,8 @@ def main() -> None:
     # Ctrl-C ends the CLI too, so a traceback would only follow the shell's prompt.
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    # `ast.parse` would repeat the warnings of an import, without the name of their file.
+    warnings.filterwarnings("ignore", module="<unknown>")
     given, output = (Path(argument).absolute() for argument in sys.argv[1:])
     path = given.parent.resolve() / given.name
     sys.argv = [str(path)]

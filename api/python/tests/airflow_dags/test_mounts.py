@@ -153,3 +153,13 @@ def test_other_paths_are_named_and_mounted_on_request(
     assert not old.exists()
     user.cli("submit", "applied", "--wait")
     assert user.notes() == ["ran"]
+
+
+def test_mounts_follow_the_configured_dag_folder(tmp_path: Path, newest_airflow: Airflow) -> None:
+    user = User(tmp_path, newest_airflow)
+    user.add("repo/airflow.cfg", "[core]\ndags_folder = /opt/airflow/shop/flows")
+    user.add("repo/shop/name.txt", "applied")
+    dag = "with DAG(open('/opt/airflow/shop/name.txt').read()): task(lambda: 1, task_id='a')()"
+    user.add("repo/shop/flows/reads.py", f"from airflow.sdk import DAG, task\n{dag}")
+    said = user.cli("airflow", "check", "repo")
+    assert "tasks see the applied files at /opt/airflow/shop," in said

@@ -39,12 +39,15 @@ AIRFLOW_IMPORT = re.compile(rb"^(?:from|import) (airflow\.[\w.]+)", re.MULTILINE
 
 
 def parse(request: Request) -> dict[str, Any]:
+    options, others = config.read(request)
+    given = {name for name in os.environ if name.startswith("AIRFLOW_")}
+    # The mounts depend on where the DAG folder is.
+    os.environ[layout.DAGS_FOLDER] = options.get(layout.DAGS_FOLDER, "")
     mounted, fixed_paths = mounts.find(request)
     request.mounted = tuple(mounted)
     mounts.show(request.root, mounted)
     version, shared = installation.version(), request.worker_keys()
-    (options, others), problems = config.read(request), shell.check_settings(request)
-    given = {name for name in os.environ if name.startswith("AIRFLOW_")}
+    problems = shell.check_settings(request)
     request.keeps_dates = any(it in options or it in request.env for it in config.DATE_OPTIONS)
     conf = installation.load(request, options)
     options = config.without_defaults(options, conf)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import os
 import re
+import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from fnmatch import fnmatch
@@ -157,7 +158,7 @@ def _of_file(path: Path) -> Iterator[tuple[int, str, bool]]:
         lines = enumerate(text.splitlines(), 1)
         yield from ((at, it, True) for at, it in lines if not it.lstrip().startswith(("#", "--")))
         return
-    with suppress(SyntaxError, ValueError, RecursionError):
+    with suppress(SyntaxError, ValueError, RecursionError), warnings.catch_warnings(record=True):
         yield from _strings(ast.parse(data), True)
 
 
