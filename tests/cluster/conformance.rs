@@ -32,9 +32,9 @@ use crate::harness::client::Client;
 use crate::harness::{Cluster, Options, Request, SOON, until};
 use crate::verify::log_of;
 
-/// Maximum leader kills until every unattended case has been active during one. Nearly all are
-/// active during the first.
-const KILLS_MAX: usize = 5;
+/// Maximum leader kills until every unattended case has been active during one. On a busy machine,
+/// the first short cases of a round end while the others are still being submitted.
+const KILLS_MAX: usize = 20;
 
 /// Long enough to outlast the load of starting all cases at once. A lost worker would change the
 /// results.
