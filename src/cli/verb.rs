@@ -25,7 +25,9 @@ pub enum ClientVerb {
     Submit(submit::SubmitArgs),
     /// Create or update workflows from files
     Apply(apply::ApplyArgs),
-    /// Roll back a workflow to an earlier version
+    /// Undo a deploy
+    Rollback(crate::commands::workflows::rollback::RollbackArgs),
+    /// Restore an earlier version of one workflow
     Restore(workflow::RestoreArgs),
     /// Delete workflows or finished runs
     Delete(amend::DeleteArgs),
@@ -176,6 +178,9 @@ impl ClientVerb {
             Self::Validate(args) => validate::validate(global, &args),
             Self::Submit(args) => block_on(submit::submit(global, args)),
             Self::Apply(args) => block_on(apply::apply(global, args)),
+            Self::Rollback(args) => {
+                block_on(crate::commands::workflows::rollback::rollback(global, args))
+            }
             Self::Restore(args) => block_on(workflow::restore(global, args)),
             Self::Delete(args) => block_on(amend::delete(global, args)),
             Self::Retention(args) => block_on(retention::retention(global, args)),

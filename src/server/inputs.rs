@@ -252,13 +252,10 @@ impl Search<'_> {
         if let Some(origin) = task.reused_from() {
             // Another version of the workflow may have the task at another position.
             let earlier = self.load(origin.run)?;
-            let mut tasks = (0..).zip(&earlier.definition.tasks);
-            let moved = if run.run.items().is_some() {
-                None
-            } else {
-                tasks.find(|(_, other)| other.id == spec.id)
-            };
-            return self.visit(&earlier, moved.map_or(index, |(at, _)| at), folder);
+            let moved = earlier.definition.position(spec.id.as_str());
+            let moved =
+                moved.filter(|_| run.run.items().is_none()).and_then(|at| at.try_into().ok());
+            return self.visit(&earlier, moved.unwrap_or(index), folder);
         }
         if matches!(&spec.action, Action::Workflow(call) if !call.is_awaited) {
             return Err(ReadError::NotFound(format!(

@@ -16,6 +16,7 @@ mod conformance;
 mod copies;
 mod damage;
 mod dates;
+mod deploys;
 mod deposed_leader;
 mod disk_error;
 mod disk_full;

@@ -2,9 +2,13 @@
 
 use quorate_model::{BundleId, Name};
 use quorate_wire::page::Page;
-use quorate_wire::request::{BundlePatch, GetWorkflowsRequest, NextVersion, PutWorkflowsRequest};
-use quorate_wire::view::{BundleView, DeployedWorkflow, Put};
+use quorate_wire::request::{
+    BundlePatch, DeclaredSetting, DeployRequest, GetWorkflowsRequest, NextVersion,
+    PutWorkflowsRequest, RollbackRequest,
+};
+use quorate_wire::view::{BundleView, DeployResult, DeployView, DeployedWorkflow, Put};
 use reqwest::Method;
+use uuid::Uuid;
 
 use crate::Client;
 use crate::bundle::OPEN_TIMEOUT;
@@ -12,6 +16,68 @@ use crate::error::Error;
 use crate::request::Request;
 
 impl Client {
+    /// Returns the ID for a new deploy or rollback.
+    #[must_use]
+    pub fn new_draft() -> Uuid {
+        Uuid::now_v7()
+    }
+
+    /// Sends a deploy, or one part of it.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn deploy(&self, part: &DeployRequest) -> Result<DeployResult, Error> {
+        // The draft makes a retry safe.
+        let request = Request::new(Method::POST, "/v1/deploys".to_owned());
+        self.view(request.json(part).long_poll(OPEN_TIMEOUT)).await
+    }
+
+    /// Stores one setting of a deploy by itself.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn put_declared(
+        &self,
+        DeclaredSetting { kind, name, value }: &DeclaredSetting,
+    ) -> Result<(), Error> {
+        let request = Request::write(Method::PUT, format!("/v1/{kind}s/{name}"));
+        self.view::<serde_json::Value>(request.json(value)).await.map(drop)
+    }
+
+    /// Undoes a deploy.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn roll_back(
+        &self,
+        id: u64,
+        options: &RollbackRequest,
+    ) -> Result<DeployResult, Error> {
+        let request = Request::new(Method::POST, format!("/v1/deploys/{id}/rollback"));
+        self.view(request.json(options).long_poll(OPEN_TIMEOUT)).await
+    }
+
+    /// Lists deploys, newest first.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn deploys(&self, limit: usize) -> Result<Page<DeployView>, Error> {
+        self.view(self.read("/v1/deploys").query("limit", &limit)).await
+    }
+
+    /// Gets a deploy with all its changes.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn get_deploy(&self, id: u64) -> Result<DeployView, Error> {
+        self.view(self.read(format!("/v1/deploys/{id}"))).await
+    }
+
     /// Gets the digests of up to 100 workflows. Workflows that do not exist are left out.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use quorate_model::{BundleId, VersionTag};
 use quorate_wire::page::Page;
-use quorate_wire::request::Empty;
+use quorate_wire::request::RestoreRequest;
 use quorate_wire::view::{
     DependentView, Put, RetentionView, ValidationResult, VersionSummary, WorkflowSummary,
     WorkflowView,
@@ -64,9 +64,14 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn restore_workflow(&self, name: &str, version: u32) -> Result<Put, Error> {
+    pub async fn restore_workflow(
+        &self,
+        name: &str,
+        version: u32,
+        options: &RestoreRequest,
+    ) -> Result<Put, Error> {
         let path = format!("{}/versions/{version}/restore", path(name));
-        self.view(Request::write(Method::POST, path).json(&Empty {})).await
+        self.view(Request::write(Method::POST, path).json(options)).await
     }
 
     /// Deletes a workflow and all its versions. Its runs continue and are kept.

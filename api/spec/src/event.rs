@@ -61,7 +61,8 @@ impl Event {
     /// workflow, no matter how often or by which server it is reported.
     #[must_use]
     pub fn key(&self, found: &ResolvedTrigger) -> IdempotencyKey {
-        let ResolvedTrigger { workflow, name, .. } = found;
+        let ResolvedTrigger { workflow, name, first_name, .. } = found;
+        let workflow = first_name.as_ref().unwrap_or(workflow);
         let known = xxh3_128(format!("{workflow}\n{name}\n{}", self.id).as_bytes());
         IdempotencyKey { key: format!("event/{known:032x}"), request_hash: 0 }
     }
@@ -79,7 +80,7 @@ pub fn run_of_event(
     event: Event,
     vars: &Settings,
 ) -> Result<StartRun, Vec<Diagnostic>> {
-    let ResolvedTrigger { workflow, version, definition, name } = found;
+    let ResolvedTrigger { workflow, version, definition, name, .. } = found;
     let Event { id, about, logical_time, since, depth } = event;
     let params = found
         .params(&about)

@@ -76,6 +76,7 @@ mod placement;
 mod preload;
 pub mod project;
 mod reference;
+mod rename;
 mod render;
 mod report;
 mod retention;

@@ -8,7 +8,7 @@ use quorate_model::workflow::{
     Action, Conduct, Limits, OnLost, OnMasterLoss, Requirements, Retry, TaskDefinition, TaskRules,
     TriggerRule, WorkspaceSpec,
 };
-use quorate_model::{DurationMs, Json};
+use quorate_model::{DurationMs, Json, Name};
 use serde_json::json;
 
 use crate::branch::{self, Targets};
@@ -85,6 +85,7 @@ pub(crate) struct Draft<'n> {
     pub(crate) rules: TaskRules<Need<'n>>,
     /// The `depends_on_past` that applies to the task.
     pub(crate) past: Option<past::Past>,
+    pub(crate) renamed_from: Option<Name>,
 }
 
 /// One entry of a task's `needs`.
@@ -146,11 +147,12 @@ pub(crate) fn read<'n>(
     let has_explicit_needs = needs.is_some();
     let needs = needs.unwrap_or_default();
     let past = past::read(reader, &fields, defaults.past);
+    let renamed_from = crate::rename::read(reader, &fields, crate::name::task);
     let handles_all = conventions::read_handling(reader, &fields, &mut task);
     #[rustfmt::skip]
     let draft = Draft {
         id: text, place, needs, targets, has_explicit_needs, has_explicit_rule,
-        handles_all, rules, past,
+        handles_all, rules, past, renamed_from,
     };
     Some((draft, task))
 }

@@ -69,6 +69,8 @@ pub(crate) static TASK: Schema = Schema {
         "depends_on_past" [Single, Defaults]: {
             "anyOf": [{"type": "boolean"}, {"enum": ["last_run"]}], "default": false,
         },
+        /// The former id of the task. Its results, and the waits for them, follow it to the new one.
+        "renamed_from": {"type": "string", "examples": ["load"]},
         /// Do not run the task, and treat it as succeeded.
         "disabled": {"type": "boolean", "default": false},
         /// Upstream tasks whose artifacts are copied into the working directory before the script

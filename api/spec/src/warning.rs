@@ -17,6 +17,7 @@ use crate::diagnostic::{Code, Severity};
 pub(crate) const RETIRED: &str = "\
     added-variable airflow-imported-setting airflow-skipped-dag ambiguous-cron ambiguous-run-id \
     artifacts-in-child-runs backfill-overlaps-run changed-expression completed-since \
+    day-with-two-runs day-without-run \
     deleted-artifacts duplicate-need empty-interval ignored-committed-file ignored-upstream \
     ignored-version importable-file ineligible-worker input-skips-hidden-files kept-sensor \
     missing-edition newer-event no-artifacts no-reserved-worker no-result-for-version \
@@ -259,10 +260,16 @@ catalog! {
         MissingUpstream = "missing-upstream", Error;
         /// A task waits for a sub-workflow that is called several times for a date.
         WaitForSubWorkflow = "wait-for-sub-workflow", Error;
-        /// A changed schedule leaves a day without a run.
-        DayWithoutRun = "day-without-run", Warning;
-        /// A changed schedule runs a day twice.
-        DayWithTwoRuns = "day-with-two-runs", Warning;
+        /// A moved schedule keeps its old time for the present day, week or month.
+        MovedSchedule = "moved-schedule", Note;
+        /// A file defines another workflow than before, and the old one would stay scheduled.
+        UndeclaredRename = "undeclared-rename", Error;
+        /// A new task with `depends_on_past` replaces one whose last date has failed.
+        BypassedPast = "bypassed-past", Error;
+        /// A deploy takes a change back, so the results that were made with it are stale.
+        WithdrawnResults = "withdrawn-results", Warning;
+        /// A deploy brings back a change that was withdrawn.
+        WithdrawnCode = "withdrawn-code", Warning;
         /// The file removes a schedule of the stored workflow.
         RemovedSchedule = "removed-schedule", Warning;
         /// The file removes a trigger of the stored workflow.

@@ -98,7 +98,7 @@ pub(crate) fn read<'n>(
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
         conventions: Since(conventions), fresh_within: Since(None), converted_from: Since(None),
-        has_safe_defaults: Since(true),
+        has_safe_defaults: Since(true), renamed_from: Since(None), task_aliases: Since::default(),
     };
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);
@@ -106,6 +106,7 @@ pub(crate) fn read<'n>(
     crate::type_check::check_all(reader, &definition);
     safeguard::check(reader, &fields, &definition);
     past::resolve(name.as_ref()?, &drafts, &mut definition);
+    crate::rename::resolve(reader, &fields, (name.as_ref()?, &drafts), &mut definition);
     concurrency::resolve(&mut definition);
     schedule::pacing::check(reader, &fields, &definition);
     crate::idle_wait::check_times(reader, &drafts, &definition);
@@ -313,6 +314,7 @@ fn tasks<'n>(
                 has_explicit_rule: false,
                 rules: Default::default(),
                 past: past::read(reader, fields, defaults.past),
+                renamed_from: None,
             };
             return (vec![draft], vec![only]);
         }

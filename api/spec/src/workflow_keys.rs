@@ -23,6 +23,8 @@ pub(crate) static FILE: Schema = Schema {
         "edition": {"type": "integer", "const": 3, "doNotSuggest": true},
         /// Name of the workflow. Defaults to the file name.
         "name" | "dag_id": {"$ref": "#/$defs/workflow_name", "not": {"pattern": "::"}},
+        /// The former name of the workflow. `quorate apply` renames it, with its dates and its runs.
+        "renamed_from": {"$ref": "#/$defs/workflow_name", "not": {"pattern": "::"}},
         /// Human-readable description.
         "description": {"type": "string"},
         /// Labels for filtering, as in `quorate ls -l team=data`.

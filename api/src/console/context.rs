@@ -55,6 +55,7 @@ const PLACES: [&[NavItem]; 2] = [
         place("/dependencies", "Dependencies", "dependencies", 'm'),
         place("/schedules", "Schedules", "schedules", 's'),
         place("/backfills", "Backfills", "rewind", 'b'),
+        place("/deploys", "Deploys", "deploys", 'y'),
         place("/approvals", "Approvals", "approvals", 'a'),
     ],
     &[

@@ -46,9 +46,9 @@ use crate::server::middleware::compression;
 use api::Api;
 use fragment::FragmentCache;
 use pages::{
-    approval, audit, backfill, channel, cluster, connection, dependency, docs, editor, files, home,
-    log, log_search, pool, run, runs, schedule, setting, start, task, token, trend, user, version,
-    worker, workflow,
+    approval, audit, backfill, channel, cluster, connection, dependency, deploy, docs, editor,
+    files, home, log, log_search, pool, run, runs, schedule, setting, start, task, token, trend,
+    user, version, worker, workflow,
 };
 use widgets::picture::LayoutCache;
 
@@ -134,6 +134,8 @@ routes! {
     "/schedules" => get schedule::list;
     "/schedules/{schedule}" => get schedule::page;
     "/schedules/{schedule}/{act}" => post actions::send;
+    "/deploys" => get deploy::list;
+    "/deploys/{deploy}" => get deploy::page;
     "/backfills" => get backfill::list, post backfill::start;
     "/backfills/{backfill}/{act}" => post actions::send;
     "/approvals" => get approval::page;

@@ -100,6 +100,8 @@ impl Document {
             project::compile(text, default_name, files)?;
         let name = namespace.resolve(&name.local());
         definition.place_in(namespace);
+        let renames = app.with_state(|state| Arc::clone(state.renames()));
+        definition = renames.follow(&name, &definition).unwrap_or(definition);
         let differences = super::conversion::differences(app, &name, &definition);
         if !differences.is_empty() {
             return Err(differences);

@@ -68,10 +68,12 @@ impl Outdated {
                 }
             };
             let holds = date.task(id.as_str()).is_some_and(|cell| cell.run == Some(holder));
-            let upstream = || match reads.get(id).filter(|_| holds)? {
-                Staleness::Upstream(workflow, _) => Some(format!("the data of {workflow}")),
-                Staleness::Task(_) => None,
-            };
+            let upstream =
+                || match reads.iter().find(|it| holds && definition.own_id(it.0) == id)?.1 {
+                    Staleness::Upstream(workflow, _) => Some(format!("the data of {workflow}")),
+                    Staleness::Withdrawn(_) => Some("its withdrawn code".to_owned()),
+                    Staleness::Task(_) => None,
+                };
             let Difference { changed, unknown, .. } = changes.difference(id);
             let mut cause = changed.or_else(upstream).map(|value| format!("{value} has changed"));
             let has_child = origin.is_none() && task.journal.is_none();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::workflow::Definition;
-use quorate_model::{Name, Namespace, SettingKind, State};
+use quorate_model::{Name, Namespace, SettingKey, SettingKind, State};
 use quorate_spec::{Code, Diagnostic};
 
 use super::issue::refused;
@@ -94,10 +94,22 @@ pub(crate) fn ahead_of_workers(definition: &Definition) -> impl Iterator<Item = 
     })
 }
 
-/// Checks that the cluster has the workflow's channels and calendars.
-pub(crate) async fn check(app: &AppState, definition: &Definition) -> Result<(), ApiError> {
+/// Checks that the cluster has the workflow's channels and calendars, or gets them as `declared`.
+pub(crate) async fn check(
+    app: &AppState,
+    definition: &Definition,
+    declared: &BTreeSet<SettingKey>,
+) -> Result<(), ApiError> {
+    let lacks = |kind, name| {
+        !declared.contains(&SettingKey::Setting(kind, definition.namespace.resolve(name)))
+    };
     let mut named = channels(definition);
     named.append(&mut calendars(definition));
+    named.retain(|it| match *it {
+        Reference::Channel(name) => lacks(SettingKind::Channel, name),
+        Reference::Calendar(name) => lacks(SettingKind::Calendar, name),
+        Reference::Pool(_) => true,
+    });
     let mut missing = missing(app, &definition.namespace, &named).await?;
     missing.extend(safeguard::script_error(app, definition));
     if missing.is_empty() { Ok(()) } else { Err(refused(missing)) }

@@ -42,6 +42,9 @@ pub(crate) fn checked_rerun(
     let consent = Consent { keeps: options.keep_results, allows };
     let is_moved = version == Some(RetryVersion::Latest) && original.run.has_ended();
     let earlier = &if is_moved { on_latest(app, original)? } else { original.clone() };
+    if !is_moved {
+        super::rollback::check_not_withdrawn(app, &original.run)?;
+    }
     let marks = resolve_marks(&body, earlier)?;
     let mut start = plan_rerun(&body, &marks, app, earlier, attribution)?;
     let scope = resolve_scope(&body, &earlier.definition)?;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate_expression::Zone;
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Dates, MovedDay, Ticks, interval_reader, needs_interval, window_ranges};
-use quorate_model::workflow::{Definition, Timing};
-use quorate_model::{DurationMs, Name, UnixMs, calendar};
+use quorate_model::plan::{Ticks, deferred_moves, interval_reader, needs_interval, window_ranges};
+use quorate_model::workflow::{Definition, ScheduleDefinition};
+use quorate_model::{DateState, DurationMs, Name, ScheduleId, UnixMs, calendar};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
@@ -21,6 +20,9 @@ use crate::server::error::ApiError;
 
 /// The value of `logical_time` that stands for the newest scheduled date.
 const LAST: &str = "last";
+
+/// The newest dates among which a failed past is sought.
+const PAST_DATES_MAX: usize = 1_000;
 
 /// The date of a manual run.
 pub(crate) struct Placed {
@@ -160,27 +162,65 @@ pub(crate) async fn check_interval(
     Err(ApiError::new(Code::Validation, detail))
 }
 
-/// Warns about the days to which a new version gives no run, or two. Call this before it is stored.
-pub(crate) async fn moved_days(
-    app: &Arc<AppState>,
+/// Says which schedules keep their old time for now. Call this before the version is stored.
+pub(crate) fn moved_days(
+    app: &AppState,
     name: &Name,
     definition: &Definition,
 ) -> Vec<ValidationIssue> {
-    let is_moved = app.with_state(|state| {
-        state.latest_definition(name).is_some_and(|it| it.schedules != definition.schedules)
-    });
-    if !is_moved {
-        return Vec::new();
-    }
-    let (name, next) = (name.clone(), definition.clone());
-    let read = move |dates: &Dates<'_>| {
-        let days = dates.moved_days((&name, &next), now())?;
-        Ok(days.into_iter().map(|day| describe(&name, day)).collect())
+    let moves = app.with_state(|state| deferred_moves(state, (name, definition), now()));
+    let describe = |(spec, kept, first): (&ScheduleDefinition, UnixMs, Option<UnixMs>)| {
+        let zone = zone_named(spec.timezone.as_deref());
+        let id = ScheduleId { workflow: name.clone(), name: spec.name.clone() };
+        let first = first.map(|at| format!(", and its next run is at {}", zone.date_time(at.0)));
+        let message = format!(
+            "schedule {id} keeps its date {}{}",
+            zone.date_time(kept.0),
+            first.unwrap_or_default()
+        );
+        warning(Warning::MovedSchedule, message, "each day, week or month has one run".to_owned())
     };
-    // A deploy must work while the history is under repair.
-    let mut warnings: Vec<_> = date::read(app, read).await.unwrap_or_default();
-    drop_accepted(&mut warnings, &definition.source);
-    warnings
+    let mut notes: Vec<_> = moves.into_iter().map(describe).collect();
+    if !notes.is_empty() {
+        drop_accepted(&mut notes, &definition.source);
+    }
+    notes
+}
+
+/// Refuses a version in which a new task with `depends_on_past` replaces one that has failed. The new
+/// task would have no past, and would start at once.
+pub(crate) async fn check_past(
+    app: &Arc<AppState>,
+    name: &Name,
+    (stored, new): (&Definition, &Definition),
+) -> Result<(), ApiError> {
+    let only_in = |one: &Definition, other: &Definition| {
+        let tasks = one.tasks.iter().filter(|it| it.past.is_some());
+        let is_lacking = |id: &&Name| {
+            let mut aliases = one.task_aliases.iter().filter(|(_, own)| own == id).map(|it| it.0);
+            other.position(id.as_str()).is_none()
+                && aliases.all(|it| other.position(it.as_str()).is_none())
+        };
+        Vec::from_iter(tasks.map(|it| &it.id).filter(is_lacking).cloned())
+    };
+    let (removed, added) = (only_in(stored, new), only_in(new, stored));
+    let Some(added) = added.first().filter(|_| !removed.is_empty()) else { return Ok(()) };
+    let of = name.clone();
+    let failed = date::read(app, move |dates| {
+        let recent = dates.with_runs(&of, UnixMs(0)..UnixMs(u64::MAX), PAST_DATES_MAX)?;
+        Ok(removed.into_iter().find(|id| {
+            // The dates after a failure wait for it.
+            let mut states = recent.iter().filter_map(|date| Some(date.task(id.as_str())?.state));
+            states.find(|it| matches!(it, DateState::Failed | DateState::Succeeded))
+                == Some(DateState::Failed)
+        }))
+    });
+    let mistake = failed.await?.map(|old| {
+        let message =
+            format!("task {added} is new, so it would not wait for the failed date of task {old}");
+        warning(Warning::BypassedPast, message, format!("add `renamed_from: {old}` to it"))
+    });
+    refuse_mistakes(mistake, &new.source)
 }
 
 /// Refuses a version that removes the task of a trigger, unless its workflow `is_replaced` too.
@@ -210,32 +250,4 @@ pub(crate) fn check_triggers(
         mistakes.collect::<Vec<_>>()
     });
     refuse_mistakes(mistakes, &definition.source)
-}
-
-fn describe(name: &Name, MovedDay { day, at, schedule, doubled, .. }: MovedDay) -> ValidationIssue {
-    let zone: Zone = zone_named(schedule.timezone.as_deref());
-    let time = zone.date_time(at.0);
-    let Some((ran, after)) = doubled else {
-        let message = format!(
-            "the {day} gets no run of {name}, because its new time has passed; it is missing, and \
-             waits for it stay open"
-        );
-        return warning(
-            Warning::DayWithoutRun,
-            message,
-            format!("run `quorate repair {name} --from {time}`"),
-        );
-    };
-    let message =
-        format!("the {day} gets two runs of {name}: for {} and for {time}", zone.date_time(ran.0));
-    let help = match after.filter(|_| !matches!(schedule.timing, Timing::At { .. })) {
-        Some(after) => format!(
-            "to leave out the second, add `start: {}` to the schedule, and run `quorate apply` again",
-            zone.date_time(after.0)
-        ),
-        None => {
-            "to leave out the second, remove that time, and run `quorate apply` again".to_owned()
-        }
-    };
-    warning(Warning::DayWithTwoRuns, message, help)
 }

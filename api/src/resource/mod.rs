@@ -3,6 +3,7 @@
 pub(crate) mod account;
 pub(crate) mod cluster;
 pub(crate) mod date;
+pub(crate) mod deploy;
 pub(crate) mod file;
 pub(crate) mod listing;
 pub(crate) mod live;

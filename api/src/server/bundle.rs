@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_model::{Bundle, BundleId};
@@ -24,6 +25,10 @@ const CACHED_FILES_MAX: usize = 2 * FILES_MAX;
 /// Maximum number of archives that are listed at once. Each keeps a core busy.
 const LISTINGS_MAX: usize = 2;
 
+/// In a fingerprint, a larger file counts as one line.
+const LINES_BYTES_MAX: u64 = 256 << 10;
+
+/// The files of a bundle.
 type Listing = Arc<[BundleFile]>;
 
 /// Opens bundles, and caches their listings.
@@ -103,6 +108,22 @@ impl BundleReader {
 }
 
 impl OpenBundle {
+    /// Returns the part of a fingerprint that covers the project files. Blocks.
+    pub(crate) fn line_sum(&self) -> io::Result<u64> {
+        let (mut sum, mut content) = (0_u64, Vec::new());
+        for file in self.files.iter() {
+            let lines = if file.size > LINES_BYTES_MAX {
+                &file.sha256[..]
+            } else {
+                content.resize(usize::try_from(file.size).map_err(io::Error::other)?, 0);
+                self.archive.read_exact_at(&mut content, file.offset)?;
+                &content
+            };
+            sum = sum.wrapping_add(quorate_model::plan::withdrawal::line_sum(&file.path, lines));
+        }
+        Ok(sum)
+    }
+
     pub(crate) fn file(&self, path: &str) -> Option<&BundleFile> {
         let at = self.files.binary_search_by(|file| file.path.as_str().cmp(path)).ok()?;
         self.files.get(at)

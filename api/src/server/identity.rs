@@ -124,6 +124,7 @@ macro_rules! plain_command {
             | Command::UpdateJob(_)
             | Command::RecordCalls(_)
             | Command::StartStep(_)
+            | Command::KeepResults(_)
             | Command::DeferTask(_)
             | Command::RecordCondition(_)
             | Command::ExchangeToken(_)
@@ -142,6 +143,7 @@ fn by_of(command: &mut Command) -> Option<&mut String> {
         Command::AmendRun(amend) => &mut amend.amendment.by,
         Command::CancelRun(cancel) => &mut cancel.by,
         Command::DecideTask(decide) => &mut decide.by,
+        Command::Deploy(deploy) => &mut deploy.head.by,
         Command::PauseRun(pause) => &mut pause.by,
         Command::PauseSchedule(pause) => &mut pause.by,
         Command::PauseWorkflow(pause) => &mut pause.by,

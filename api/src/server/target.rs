@@ -68,6 +68,8 @@ macro_rules! internal_command {
             | Command::UpdateJob(_)
             | Command::RecordCalls(_)
             | Command::StartStep(_)
+            // Its handler checks the target of each change.
+            | Command::Deploy(_)
             | Command::DeferTask(_)
             | Command::RecordCondition(_)
             | Command::TakeOverJob(_)
@@ -85,6 +87,7 @@ impl Target {
             Command::PutWorkflow(put) => workflow(&put.name),
             Command::SetBundle(set) => workflow(&set.name),
             Command::DeleteWorkflow(delete) => workflow(&delete.name),
+            Command::KeepResults(keep) => workflow(&keep.workflow),
             Command::PauseWorkflow(pause) => workflow(&pause.workflow),
             Command::ResumeWorkflow(resume) => workflow(&resume.workflow),
             Command::StartRun(start) => workflow(start.source.name()),

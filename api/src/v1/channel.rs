@@ -164,14 +164,24 @@ fn unmasked(
 
 pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
-    let PutChannelRequest { kind, options, when, every } = write.read()?;
+    let request = write.read()?;
+    write.context.app.backend.catch_up().await?;
+    let value = value(&write.context, &name, request)?;
+    setting::put(&write, name, Ok(value)).await
+}
+
+pub(super) fn value(
+    context: &RequestContext,
+    name: &Name,
+    request: PutChannelRequest,
+) -> Result<SettingValue, ApiError> {
+    let PutChannelRequest { kind, options, when, every } = request;
     let kind = Kind::named(&kind).map_err(|reason| invalid("kind", reason))?;
     // Such a channel runs a program on the servers.
     if kind.name == "script" && name.is_full() {
-        write.context.caller.check_cluster_admin("set a script channel outside default")?;
+        context.caller.check_cluster_admin("set a script channel outside default")?;
     }
-    write.context.app.backend.catch_up().await?;
-    let stored = opened(&write.context.app, &name);
+    let stored = opened(&context.app, name);
     let mut options = unmasked(options, kind.name, stored.as_ref())?;
     kind.check(&options).map_err(|reason| invalid("options", reason))?;
     let trouble = || AlertKind::ALL.into_iter().filter(|kind| kind.is_problem()).collect();
@@ -185,7 +195,7 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
             span.0
         }
     };
-    let missing = write.context.app.with_state(|state| {
+    let missing = context.app.with_state(|state| {
         let owner = name.namespace();
         let missing =
             secrets_of(&options).into_iter().find(|it| state.channel_secret(&owner, it).is_none());
@@ -198,9 +208,9 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     }
     let (when, notices_max) = (when.unwrap_or_else(trouble), kind.notices_max);
     let kind = kind.name.parse().map_err(|error| invalid("kind", error))?;
-    let sealed = Since(seal(&write.context.app, &name, &mut options, stored)?);
+    let sealed = Since(seal(&context.app, name, &mut options, stored)?);
     let channel = Channel { kind, options, when, pace, notices_max, sealed };
-    setting::put(&write, name, Ok(SettingValue::Channel(channel))).await
+    Ok(SettingValue::Channel(channel))
 }
 
 pub(super) async fn test(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {

@@ -137,10 +137,21 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     let write = write.without_body_hash()?;
     write.context.query(&[])?;
     let (given, ConnectionAccess { password, extra, workflows }) = write.fields()?;
-    let Connection { url, user, secret, jars, driver, options } = given;
     if workflows.as_ref().is_some_and(|patterns| patterns.len() > PATTERNS_MAX) {
         return Err(invalid("workflows", format!("at most {PATTERNS_MAX} patterns are allowed")));
     }
+    write.context.app.backend.catch_up().await?;
+    let value = value(&write.context.app, &name, given, (password, extra))?;
+    setting::put_limited(&write, name, value, workflows).await
+}
+
+/// The inner error depends on the stored connection, so a repeated request may still have a result.
+pub(super) fn value(
+    app: &AppState,
+    name: &Name,
+    Connection { url, user, secret, jars, driver, options }: Connection,
+    (password, extra): (Option<String>, Option<String>),
+) -> Result<Result<SettingValue, ApiError>, ApiError> {
     let secret = secret.as_deref().map(secret_name).transpose()?;
     let is_decided = password.is_some() || secret.is_some();
     let (endpoint, password) =
@@ -150,15 +161,12 @@ pub(super) async fn put(Path(name): Path<Name>, write: WriteRequest) -> ApiResul
     if secret.is_some() && credentials.password.is_some() {
         return Err(invalid("secret", "give either a password or a secret"));
     }
-    let app = &write.context.app;
-    app.backend.catch_up().await?;
     let new = quorate_model::Connection { endpoint, secret, sealed: None };
-    let sealed = seal(app, &name, &new, &credentials, is_decided);
-    let sealed = sealed.and_then(|sealed| with_extra(app, &name, &new.endpoint, sealed, extra));
-    let value = sealed.map(|sealed| {
+    let sealed = seal(app, name, &new, &credentials, is_decided);
+    let sealed = sealed.and_then(|sealed| with_extra(app, name, &new.endpoint, sealed, extra));
+    Ok(sealed.map(|sealed| {
         SettingValue::Connection(Box::new(quorate_model::Connection { sealed, ..new }))
-    });
-    setting::put_limited(&write, name, value, workflows).await
+    }))
 }
 
 /// The error does not quote the text, which may be the password itself.

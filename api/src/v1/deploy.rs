@@ -1,266 +1,255 @@
-//! Looks up and stores many workflows in one request.
-//!
-//! Each workflow gets its own command, so authorization and audit records work as for a single
-//! workflow. The commands are proposed together, and share log entries.
+//! Deploys, and their rollbacks.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
+use axum::Json;
 use futures_util::future::join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_model::command::{PutWorkflow, SetBundle};
-use quorate_model::format::Since;
-use quorate_model::workflow::{Definition, GitCommit};
-use quorate_model::{Command, IdempotencyKey, Name, Rejection, Reply, State, VersionTag};
-use quorate_wire::error::ValidationIssue;
+use quorate_model::command::Deploy;
+use quorate_model::{
+    Content, Declared, DeployCause, DeployHead, DeployId, Name, Provenance, SettingKey, State,
+    WorkflowChange,
+};
+use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
-    BULK_WORKFLOWS_MAX, GetWorkflowsRequest, NextVersion, PutWorkflowsRequest,
+    DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest, PutPoolRequest, RollbackRequest,
 };
-use quorate_wire::view::{DeployedWorkflow, Put};
+use quorate_wire::view::DeployResult;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use uuid::Uuid;
 
-use crate::planning::document::{Document, blocking, open_bundle};
-use crate::planning::issue::refused;
-use crate::planning::{references, timeline};
+use super::bulk_workflow::check_names;
+use super::{channel, connection, setting};
+use crate::planning::deploy::{
+    Together, about, authored, check_access, check_supported, compile_all, made_from, parse_commit,
+    send,
+};
+use crate::planning::document::blocking;
+use crate::planning::rollback;
+use crate::resource::deploy::{find, view};
 use crate::server::body::invalid;
-use crate::server::bundle::OpenBundle;
-use crate::server::commit::Applied;
-use crate::server::context::AppState;
-use crate::server::error::{ApiError, mark_replayed};
-use crate::server::request::{WriteRequest, bulk_key};
+use crate::server::error::{ApiError, no_such_workflow};
+use crate::server::feed::Topic;
+use crate::server::long_poll::READ_PARAMETERS;
+use crate::server::request::{Paging, Path, RequestContext, WriteRequest};
 use crate::server::response::{ApiResult, found};
 
-/// How many threads compile the files of one request.
-const COMPILERS: usize = 2;
+/// The longest path of a workflow file.
+const FILE_BYTES_MAX: usize = 4_096;
 
-/// The latest version of a workflow.
-struct Latest {
-    tag: VersionTag,
-    is_paused: bool,
-    definition: Arc<Definition>,
-    commit: Option<GitCommit>,
+pub(super) async fn list(context: RequestContext) -> ApiResult {
+    let Paging { query, limit, position } = context.paging(&[])?;
+    let before = position.and_then(|position| Some(u64::from_be_bytes(position.try_into().ok()?)));
+    let index = context.refresh_list(query, Topic::Workflows).await?;
+    let (all, caller) = (context.app.with_state(|state| state.deploys().clone()), &context.caller);
+    let views = |before: u64| {
+        let listed = all
+            .range(..DeployId(before))
+            .rev()
+            .filter(|(_, it)| caller.selects(it.namespace.as_str()));
+        listed.filter_map(|(&id, it)| view(caller, id, it, false))
+    };
+    let mut rest = views(before.unwrap_or(u64::MAX));
+    let items: Vec<_> = rest.by_ref().take(limit).collect();
+    let end = items.last().filter(|_| rest.next().is_some()).map(|last| last.id.to_be_bytes());
+    let total = query.total(|| views(u64::MAX).count())?;
+    Ok(found(index, &Page { total, ..query.page(items, end.as_ref().map(|end| &end[..])) }))
 }
 
-impl Latest {
-    fn of(state: &State, name: &Name) -> Option<Self> {
-        let found = state.workflows().get(name)?;
-        let definition = Arc::clone(state.definition(found.latest().1.definition));
-        let commit = found.latest().1.commit.0.clone();
-        Some(Self { tag: found.tag(), is_paused: found.pause.is_some(), definition, commit })
+pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResult {
+    context.refresh(context.query(&READ_PARAMETERS[..1])?).await?;
+    let record = find(&context, DeployId(id))?;
+    Ok(found(context.app.applied(), &view(&context.caller, DeployId(id), &record, true)))
+}
+
+/// Returns the answer to a request whose deploy has taken effect already.
+async fn repeated(context: &RequestContext, draft: Uuid) -> Result<Option<ApiResult>, ApiError> {
+    context.query(&[])?;
+    let index = context.app.backend.catch_up().await?;
+    check_supported(&context.app)?;
+    let deploys = made_from(context, draft);
+    Ok((!deploys.is_empty())
+        .then(|| Ok(found(index, &DeployResult { deploys, ..DeployResult::default() }))))
+}
+
+async fn commit(write: &WriteRequest, part: Deploy, result: DeployResult) -> ApiResult {
+    let draft = part.draft;
+    let done = send(write, part).await?;
+    done.check_visible(&write.context.app)?;
+    Ok(done.on(Json(DeployResult { deploys: made_from(&write.context, draft), ..result })))
+}
+
+pub(super) async fn create(write: WriteRequest) -> ApiResult {
+    let write = write.without_body_hash()?;
+    let mut request: DeployRequest = write.read()?;
+    let (context, draft) = (&write.context, request.draft.unwrap_or_else(Uuid::now_v7));
+    if request.draft.is_none() && (request.more || request.part > 0) {
+        return Err(invalid("draft", "a deploy in several parts needs a draft"));
     }
-}
-
-/// A workflow's next version, and the version that it replaces.
-struct Compiled {
-    document: Document,
-    latest: Option<Latest>,
-    commit: Option<GitCommit>,
-}
-
-/// A change that passed all checks.
-struct Checked {
-    /// `None` if the workflow is up to date.
-    command: Option<Command>,
-    /// The result if nothing is committed.
-    result: Put,
-}
-
-pub(super) async fn get(write: WriteRequest) -> ApiResult {
-    let GetWorkflowsRequest { names } = write.read()?;
-    let names: Vec<Name> = names.iter().map(|name| write.context.caller.resolve(name)).collect();
-    check_names(&write, "names", &names)?;
-    let app = &write.context.app;
-    let index = app.backend.catch_up().await?;
-    let stored: Vec<_> = app.with_state(|state| {
-        names.into_iter().filter_map(|name| Some((Latest::of(state, &name)?, name))).collect()
-    });
-    let views = stored.into_iter().map(|(Latest { tag, is_paused, definition, .. }, name)| {
-        DeployedWorkflow::of(name, tag, is_paused, &definition)
-    });
-    Ok(found(index, &Page::whole(blocking(move || views.collect()).await?)))
-}
-
-pub(super) async fn put(write: WriteRequest) -> ApiResult {
-    let PutWorkflowsRequest { mut workflows } = write.read()?;
-    for next in &mut workflows {
-        next.name = write.context.caller.resolve(&next.name);
+    if let Some(answer) = repeated(context, draft).await? {
+        return answer;
     }
-    let names: Vec<Name> = workflows.iter().map(|next| next.name.clone()).collect();
-    check_names(&write, "workflows", &names)?;
-    let (app, mut results) = (&write.context.app, BTreeMap::new());
-    app.backend.catch_up().await?;
-    for name in &names {
-        let Some(key) = key_of(&write, name) else { break };
-        if let Some(answer) = app.with_state(|state| state.cached_answer(&key)) {
-            let done = about(name, Applied::new(None, answer))?;
-            results.insert(name.clone(), result_of(name.clone(), &done, Vec::new())?);
+    let (project, commit_hash) =
+        (request.project.clone(), parse_commit(request.commit.as_deref())?);
+    let mut part = Deploy {
+        draft,
+        namespace: context.caller.namespace().clone(),
+        head: DeployHead { project, commit: commit_hash, ..authored(context, request.by.clone()) },
+        part: Some(request.part),
+        is_last: !request.more,
+        ..Deploy::default()
+    };
+    add_settings(&write, &mut request, &mut part).await?;
+    for name in request.delete.iter().map(|name| context.caller.resolve(name)) {
+        context.caller.check_readable(&name)?;
+        check_access(context, &name).await?;
+        let tag = context.app.with_state(|state| Some(state.workflows().get(&name)?.tag()));
+        let tag = tag.ok_or_else(|| no_such_workflow(&name))?;
+        part.workflows.push(WorkflowChange::new(name, tag, Content::Deleted));
+    }
+    let workflows = add_workflows(&write, &mut request, &mut part).await?;
+    check_room(context, &part)?;
+    let warnings = rollback::announce(&context.app, &mut part.withdrawals, request.keep_results);
+    commit(&write, part, DeployResult { deploys: Vec::new(), workflows, warnings }).await
+}
+
+async fn add_settings(
+    write: &WriteRequest,
+    request: &mut DeployRequest,
+    part: &mut Deploy,
+) -> Result<(), ApiError> {
+    let RequestContext { app, caller, .. } = &write.context;
+    let mut all = Vec::from_iter(
+        request.schedules.map(|it| (SettingKey::Schedules, Declared::Schedules(it))),
+    );
+    for DeclaredSetting { kind, name, value } in std::mem::take(&mut request.settings) {
+        let name = caller.resolve(&name);
+        caller.check_role(name.namespace_str())?;
+        let read = declared(&write.context, &kind, name.clone(), value);
+        all.push(read.map_err(|it| ApiError {
+            detail: format!("could not set {kind} {name}: {}", it.detail),
+            ..it
+        })?);
+    }
+    for (key, value) in all {
+        rollback::check_setting(&write.context, &part.namespace, &key).await?;
+        let reverted =
+            app.with_state(|it| rollback::reverted_with(it, &part.namespace, &key, &value));
+        part.withdrawals.extend(reverted);
+        part.settings.push((key, Some(value)));
+    }
+    Ok(())
+}
+
+/// Reads a setting as its own route does.
+fn declared(
+    context: &RequestContext,
+    kind: &str,
+    name: Name,
+    body: Value,
+) -> Result<(SettingKey, Declared), ApiError> {
+    fn read<T: DeserializeOwned>(body: Value) -> Result<T, ApiError> {
+        serde_json::from_value(body).map_err(|error| invalid("settings", error))
+    }
+    let value = match kind {
+        "pool" => {
+            return Ok((
+                SettingKey::Pool(name),
+                Declared::Pool(read::<PutPoolRequest>(body)?.slots),
+            ));
         }
-    }
-    workflows.retain(|next| !results.contains_key(&next.name));
-    results.extend(store(&write, &workflows).await?.into_iter().map(|put| (put.name.clone(), put)));
-    let in_order = names.iter().filter_map(|name| results.remove(name)).collect();
-    let mut response = found(app.applied(), &Page::whole(in_order));
-    if workflows.is_empty() && !names.is_empty() {
-        mark_replayed(response.headers_mut());
-    }
-    Ok(response)
+        "calendar" => setting::calendar(read(body)?)?,
+        "variable" => setting::variable(&name, &read(body)?)?,
+        "environment" => setting::environment(read(body)?)?,
+        "connection" => connection::value(&context.app, &name, read(body)?, (None, None))??,
+        "channel" => channel::value(context, &name, read(body)?)?,
+        _ => return Err(invalid("settings", "a deploy cannot hold this kind")),
+    };
+    Ok((SettingKey::Setting(value.kind(), name), Declared::Setting(Box::new(value))))
 }
 
-/// Returns the idempotency key of one workflow's command, if the request has a key.
-fn key_of(write: &WriteRequest, name: &Name) -> Option<IdempotencyKey> {
-    let IdempotencyKey { key, request_hash } = write.key.as_ref()?;
-    Some(IdempotencyKey { key: bulk_key(key, &format!("{name}/")), request_hash: *request_hash })
-}
-
-/// Checks all workflows, and then commits those that changed.
-async fn store(write: &WriteRequest, workflows: &[NextVersion]) -> Result<Vec<Put>, ApiError> {
-    // Opening a bundle hashes all of it, so neighbours with the same bundle share that work.
-    let share = workflows.len().div_ceil(COMPILERS);
-    let groups = workflows.chunk_by(|a, b| a.bundle == b.bundle).flat_map(|all| all.chunks(share));
-    let groups: Vec<_> = groups.map(|group| compile_all(write, group.to_vec())).collect();
-    let compiled: Vec<Compiled> = stream::iter(groups).buffered(COMPILERS).try_concat().await?;
-    let created = compiled.iter().filter(|one| one.latest.is_none()).count();
-    let checked = join_all(compiled.into_iter().map(|one| check(write, one, workflows))).await;
-    let checked =
-        checked.into_iter().zip(workflows).map(|(result, next)| about(&next.name, result));
-    let checked = checked.collect::<Result<Vec<_>, _>>()?;
-
-    // The cap on workflows does not see proposals that are in flight.
-    let has_room = created as u64 <= write.context.app.backend.workflow_room();
-    let commits: Vec<_> = checked.into_iter().map(|one| commit(write, one)).collect();
-    let results = stream::iter(commits).buffered(if has_room { BULK_WORKFLOWS_MAX } else { 1 });
-    results.try_collect().await
-}
-
-fn check_names(write: &WriteRequest, field: &str, names: &[Name]) -> Result<(), ApiError> {
-    if names.len() > BULK_WORKFLOWS_MAX {
+async fn add_workflows(
+    write: &WriteRequest,
+    request: &mut DeployRequest,
+    part: &mut Deploy,
+) -> Result<Vec<quorate_wire::view::Put>, ApiError> {
+    let (RequestContext { app, caller, .. }, workflows) = (&write.context, &mut request.workflows);
+    workflows.iter_mut().for_each(|next| next.name = caller.resolve(&next.name));
+    let names = Vec::from_iter(workflows.iter().map(|next| next.name.clone()));
+    check_names(write, "workflows", &names, DEPLOY_WORKFLOWS_MAX)?;
+    if workflows.iter().flat_map(|next| &next.file).any(|path| path.len() > FILE_BYTES_MAX) {
         return Err(invalid(
-            field,
-            format!("send at most {BULK_WORKFLOWS_MAX} workflows at a time"),
+            "workflows",
+            format!("`file` may have at most {FILE_BYTES_MAX} bytes"),
         ));
     }
-    let mut seen = BTreeSet::new();
-    if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
-        return Err(invalid(field, format!("{name} appears twice; list each workflow once")));
+    let mut compiled = compile_all(write, workflows, true).await?;
+    let mut together = app.with_state(|state| Together {
+        workflows: state
+            .staged_workflows(part.draft)
+            .chain(&part.workflows)
+            .map(|it| it.stored_name().clone())
+            .collect(),
+        settings: state
+            .staged_settings(part.draft)
+            .chain(part.settings.iter().map(|it| &it.0))
+            .cloned()
+            .collect(),
+    });
+    together.workflows.extend(compiled.iter().map(|it| it.stored_name().clone()));
+    let checked = join_all(compiled.iter_mut().map(|it| it.check(&write.context, &together))).await;
+    checked.into_iter().zip(&names).try_for_each(|(result, name)| about(name, result))?;
+    let app = std::sync::Arc::clone(app);
+    let changes = blocking(move || {
+        let with_revert = |mut it| (rollback::reverted_by(&app, &mut it), it.into_change());
+        Vec::from_iter(compiled.into_iter().map(with_revert))
+    });
+    let mut results = Vec::new();
+    for ((reverted, (change, result)), next) in changes.await?.into_iter().zip(workflows) {
+        let project = next.project.take().or_else(|| request.project.clone());
+        let provenance = Some(Provenance { project, file: next.file.take() });
+        part.workflows.push(WorkflowChange { provenance, ..change });
+        part.withdrawals.extend(reverted);
+        results.push(result);
     }
-    names.iter().try_for_each(|name| {
-        write.context.caller.check_role(name.namespace_str())?;
-        write.context.caller.check_readable(name)
-    })
+    Ok(results)
 }
 
-/// Names the workflow that an error is about.
-fn about<T>(name: &Name, result: Result<T, ApiError>) -> Result<T, ApiError> {
-    result.map_err(|error| ApiError { detail: format!("{name}: {}", error.detail), ..error })
-}
-
-/// Compiles changes that have the same bundle.
-async fn compile_all(
-    write: &WriteRequest,
-    changes: Vec<NextVersion>,
-) -> Result<Vec<Compiled>, ApiError> {
-    let bundle = open_bundle(write, changes.first().and_then(|first| first.bundle)).await?;
-    let app = Arc::clone(&write.context.app);
-    blocking(move || {
-        changes.iter().map(|one| about(&one.name, compile(&app, one, bundle.as_ref()))).collect()
-    })
-    .await?
-}
-
-fn compile(
-    app: &AppState,
-    change: &NextVersion,
-    bundle: Option<&OpenBundle>,
-) -> Result<Compiled, ApiError> {
-    let (name, expected) = (change.name.clone(), change.expected_version);
-    let latest = app.with_state(|state| Latest::of(state, &name));
-    let tag = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
-    let indexes = change.expected_index.zip(tag.index);
-    if expected != tag.version || indexes.is_some_and(|(expected, found)| expected != found.0) {
-        let current = tag.version;
-        return Err(Rejection::VersionMismatch { workflow: name, expected, current }.into());
+/// Checks the cap on workflows, with the earlier parts of the deploy.
+fn check_room(context: &RequestContext, part: &Deploy) -> Result<(), ApiError> {
+    let count = |state: &State| {
+        let all = state.staged_workflows(part.draft).chain(&part.workflows);
+        let all = std::collections::BTreeMap::from_iter(all.map(|it| (&it.name, it)));
+        let deleted = all.values().filter(|it| it.content == Content::Deleted).count();
+        all.values().filter(|it| it.expected.version == 0).count().saturating_sub(deleted)
+    };
+    let (added, room) = (context.app.with_state(count) as u64, context.app.backend.workflow_room());
+    if added <= room {
+        return Ok(());
     }
-    let document = match (&change.source, change.keep_definition, &latest) {
-        (Some(source), false, _) => {
-            let read =
-                Document::compile(app, source, (&name.namespace(), Some(name.local_str())), bundle);
-            read.map_err(refused)?.with_files()?
-        }
-        (None, true, Some(latest)) => {
-            if latest.definition.bundle.is_some() && bundle.is_none() {
-                return Err(invalid("workflows", "the workflow has project files; set `bundle`"));
-            }
-            let mut definition = Definition::clone(&latest.definition);
-            definition.bundle.0 = change.bundle;
-            Document { name, definition, warnings: Vec::new() }
-        }
-        (Some(_) | None, ..) => {
-            let advice = "set either `source`, or `keep_definition` for a stored workflow";
-            return Err(invalid("workflows", advice));
-        }
-    };
-    if document.name != change.name {
-        let detail = format!("the file names the workflow {}; use the same `name`", document.name);
-        return Err(invalid("workflows", detail));
+    let detail = format!(
+        "the deploy adds {added} workflows, but max_workflows leaves room for {room}; delete a \
+         workflow, or raise the setting on every node"
+    );
+    Err(ApiError::new(Code::LimitReached, detail))
+}
+
+pub(super) async fn roll_back(Path(id): Path<u64>, write: WriteRequest) -> ApiResult {
+    let RollbackRequest { draft, by, keep_results, dry_run } = write.read()?;
+    let (context, id, draft) = (&write.context, DeployId(id), draft.unwrap_or_else(Uuid::now_v7));
+    if let Some(answer) = repeated(context, draft).await? {
+        return answer;
     }
-    let commit = change.commit.as_deref().map(str::parse::<GitCommit>).transpose();
-    let commit = commit.map_err(|advice| invalid("workflows", advice))?;
-    Ok(Compiled { document, latest, commit })
-}
-
-/// Runs the checks of a single `PUT`, even for a kept definition: new project files are new code
-/// that gets the workflow's secrets.
-async fn check(
-    write: &WriteRequest,
-    compiled: Compiled,
-    all: &[NextVersion],
-) -> Result<Checked, ApiError> {
-    let Compiled { document: Document { name, mut definition, mut warnings }, latest, commit } =
-        compiled;
-    let (app, bundle) = (&write.context.app, definition.bundle.0);
-    warnings.extend(timeline::moved_days(app, &name, &definition).await);
-    let is_replaced = |other: &_| all.iter().any(|it| it.name == *other);
-    timeline::check_triggers(app, (&name, &definition), is_replaced)?;
-    references::check(app, &definition).await?;
-    let expected = latest.as_ref().map(|latest| latest.tag).unwrap_or_default();
-    let stored_bundle = latest.as_ref().and_then(|latest| latest.definition.bundle.0);
-    definition.bundle.0 = stored_bundle;
-    let stored_commit = latest.as_ref().and_then(|latest| latest.commit.as_ref());
-    let keeps_commit = !commit.as_ref().is_some_and(|it| it.replaces(stored_commit));
-    let is_kept = latest.is_some_and(|latest| *latest.definition == definition);
-    definition.bundle.0 = bundle;
-    let whole = PutWorkflow {
-        name: name.clone(),
-        definition,
-        expected: Some(expected),
-        commit: Since(commit.clone()),
-    };
-    let whole = Command::PutWorkflow(whole);
-    write.context.caller.check_scope(app, &whole).await?;
-    let command = match bundle {
-        // Only a committed command has a result that an idempotency key can replay.
-        _ if is_kept && keeps_commit && bundle == stored_bundle && write.key.is_none() => None,
-        Some(bundle) if is_kept => {
-            Some(Command::SetBundle(SetBundle { name: name.clone(), expected, bundle, commit }))
-        }
-        Some(_) | None => Some(whole),
-    };
-    Ok(Checked {
-        command,
-        result: Put { name, version: expected.version, changed: false, warnings },
-    })
-}
-
-async fn commit(write: &WriteRequest, checked: Checked) -> Result<Put, ApiError> {
-    let Checked { command, result } = checked;
-    let Some(command) = command else { return Ok(result) };
-    let mut write = write.clone();
-    write.key = key_of(&write, &result.name);
-    let done = about(&result.name, write.commit(Ok(command)).await)?;
-    result_of(result.name, &done, result.warnings)
-}
-
-fn result_of(name: Name, done: &Applied, warnings: Vec<ValidationIssue>) -> Result<Put, ApiError> {
-    let Reply::WorkflowPut { tag, changed } = done.reply else { return Err(done.unexpected()) };
-    Ok(Put { name, version: tag.version, changed, warnings })
+    let record = find(context, id)?;
+    let (project, cause) = (record.head.project.clone(), DeployCause::Rollback(id));
+    let (changes, mut warnings) = Box::pin(rollback::plan(context, id, record)).await?;
+    let head = DeployHead { project, cause, ..authored(context, by) };
+    let mut part = Deploy { draft, head, part: Some(0), is_last: true, ..changes };
+    check_room(context, &part)?;
+    warnings.extend(rollback::announce(&context.app, &mut part.withdrawals, keep_results));
+    let result = DeployResult { warnings, ..DeployResult::default() };
+    if dry_run {
+        Ok(found(context.app.applied(), &result))
+    } else {
+        commit(&write, part, result).await
+    }
 }

@@ -6,6 +6,7 @@ mod artifact;
 mod audit;
 mod backfill;
 mod bulk;
+mod bulk_workflow;
 mod bundle;
 mod bundle_patch;
 mod channel;
@@ -161,7 +162,7 @@ routes! {
         /// Restore an earlier version as the latest
         ///
         /// Its project files are restored with it.
-        restore_workflow_version: post AUTHOR [Workflow] workflow::restore(Empty) => 200 Put;
+        restore_workflow_version: post AUTHOR [Workflow] workflow::restore(RestoreRequest) => 200 Put;
     "/v1/workflows/{name}/dependents" Namespace:
         /// List the workflows that depend on a workflow
         ///
@@ -399,8 +400,8 @@ routes! {
     "/v1/bulk/workflows/get" Namespace:
         /// Get the digests of several workflows
         ///
-        /// Workflows that do not exist are left out.
-        get_bulk_workflow: post VIEWER [Filtered] deploy::get(GetWorkflowsRequest)
+        /// Workflows that do not exist are left out. A former name finds the renamed workflow.
+        get_bulk_workflow: post VIEWER [Filtered] bulk_workflow::get(GetWorkflowsRequest)
             => 200 Page<DeployedWorkflow>;
     "/v1/bulk/workflows/put" Namespace:
         /// Store several workflows
@@ -408,7 +409,25 @@ routes! {
         /// All workflows are validated and authorized first, and then each is stored atomically.
         /// An idempotency key applies to each workflow separately, and a replayed result has no
         /// warnings. Without a key, repeating a request that changed a workflow returns 412.
-        put_bulk_workflow: post AUTHOR [Filtered] deploy::put(PutWorkflowsRequest) => 200 Page<Put>;
+        put_bulk_workflow: post AUTHOR [Filtered] bulk_workflow::put(PutWorkflowsRequest)
+            => 200 Page<Put>;
+    "/v1/deploys" Namespace:
+        /// List deploys, newest first
+        list_deploys: get VIEWER [Filtered] deploy::list => 200 Page<DeployView>,
+        /// Deploy workflows and settings
+        ///
+        /// All changes take effect together, or none does. Send a large deploy in several parts, at
+        /// most 15 minutes apart. The parts may select different namespaces.
+        create_deploy: post AUTHOR [Filtered] deploy::create(DeployRequest) => 200 DeployResult;
+    "/v1/deploys/{deploy}" Namespace:
+        /// Get a deploy with its changes
+        get_deploy: get VIEWER [Filtered] deploy::get => 200 DeployView;
+    "/v1/deploys/{deploy}/rollback" Namespace:
+        /// Undo a deploy
+        ///
+        /// This is refused if one of its workflows or settings has changed since.
+        rollback_deploy: post AUTHOR [Filtered] deploy::roll_back(RollbackRequest)
+            => 200 DeployResult;
     "/v1/schedules" Namespace lookups(workflow):
         /// List schedules
         list_schedules: get VIEWER [Filtered] schedule::list => 200 Page<ScheduleView>;
@@ -463,6 +482,12 @@ routes! {
         /// The repair runs as a chain of backfills. The response names the first, and each names
         /// the `next`.
         create_repair: post OPERATOR [Workflow] repair::create(RepairRequest, Attribution)
+            => 201 BackfillAccepted | 200 RepairPlan;
+    "/v1/repairs" Namespace:
+        /// Repair the results of a deploy in all workflows, with their readers
+        ///
+        /// Set `made_by`.
+        create_deploy_repair: post OPERATOR [Filtered] repair::of_deploy(RepairRequest, Attribution)
             => 201 BackfillAccepted | 200 RepairPlan;
     "/v1/backfills" Namespace:
         /// List backfills, newest first
@@ -876,8 +901,8 @@ mod tests {
     /// A wrong owner lets a role in one namespace change the cluster, so each is stated twice.
     #[test]
     fn owner_of_a_path_follows_its_resource() {
-        let owned = "audit backfills bulk bundles calendars channels connections dependencies \
-                     environments events pools queue runs schedules search secrets shares \
+        let owned = "audit backfills bulk bundles calendars channels connections dependencies deploys \
+                     environments events pools queue repairs runs schedules search secrets shares \
                      tokens variables workflows";
         for rule in PATHS {
             let wanted = match rule.path.split('/').nth(2).unwrap_or_default() {

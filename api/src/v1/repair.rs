@@ -9,28 +9,47 @@ use quorate_wire::request::{Attribution, RepairRequest};
 use quorate_wire::view::BackfillAccepted;
 
 use crate::backend::StoreError;
-use crate::planning::repair::plan;
+use crate::planning::repair::{Planned, plan};
 use crate::server::error::ApiError;
 use crate::server::request::{Path, WriteRequest};
 use crate::server::response::ApiResult;
 
 pub(super) async fn create(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    repair(Some(name), write).await
+}
+
+pub(super) async fn of_deploy(write: WriteRequest) -> ApiResult {
+    repair(None, write).await
+}
+
+async fn repair(name: Option<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
     let (request, attribution): (RepairRequest, Attribution) = write.fields()?;
     let (is_dry, context) = (request.dry_run, write.context.clone());
     context.app.backend.catch_up().await?;
-    let planned = tokio::task::spawn_blocking(move || plan(&context, &name, &request, attribution));
+    let planned =
+        tokio::task::spawn_blocking(move || plan(&context, name.as_ref(), &request, attribution));
     let planned = planned.await.map_err(|error| StoreError(error.to_string()))?;
     if is_dry {
-        let (plan, command) = planned?;
-        if let Some(command) = &command {
+        let Planned { plan, keeps, start } = planned?;
+        for command in keeps.iter().chain(&start) {
             write.context.caller.check_scope(&write.context.app, command).await?;
         }
         return Ok(Json(plan).into_response());
     }
+    let mut unkeyed = write.clone();
+    unkeyed.key = None;
+    for keep in planned.iter().flat_map(|it| &it.keeps) {
+        unkeyed.commit(Ok(keep.clone())).await?;
+    }
+    if let Ok(Planned { plan, start: None, .. }) = &planned
+        && plan.kept_dates > 0
+    {
+        return Ok(Json(plan).into_response());
+    }
     let detail = "no selected date can be repaired; see the plan, or name a task to rerun";
     let nothing = || ApiError::new(Code::NothingFailed, detail);
-    let done = write.commit(planned.and_then(|(_, command)| command.ok_or_else(nothing))).await?;
+    let done = write.commit(planned.and_then(|it| it.start.ok_or_else(nothing))).await?;
     let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
     Ok(done
         .on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill, warnings: Vec::new() }))))

@@ -74,13 +74,25 @@ pub(super) async fn get<T: Content>(Path(name): Path<Name>, context: RequestCont
 }
 
 pub(super) async fn put_variable(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
+    let value = variable(&name, &write.read()?)?;
+    put(&write, name, Ok(value)).await
+}
+
+pub(super) fn variable(
+    name: &Name,
+    Variable { value }: &Variable,
+) -> Result<SettingValue, ApiError> {
     check_identifier(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
-    let Variable { value } = write.read()?;
-    put(&write, name, Ok(SettingValue::Variable(Json::new(&value)))).await
+    Ok(SettingValue::Variable(Json::new(value)))
 }
 
 pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    let EnvironmentDefinition { env, setup } = write.read()?;
+    put(&write, name, Ok(environment(write.read()?)?)).await
+}
+
+pub(super) fn environment(
+    EnvironmentDefinition { env, setup }: EnvironmentDefinition,
+) -> Result<SettingValue, ApiError> {
     if setup.as_ref().is_some_and(|setup| setup.contains('\0')) {
         return Err(invalid("setup", "a script cannot contain a NUL character"));
     }
@@ -89,7 +101,7 @@ pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest)
         quorate_expression::references(text)
             .map_err(|error| invalid("env", format!("{name} is not a valid template: {error}")))?;
     }
-    put(&write, name, Ok(SettingValue::environment(env, setup))).await
+    Ok(SettingValue::environment(env, setup))
 }
 
 pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
@@ -136,13 +148,17 @@ pub(super) async fn test_secret(Path(name): Path<Name>, write: WriteRequest) -> 
 }
 
 pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
-    let Calendar { include, exclude, shift } = write.read()?;
+    put(&write, name, Ok(calendar(write.read()?)?)).await
+}
+
+pub(super) fn calendar(
+    Calendar { include, exclude, shift }: Calendar,
+) -> Result<SettingValue, ApiError> {
     for (field, days) in [("include", &include), ("exclude", &exclude)] {
         let read = DaySet::read(days.iter().map(String::as_str));
         read.map_err(|error| invalid(field, error.to_string()))?;
     }
-    let calendar = quorate_model::Calendar { include, exclude, shift };
-    put(&write, name, Ok(SettingValue::Calendar(calendar))).await
+    Ok(SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift }))
 }
 
 pub(super) async fn delete<T: Content>(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {

@@ -45,6 +45,8 @@ pub(super) async fn stored(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
     check_request(&body)?;
     // The name must resolve to the current version, even if this node is behind.
     write.context.app.backend.catch_up().await?;
+    let name = write.context.app.with_state(|state| state.renames().current(&name).clone());
+    write.context.caller.check_readable(&name)?;
     let asked = (body.dry_run, options.repeat_successes);
     let start = match find(&write, &name, version) {
         Ok(found) => plan_stored((body, options), &write, name.clone(), found, &settings).await,

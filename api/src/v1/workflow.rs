@@ -1,29 +1,35 @@
 //! Workflows and their versions.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::str;
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
-use quorate_model::command::{DeleteWorkflow, PutWorkflow};
+use quorate_model::command::{DeleteWorkflow, Deploy, PutWorkflow};
 use quorate_model::format::Since;
 use quorate_model::workflow::{GitCommit, Workflow};
-use quorate_model::{Command, LogIndex, Name, Reply, State, VersionTag, WorkflowUse};
+use quorate_model::{
+    Command, DeployCause, DeployHead, LogIndex, Name, Reply, State, VersionTag, WorkflowUse,
+};
 use quorate_spec::Parsed;
 use quorate_wire::encoding::ascii_url;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::graph::{Graph, layout};
 use quorate_wire::header::DEPENDENTS;
 use quorate_wire::page::Page;
-use quorate_wire::request::Empty;
+use quorate_wire::request::RestoreRequest;
 use quorate_wire::view::{
     DependentView, GraphView, Put, ValidationResult, VersionSummary, WorkflowSummary, WorkflowView,
 };
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::planning::document::{Document, validity};
 use crate::planning::references::check;
 use crate::planning::timeline::{check_triggers, moved_days};
+use crate::planning::{deploy, rollback};
 use crate::resource::listing::{Labels, labels, labels_match};
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::resource::{recent, workflow};
@@ -164,11 +170,18 @@ async fn commit(
     expected: Result<Option<VersionTag>, ApiError>,
 ) -> ApiResult {
     let Document { name, definition, mut warnings } = document;
-    warnings.extend(moved_days(&write.context.app, &name, &definition).await);
-    let command = check(&write.context.app, &definition).await.and(expected).map(|expected| {
-        let name = name.clone();
-        Command::PutWorkflow(PutWorkflow { name, definition, expected, commit: Since(git_commit) })
-    });
+    warnings.extend(moved_days(&write.context.app, &name, &definition));
+    let command = check(&write.context.app, &definition, &BTreeSet::new()).await.and(expected).map(
+        |expected| {
+            let name = name.clone();
+            Command::PutWorkflow(PutWorkflow {
+                name,
+                definition,
+                expected,
+                commit: Since(git_commit),
+            })
+        },
+    );
     let done = write.commit(command).await?;
     let Reply::WorkflowPut { tag, changed } = done.reply else { return Err(done.unexpected()) };
     let version = tag.version;
@@ -218,7 +231,7 @@ pub(super) async fn validate(write: WriteRequest) -> ApiResult {
     if let Ok(Document { name, definition, warnings }) = &mut read
         && write.context.caller.may_read(name)
     {
-        warnings.extend(moved_days(&write.context.app, name, definition).await);
+        warnings.extend(moved_days(&write.context.app, name, definition));
     }
     let graph = match &read {
         Ok(Document { name, definition, .. }) if is_drawn => {
@@ -295,6 +308,13 @@ fn view(
     name: &Name,
     version: Option<u32>,
 ) -> Result<WorkflowView, ApiError> {
+    let current = state.renames().current(name);
+    if current != name && caller.may_read(current) {
+        return Err(ApiError::new(
+            Code::NoSuchWorkflow,
+            format!("workflow {name} was renamed to {current}"),
+        ));
+    }
     let workflow = state.workflows().get(name).ok_or_else(|| no_such_workflow(name))?;
     let number = version.unwrap_or_else(|| workflow.latest().0);
     let found = workflow.versions.get(&number).zip(state.version_definition(name, number));
@@ -313,16 +333,53 @@ pub(super) async fn restore(
     write: WriteRequest,
 ) -> ApiResult {
     let precondition = Precondition::for_existing(&write.context)?;
-    let Empty {} = write.read()?;
-    write.context.app.backend.catch_up().await?;
-    let (_, definition) = workflow::find(&write, &name, Some(version))?;
-    let definition = crate::planning::conversion::restored(&write.context.app, &definition)?;
-    let expected = expected(precondition, &write.context, &name).await;
-    let git_commit = write
-        .context
-        .app
-        .with_state(|state| state.workflows().get(&name)?.versions.get(&version)?.commit.0.clone());
-    commit(&write, Document { name, definition, warnings: Vec::new() }, git_commit, expected).await
+    let RestoreRequest { by, keep_results } = write.read()?;
+    let (context, app) = (&write.context, &write.context.app);
+    app.backend.catch_up().await?;
+    workflow::find(&write, &name, Some(version))?;
+    let (mut compiled, withdrawal) = rollback::restored(app, &name, version)?;
+    let expected = expected(precondition, context, &name).await;
+    if deploy::check_supported(app).is_err() {
+        return commit(&write, compiled.document, compiled.commit, expected).await;
+    }
+    compiled.check(context, &deploy::Together::default()).await?;
+    let (mut change, mut put) = compiled.into_change();
+    change.expected = expected?.unwrap_or(change.expected);
+    let mut withdrawals =
+        Vec::from_iter(withdrawal.filter(|_| put.changed).map(|it| (name.clone(), it)));
+    put.warnings.extend(rollback::announce(app, &mut withdrawals, keep_results));
+    let project =
+        app.with_state(|state| state.workflows().get(&name)?.provenance.as_ref()?.project.clone());
+    let (commit, cause) = (change.commit.clone(), DeployCause::Restore);
+    // A request that is repeated with its key has the same draft.
+    let keyed =
+        write.key.as_ref().map(|it| xxh3_128(format!("{} {}", it.key, it.request_hash).as_bytes()));
+    let draft = keyed.map_or_else(Uuid::now_v7, Uuid::from_u128);
+    let head = DeployHead { project, commit, cause, ..deploy::authored(context, by) };
+    let (namespace, workflows, settings) = (name.namespace(), vec![change], Vec::new());
+    let part = Deploy {
+        draft,
+        namespace,
+        head,
+        workflows,
+        settings,
+        withdrawals,
+        part: Some(0),
+        is_last: true,
+    };
+    let done = write.commit(Ok(Command::Deploy(Box::new(part)))).await?;
+    done.check_visible(app)?;
+    let tag = app.with_state(|state| {
+        let made = state.deploys().values().rfind(|it| it.draft == draft);
+        made.map_or_else(
+            || Some((state.workflows().get(&name)?.tag(), false)),
+            |it| Some((it.workflows.first()?.after?, true)),
+        )
+    });
+    let (tag, changed) = tag.ok_or_else(|| no_such_workflow(&name))?;
+    let headers =
+        [(header::ETAG, etag(tag)), (header::LOCATION, text(&format!("/v1/workflows/{name}")))];
+    Ok(done.on((headers, Json(Put { version: tag.version, changed, ..put }))))
 }
 
 pub(super) async fn graph(Path(name): Path<Name>, context: RequestContext) -> ApiResult {

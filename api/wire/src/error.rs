@@ -52,6 +52,7 @@ codes! {
     NoSuchVersion = "no-such-version" 404 false "Workflow version not found",
     NoSuchSchedule = "no-such-schedule" 404 false "Schedule not found",
     NoSuchBackfill = "no-such-backfill" 404 false "Backfill not found",
+    NoSuchDeploy = "no-such-deploy" 404 false "Deploy not found",
     NoSuchTrigger = "no-such-trigger" 404 false "Trigger not found",
     NoSuchInstant = "no-such-instant" 404 false "Scheduled time not found",
     NoSuchRun = "no-such-run" 404 false "Run not found",

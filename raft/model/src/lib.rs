@@ -44,6 +44,7 @@ pub use format::{Feature, FormatVersion};
 pub use state::State;
 pub use state::blocker::BlockedReason;
 pub use state::concurrency::QueueBlockers;
+pub use state::deploy::{ChangedSetting, ChangedWorkflow, DeployRecord};
 pub use state::fence::Fence;
 pub use state::idempotency::{IdempotencyKey, KEY_BYTES_MAX};
 pub use state::job::JobBlocker;
@@ -90,13 +91,17 @@ pub use types::connection::{
 };
 pub use types::date::{Date, DateState, DateTask, Staleness};
 pub use types::date_record::{DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Outline, RunRecord};
+pub use types::deploy::{
+    Content, Declared, DeployCause, DeployHead, Fingerprint, Provenance, SettingKey, Withdrawal,
+    WorkflowChange,
+};
 pub use types::effect::{Dispatch, Effect, Event};
 pub use types::exit::{ExitCodes, Reschedule, SAVED_STATE_BYTES_MAX};
 pub use types::failure::FailedTask;
 pub use types::freshness::{Freshness, OVERDUE_DATES_KEPT_MAX, Overdue, Watchlist};
 pub use types::gate::{Gap, Gate, WatchedDates};
 pub use types::id::{
-    Attempt, BackfillId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
+    Attempt, BackfillId, DeployId, DurationMs, Epoch, FencingToken, Json, LogIndex, MessageId,
     NAME_BYTES_MAX, NAME_CHARS_MAX, NAME_UTF8_BYTES_MAX, NAMESPACE_BYTES_MAX, Name, NameError,
     RunId, TaskId, UnixMs, WorkerId,
 };
@@ -123,6 +128,7 @@ pub use types::pool::Pool;
 pub use types::reason::{Reason, ReasonArgument, ReasonCode};
 pub use types::received::{RECEIVED_MAX, Received};
 pub use types::rejection::Rejection;
+pub use types::renames::Renames;
 pub use types::repair::{KeptTasks, RepairDate, RepairMode, RepairStep, RunValues};
 pub use types::reply::{Answer, Reply};
 pub use types::reuse::{Origin, ReusedTask, ReusedTasks};

@@ -130,6 +130,7 @@ impl Replica {
             )));
         }
         let history = open_history(&dir.join("history"), &live, file.as_ref())?;
+        history.follow(live.state.renames());
         let current = file.map(|file| (live.meta(), file));
         Ok(Self::new(live, disk, history, snapshots, current, digests))
     }
@@ -337,6 +338,7 @@ impl Replica {
             ))
         })?;
         self.history.stage(&applied.retired);
+        self.history.follow(live.state.renames());
         // These rare writes happen under the lock, or the planner could answer the waits that they
         // made due from the old records.
         for report in &applied.late_reports {
@@ -390,6 +392,7 @@ impl Replica {
         if live.state.now() < current.state.now() {
             self.clock.set_back();
         }
+        self.history.follow(live.state.renames());
         *current = live;
         drop(current);
         if let Some(last) = last {

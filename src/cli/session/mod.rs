@@ -34,6 +34,7 @@ pub(crate) mod parallel;
 pub mod params;
 pub(crate) mod params_file;
 pub mod project;
+pub(crate) mod provenance;
 pub(crate) mod python;
 pub(crate) mod python_file;
 pub(crate) mod run_filter;

@@ -14,6 +14,7 @@ use quorate_wire::bundle::{self, SIZE_MAX_DEFAULT};
 use super::credential_files;
 use super::document::Document;
 pub use super::file_filter::Reach;
+use super::provenance::Source;
 use super::selection::{SelectedFile, Selection};
 use super::{accepted, layout, python};
 use crate::render::output::size;
@@ -39,6 +40,8 @@ pub struct LocalWorkflow {
     pub(crate) compiler_warnings: Vec<Diagnostic>,
     /// The workflows that the steps of a flow may call.
     pub(crate) calls: Vec<String>,
+    /// Set for a deploy.
+    pub(crate) source: Source,
 }
 
 /// The project files that earlier workflows selected, so that a shared folder is read only once.
@@ -162,7 +165,7 @@ pub(crate) fn check(
         return Err(parsed.warnings);
     }
     let calls = document.imports().map(|it| it.calls.clone()).unwrap_or_default();
-    Ok(LocalWorkflow { parsed, files, compiler_warnings, calls })
+    Ok(LocalWorkflow { parsed, files, compiler_warnings, calls, source: Source::default() })
 }
 
 /// Like [`check`], but prints the diagnostics to stderr.

@@ -19,7 +19,10 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ("Getting started commands", &["demo", "init", "import", "airflow", "run"]),
     (
         "Workflow commands",
-        &["apply", "validate", "fmt", "diff", "graph", "restore", "delete", "schema", "template"],
+        &[
+            "apply", "validate", "fmt", "diff", "graph", "rollback", "restore", "delete", "schema",
+            "template",
+        ],
     ),
     (
         "Run commands",

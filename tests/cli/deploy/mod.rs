@@ -7,6 +7,8 @@ mod missing;
 mod overwrite;
 mod parameters;
 mod provenance;
+mod renames;
+mod rollbacks;
 mod saved;
 mod site;
 mod tracked;
@@ -18,6 +20,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use crate::user::{Ran, Running, Server, User};
+
+const GUIDE: &str = include_str!("../../../docs/guides/deploying.md");
 
 /// A directory in which a user runs commands.
 struct Repo {
@@ -57,6 +61,48 @@ impl Repo {
 
     fn run(&self, line: &str) -> Ran {
         Running::of(self.user.command(line).current_dir(&self.dir).stdin(Stdio::null())).ends()
+    }
+
+    /// Replaces the first occurrence of a text in a file.
+    fn edit(&self, path: &str, old: &str, new: &str) {
+        let text = fs::read_to_string(self.dir.join(path)).unwrap();
+        assert!(text.contains(old), "{text}");
+        self.write(path, &text.replacen(old, new, 1));
+    }
+
+    fn apply(&self) -> Ran {
+        self.run("quorate apply -R .")
+    }
+
+    /// Runs the dates of some days in January 2024.
+    fn run_days(&self, workflow: &str, first: u8, last: u8) -> Ran {
+        self.run(&format!("quorate backfill {workflow} --from 2024-01-0{first} --to 2024-01-0{last} --wait"))
+    }
+
+    /// Returns the state of the first dates of 2024, oldest first.
+    fn states(&self, workflow: &str, days: u8) -> Vec<String> {
+        let line = format!("quorate dates {workflow} --from 2024-01-01 --to 2024-01-0{days} -o json");
+        let page: serde_json::Value = serde_json::from_str(&self.run(&line).exits(0).out).unwrap();
+        let dates = page["items"].as_array().unwrap().iter().rev();
+        dates.map(|it| if it["stale"] == true { "stale" } else { it["state"].as_str().unwrap() }.to_owned()).collect()
+    }
+
+    /// Writes a file whose scripts can append to `$LEDGER`.
+    fn write_with_ledger(&self, path: &str, text: &str) {
+        self.write(path, &text.replace("$LEDGER", &self.user.file("ledger", "")));
+    }
+
+    /// Returns the lines that were appended since the last call.
+    fn ledger(&self) -> Vec<String> {
+        let text = fs::read_to_string(self.user.home.path().join("ledger")).unwrap();
+        self.user.file("ledger", "");
+        text.lines().map(str::to_owned).collect()
+    }
+
+    /// Runs the commands of a section of the guide, and confirms each.
+    fn follow(&self, heading: &str) -> Vec<Ran> {
+        let lines = crate::book::blocks(GUIDE, heading).concat();
+        lines.iter().map(|line| self.run(&format!("{line} --yes")).exits(0)).collect()
     }
 
     /// Returns the names of the stored workflows.

@@ -54,6 +54,9 @@ pub(crate) static PROJECT: Schema = Schema {
     keys: keys! {
         /// Does not change the meaning of the project's workflows.
         "edition": {"type": "integer", "const": 3, "doNotSuggest": true},
+        /// The name of the project, which its deploys record. `apply --prune` leaves the workflows of
+        /// other projects alone.
+        "name": {"type": "string", "examples": ["billing"]},
         /// The IANA time zone of the project's workflows, unless one names its own.
         "timezone": {"type": "string", "examples": ["Europe/Paris"]},
         /// The namespace of the project's workflows and settings, if no target is selected.
@@ -197,6 +200,8 @@ pub(crate) static CHANNEL: Schema = Schema {
 /// A valid project file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Project {
+    /// The name that its deploys record.
+    pub name: Option<Name>,
     /// The namespace to use if no target is selected.
     pub namespace: Option<Namespace>,
     /// Whether `apply` creates the namespace, and may deploy the project together with others.
@@ -284,6 +289,10 @@ pub(crate) fn read<'n>(reader: &mut Reader<'n>, root: &'n Node<'n>) -> Option<Pr
         }
     }
     Some(Project {
+        name: fields.get("name").and_then(|item| {
+            let text = reader.fixed(item)?;
+            reader.name(name::any(text), item.node.place, &item.path)
+        }),
         namespace: target::namespace(reader, &fields),
         owns_namespace: fields.get("owns_namespace").is_some_and(|item| reader.flag(item)),
         grants: fields.get("grants").map(|it| super::grant::read(reader, it)).unwrap_or_default(),

@@ -12,6 +12,7 @@ pub(crate) mod channel;
 pub(crate) mod cluster;
 pub(crate) mod connection;
 pub(crate) mod dependency;
+pub(crate) mod deploy;
 pub(crate) mod docs;
 pub(crate) mod editor;
 pub(crate) mod files;

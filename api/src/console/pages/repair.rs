@@ -43,6 +43,10 @@ impl RepairPage<'_> {
         self.context.now.for_dates(Some(&self.workflow.timezone)).logical(&date.logical_time)
     }
 
+    fn changes(version: &quorate_wire::view::ReusedVersion) -> String {
+        version.changes(|text| term(text).to_owned())
+    }
+
     /// Translates [`RepairDateView::work`], and leaves the names of tasks as they are.
     fn work(date: &RepairDateView) -> String {
         if date.detail.is_some() || date.tasks.is_empty() {

@@ -25,9 +25,9 @@ const CHANGES_MAX: usize = 500;
 /// Maximum scripts and files that are compared line by line.
 const PATCHES_MAX: usize = 20;
 
-struct Row {
-    change: Change,
-    patch: Option<Patch>,
+pub(super) struct Row {
+    pub(super) change: Change,
+    pub(super) patch: Option<Patch>,
 }
 
 #[derive(Template)]
@@ -60,14 +60,26 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
         context.param("before").parse().unwrap_or_else(|_| shown.version.saturating_sub(1));
     let before: Option<WorkflowView> =
         if before > 0 { Some(context.get(&version(before), &[]).await?) } else { None };
-    let mut changes = match &before {
-        Some(before) if before.bundle == shown.bundle => diff_with_files(before, &shown, &[], &[]),
-        Some(before) => {
-            let (old, new) =
-                (files::all(&context, before).await?, files::all(&context, &shown).await?);
-            diff_with_files(before, &shown, &old, &new)
-        }
-        None => Vec::new(),
+    let (changes, omitted) = match &before {
+        Some(before) => compare(&context, before, &shown).await?,
+        None => (Vec::new(), 0),
+    };
+    let python = python::source(&context, &shown).await?;
+    let (context, workflow, shown, before) = (&context, &workflow, &shown, before.as_ref());
+    render(&VersionsPage { context, workflow, versions, shown, before, changes, python, omitted })
+}
+
+/// Returns the changes between two versions, and the number of those that are left out.
+pub(super) async fn compare(
+    context: &PageContext,
+    before: &WorkflowView,
+    shown: &WorkflowView,
+) -> Result<(Vec<Row>, usize), PageError> {
+    let mut changes = if before.bundle == shown.bundle {
+        diff_with_files(before, shown, &[], &[])
+    } else {
+        let (old, new) = (files::all(context, before).await?, files::all(context, shown).await?);
+        diff_with_files(before, shown, &old, &new)
     };
     changes.retain(|change| !change.path.strip_prefix("files.").is_some_and(files::is_runtime));
     if let Some(own) = shown.python_file() {
@@ -76,11 +88,7 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     }
     let omitted = changes.len().saturating_sub(CHANGES_MAX);
     changes.truncate(CHANGES_MAX);
-    let bundles = [before.as_ref().and_then(|before| before.bundle), shown.bundle];
-    let changes = with_patches(&context, changes, bundles).await?;
-    let python = python::source(&context, &shown).await?;
-    let (context, workflow, shown, before) = (&context, &workflow, &shown, before.as_ref());
-    render(&VersionsPage { context, workflow, versions, shown, before, changes, python, omitted })
+    Ok((with_patches(context, changes, [before.bundle, shown.bundle]).await?, omitted))
 }
 
 /// Adds a line diff to each change of a project file, or of a script in the workflow file.

@@ -70,6 +70,9 @@ impl Cell {
 type Clocks<'a> = dyn Fn(&Name) -> Clock + 'a;
 
 fn describe(input: &StaleInputView, clocks: &Clocks<'_>) -> String {
+    if let Some(version) = input.withdrawn_version {
+        return t!("withdrawn code or settings of version {version}", version);
+    }
     match (&input.workflow, input.logical_time, &input.task) {
         (Some(workflow), Some(at), _) => {
             t!("{workflow} of {date}", workflow, clocks(workflow).logical(&at))

@@ -6,9 +6,11 @@
 mod artifacts;
 pub(crate) mod backfill;
 mod planner;
+mod reused;
 mod scope;
 mod tasks;
 mod upstream;
+mod withdrawn;
 
 use quorate_model::command::{BackfillSegment, StartBackfill};
 use quorate_model::format::Since;
@@ -29,24 +31,42 @@ use crate::server::error::ApiError;
 use crate::server::request::RequestContext;
 use planner::{Planner, Step};
 use scope::Scope;
+use withdrawn::Assumed;
 
 /// A message, and its name if it is a warning. The message is first, because it sets the order.
 type Remark = (String, Option<Warning>);
 
-/// Returns the plan, and the command that starts it unless it has no work. Blocks.
+/// A plan, and the commands that carry it out.
+pub(crate) struct Planned {
+    pub(crate) plan: RepairPlan,
+    /// They declare withdrawn results to be fine, and come first.
+    pub(crate) keeps: Vec<Command>,
+    /// `None` if no date needs work.
+    pub(crate) start: Option<Command>,
+}
+
+/// Plans the repair of a workflow, or else of all that a deploy has affected. Blocks.
 pub(crate) fn plan(
     context: &RequestContext,
-    name: &Name,
+    name: Option<&Name>,
     request: &RepairRequest,
     Attribution { by, reason }: Attribution,
-) -> Result<(RepairPlan, Option<Command>), ApiError> {
+) -> Result<Planned, ApiError> {
     let parallel = request.parallel.unwrap_or(1);
     if !(1..=PARALLEL_MAX).contains(&parallel) {
         return Err(invalid("parallel", format!("must be between 1 and {PARALLEL_MAX}")));
     }
     let source = BackendDates(&*context.app.backend);
-    let dates = Dates::new(&source);
-    let scope = Scope::select(context, &dates, name, request)?;
+    let mut assumed = Assumed::of(context, name, request)?;
+    let mut dates = Dates::assuming(&source, assumed.withdrawals.clone());
+    let mut scope = Scope::select(context, &dates, (name, &assumed), request)?;
+    let kept = if request.keep_results { scope.withdrawn(&dates) } else { Default::default() };
+    let (kept_dates, mut keeps) = (kept.values().map(Vec::len).sum(), Vec::new());
+    if kept_dates > 0 {
+        keeps = assumed.keep(&context.app, kept);
+        dates = Dates::assuming(&source, assumed.withdrawals.clone());
+        scope = Scope::select(context, &dates, (name, &assumed), request)?;
+    }
     let mut planner = Planner::new(context, &dates, request.keep_results);
     for (workflow, target) in scope.in_order() {
         let parts = target.per_schedule(&context.app, &dates, workflow)?;
@@ -55,7 +75,7 @@ pub(crate) fn plan(
         }
     }
     let mut warnings = planner.warnings();
-    if !request.downstream && !planner.steps.is_empty() {
+    if let Some(name) = name.filter(|_| !request.downstream && !planner.steps.is_empty()) {
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }
     warnings.extend(scope.links_left_out(&context.caller, &planner.upstream.recomputed));
@@ -64,12 +84,14 @@ pub(crate) fn plan(
         None => ValidationIssue::note(message),
     });
     let mut named_warnings: Vec<_> = named.collect();
-    if let Some(root) = scope.workflow(name) {
+    if let Some(root) = name.and_then(|name| scope.workflow(name)) {
         super::issue::drop_accepted(&mut named_warnings, &root.definition.source);
     }
     let mut segments = segments(&planner.steps)?;
-    let digest =
-        format!("{:016x}", xxh3_64(json!([segments, planner.repeats]).to_string().as_bytes()));
+    let digest = format!(
+        "{:016x}",
+        xxh3_64(json!([segments, planner.repeats, keeps]).to_string().as_bytes())
+    );
     if request.digest.as_ref().is_some_and(|previewed| *previewed != digest) {
         let detail = "the plan has changed since its preview, so nothing started; review it again";
         return Err(ApiError::new(Code::Conflict, detail));
@@ -78,12 +100,13 @@ pub(crate) fn plan(
     let consent = Consent { keeps: request.keep_results, allows };
     named_warnings.splice(..0, consent.check(planner.repeats)?);
     let warnings = named_warnings.iter().map(|issue| issue.message.clone()).collect();
-    let command = (!segments.is_empty()).then(|| {
+    let start = (!segments.is_empty()).then(|| {
         let (first, word) = (segments.remove(0), quorate_model::Attribution { by, reason });
         let start = StartBackfill { first, dependents: segments, parallel, word };
         Command::StartBackfill(Box::new(start))
     });
-    Ok((RepairPlan { digest, dates: planner.views, warnings, named_warnings }, command))
+    let plan = RepairPlan { digest, dates: planner.views, warnings, named_warnings, kept_dates };
+    Ok(Planned { plan, keeps, start })
 }
 
 fn segments(steps: &[Step]) -> Result<Vec<BackfillSegment>, ApiError> {

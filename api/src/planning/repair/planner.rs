@@ -16,6 +16,7 @@ use quorate_wire::view::{RepairAction, RepairCause, RepairDateView};
 use serde_json::{Map, Value};
 
 use super::artifacts::Artifacts;
+use super::reused::Comparisons;
 use super::scope::{Target, Workflow};
 use super::tasks::{Selection, reused_items};
 use super::upstream::{Release, Upstream};
@@ -52,6 +53,7 @@ pub(super) struct Planner<'a> {
     guard: Safeguard<'a>,
     pub(super) upstream: Upstream<'a>,
     artifacts: Artifacts<'a>,
+    comparisons: Comparisons,
     /// The dates that backfills have yet to run, for the workflows that were looked up.
     pending: BTreeMap<Name, BTreeMap<UnixMs, BackfillId>>,
     task_count: usize,
@@ -76,6 +78,7 @@ impl<'a> Planner<'a> {
                 planned: BTreeMap::new(),
             },
             artifacts: Artifacts::new(&context.app),
+            comparisons: Comparisons::default(),
             pending: BTreeMap::new(),
             task_count: 0,
             warnings: BTreeSet::new(),
@@ -252,6 +255,7 @@ impl<'a> Planner<'a> {
         self.views.push(RepairDateView {
             tasks,
             reused,
+            reused_versions: self.comparisons.versions(app, definition, &kept)?,
             reused_items: reused_items(app, definition, &kept)?,
             triggers: followers::of(self.context, &planned),
             params: values.params.value().as_object().cloned().unwrap_or_default(),
@@ -482,6 +486,7 @@ fn view(workflow: &Workflow, date: &Date, action: RepairAction) -> RepairDateVie
         detail: None,
         tasks: Vec::new(),
         reused: Vec::new(),
+        reused_versions: Vec::new(),
         reused_items: Vec::new(),
         triggers: Vec::new(),
         params: Map::new(),

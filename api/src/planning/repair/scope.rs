@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_expression::Zone;
 use quorate_model::plan::{Dates, DueSchedule};
 use quorate_model::workflow::{Definition, Relation};
-use quorate_model::{BACKFILL_TIMES_MAX, Date, Json, Name, ScheduleId, UnixMs};
+use quorate_model::{BACKFILL_TIMES_MAX, Date, Json, LogIndex, Name, ScheduleId, UnixMs};
 use quorate_spec::Warning;
 use quorate_wire::error::Code;
 use quorate_wire::request::RepairRequest;
@@ -16,6 +16,7 @@ use quorate_wire::time::now;
 use super::Remark;
 use super::unreadable;
 use super::upstream::Recomputed;
+use super::withdrawn::{self, Assumed};
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::{latest, params};
 use crate::resource::schedule::{point, zone_named};
@@ -142,13 +143,12 @@ impl Scope {
     pub(super) fn select(
         RequestContext { app, caller, .. }: &RequestContext,
         dates: &Dates<'_>,
-        name: &Name,
+        (name, assumed): (Option<&Name>, &Assumed),
         request: &RepairRequest,
     ) -> Result<Self, ApiError> {
         let all: Vec<_> = app.with_state(|state| {
             // Another namespace repairs its own dates.
-            let owner = name.namespace();
-            let names = owner.entries(state.workflows()).map(|(name, _)| name);
+            let names = assumed.namespace.entries(state.workflows()).map(|(name, _)| name);
             let found = names.filter_map(|name| Some((name.clone(), latest::find(state, name)?)));
             found.map(|(name, it)| (state.zone_of(&it.1).map(str::to_owned), name, it)).collect()
         });
@@ -156,22 +156,54 @@ impl Scope {
             (name.clone(), Workflow::new(name, version, definition, zone))
         });
         let workflows: BTreeMap<Name, Workflow> = workflows.collect();
-        let root = workflows.get(name).ok_or_else(|| no_such_workflow(name))?;
-        let targets = BTreeMap::from([(name.clone(), selected(dates, root, request)?)]);
+        let root = name
+            .map(|name| workflows.get(name).ok_or_else(|| no_such_workflow(name)))
+            .transpose()?;
+        let follows_readers = request.downstream || name.is_none();
+        let mut targets = Targets::new();
+        if let Some(since) = assumed.since {
+            let mut names = name
+                .map_or_else(|| assumed.withdrawals.keys().collect(), |it| BTreeSet::from([it]));
+            let all = workflows.values().filter(|_| follows_readers);
+            let uses =
+                all.flat_map(|it| it.definition.named_workflows().map(|used| (&it.name, used)));
+            names = withdrawn::with_users(names, &uses.collect::<Vec<_>>());
+            for workflow in names.into_iter().filter_map(|it| workflows.get(it)) {
+                let found = made_since(app, dates, (workflow, since), request)?;
+                targets.extend((!found.is_empty()).then(|| (workflow.name.clone(), found)));
+            }
+        } else if let Some(root) = root {
+            targets.insert(root.name.clone(), selected(dates, root, request)?);
+        }
         let mut scope = Self { workflows, targets };
-        if request.downstream {
-            scope.add_readers(dates, name)?;
+        if follows_readers {
+            scope.add_readers(dates)?;
         }
         if !scope.targets.keys().all(|reader| caller.may_read(reader)) {
-            return Err(caller.read_refusal(&format!("all dependents of {name}")));
+            return Err(caller.read_refusal(&format!(
+                "all dependents of {}",
+                name.map_or("the deploy", Name::as_str)
+            )));
         }
         Ok(scope)
     }
 
+    /// Returns the dates that have withdrawn results.
+    pub(super) fn withdrawn(&self, dates: &Dates<'_>) -> BTreeMap<Name, Vec<UnixMs>> {
+        let all = self.targets.iter().filter_map(|(name, targets)| {
+            let own =
+                targets.iter().filter(|(_, it)| !dates.withdrawn_tasks(name, &it.date).is_empty());
+            let own = Vec::from_iter(own.map(|(&at, _)| at));
+            (!own.is_empty()).then(|| (name.clone(), own))
+        });
+        all.collect()
+    }
+
     /// Adds the dates that read the selected ones, directly or indirectly.
-    fn add_readers(&mut self, dates: &Dates<'_>, root: &Name) -> Result<(), ApiError> {
-        let times: BTreeSet<UnixMs> = self.targets[root].keys().copied().collect();
-        let mut open = BTreeMap::from([(root.clone(), times)]);
+    fn add_readers(&mut self, dates: &Dates<'_>) -> Result<(), ApiError> {
+        let times =
+            self.targets.iter().map(|(name, it)| (name.clone(), it.keys().copied().collect()));
+        let mut open: BTreeMap<Name, BTreeSet<UnixMs>> = times.collect();
         while let Some((upstream, times)) = open.pop_first() {
             let all = self.workflows.values();
             let links = all.flat_map(|reader| reader.windows().map(move |link| (reader, link)));
@@ -290,6 +322,21 @@ impl Scope {
     }
 }
 
+/// Returns the dates that a deploy has affected, within the range of the request.
+fn made_since(
+    app: &AppState,
+    dates: &Dates<'_>,
+    (workflow, since): (&Workflow, LogIndex),
+    request: &RepairRequest,
+) -> Result<BTreeMap<UnixMs, Target>, ApiError> {
+    let zone = workflow.zone();
+    let from = request.from.as_ref().map(|it| point("from", it, zone.unix_ms(it))).transpose()?;
+    let to = request.to.as_ref().map(|it| point("to", it, zone.end_unix_ms(it))).transpose()?;
+    let range = from.unwrap_or_default()..UnixMs(to.map_or(u64::MAX, |to| to.0.saturating_add(1)));
+    let found = withdrawn::affected(app, dates, (&workflow.name, since), range)?;
+    Ok(found.into_iter().map(|date| (date.at, Target::whole(date))).collect())
+}
+
 /// Returns the dates that the request names.
 fn selected(
     dates: &Dates<'_>,
@@ -393,7 +440,7 @@ fn list(dates: &Dates<'_>, name: &Name, range: Range<UnixMs>) -> Result<Vec<Date
     Ok(found)
 }
 
-fn with_staleness(
+pub(super) fn with_staleness(
     dates: &Dates<'_>,
     name: &Name,
     mut found: Vec<Date>,
@@ -404,7 +451,7 @@ fn with_staleness(
     Err(invalid("to", "these dates read too many upstream dates to check; use a shorter range"))
 }
 
-fn check_count(count: usize) -> Result<(), ApiError> {
+pub(super) fn check_count(count: usize) -> Result<(), ApiError> {
     if count > BACKFILL_TIMES_MAX {
         let why =
             format!("the repair covers more than {BACKFILL_TIMES_MAX} dates; use a shorter range");

@@ -89,6 +89,14 @@ impl<'a> Selection<'a> {
             restated,
         };
         new.priors = (0..definition.tasks.len()).map(|at| new.prior(at)).collect();
+        let withdrawn = dates.withdrawn_tasks(start.source.name(), date);
+        for (prior, spec) in new.priors.iter_mut().zip(&definition.tasks) {
+            if withdrawn.contains(&spec.id)
+                && !matches!(prior, Prior::Fixed | Prior::Broken(RepairCause::Failed, _))
+            {
+                *prior = Prior::Broken(RepairCause::Withdrawn, None);
+            }
+        }
         if new.priors.iter().any(|prior| matches!(prior, Prior::Broken(_, Some(_)))) {
             // The finished items of a failed task may have read data that has changed since.
             let outdated = dates.outdated_reads(start.source.name(), date).map_err(unreadable)?;
@@ -160,6 +168,7 @@ impl<'a> Selection<'a> {
             let cause = match (self.changed.get(&(at as usize)), own) {
                 (Some(value), _) => &format!("{value} has changed"),
                 (None, Some(RepairCause::GraphChanged)) => UNFIT,
+                (None, Some(RepairCause::Withdrawn)) => "its code was withdrawn",
                 (None, Some(RepairCause::ResultExpired)) => "its result has expired",
                 (None, Some(RepairCause::ArtifactsGone)) => "its artifacts are gone",
                 (None, Some(RepairCause::Approval)) => "it needs a new approval",

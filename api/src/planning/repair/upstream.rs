@@ -163,6 +163,7 @@ impl Upstream<'_> {
             version: workflow.version,
             definition: workflow.definition.clone(),
             name: spec.name.clone(),
+            first_name: None,
         };
         let about = if matches!(spec.source, EventSource::AllRuns { .. }) {
             json!({"logical_time": logical_time.0, "runs": events})

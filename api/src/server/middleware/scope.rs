@@ -319,6 +319,7 @@ impl Caller {
             | Command::AmendRun(_)
             | Command::CancelRun(_)
             | Command::DecideTask(_)
+            | Command::Deploy(_)
             | Command::PauseRun(_)
             | Command::PauseSchedule(_)
             | Command::PauseWorkflow(_)
@@ -342,6 +343,10 @@ impl Caller {
         let is_own = matches!(command, Command::SetPassword(_) | Command::RevokeSession(_));
         if self.required.is_none() || self.is_cluster_admin() || is_bundle || is_own {
             return Ok(());
+        }
+        // `planning::deploy` has checked each change like the command that makes it alone.
+        if let Command::Deploy(deploy) = command {
+            return self.check_role(deploy.namespace.as_str());
         }
         let Some(target) = target else { return self.check_cluster_admin("make this change") };
         let mut target = resolve(app, target)?;

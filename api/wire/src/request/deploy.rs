@@ -4,9 +4,86 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_model::{BundleId, Name};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use uuid::Uuid;
 
 /// Maximum number of workflows in one bulk request.
 pub const BULK_WORKFLOWS_MAX: usize = 100;
+
+/// Maximum number of workflows that one part of a deploy stores.
+pub const DEPLOY_WORKFLOWS_MAX: usize = 1_000;
+
+/// A deploy, or one part of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct DeployRequest {
+    /// A new random UUID. It joins the parts, and makes it safe to repeat a request.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub draft: Option<Uuid>,
+    /// Number of this part, from 0. Send the parts in their order, and settings and deletions first.
+    pub part: u32,
+    /// Whether another part follows. Nothing takes effect before the last.
+    pub more: bool,
+    /// Name of the project.
+    pub project: Option<Name>,
+    /// Full hash of the git commit, with `-dirty` if the files have uncommitted changes.
+    pub commit: Option<String>,
+    /// Name of the author, if the caller has none.
+    pub by: String,
+    /// Up to 1,000 workflows to store.
+    pub workflows: Vec<NextVersion>,
+    /// The workflows to delete. No remaining workflow may need them.
+    pub delete: Vec<Name>,
+    /// The settings to create or replace.
+    pub settings: Vec<DeclaredSetting>,
+    /// Turn the schedules of the namespace on or off.
+    pub schedules: Option<bool>,
+    /// Keep the results of the changes that this deploy reverts.
+    pub keep_results: bool,
+}
+
+/// A setting in a deploy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DeclaredSetting {
+    /// `pool`, `calendar`, `variable`, `environment`, `connection` or `channel`.
+    pub kind: String,
+    /// Name of the setting.
+    pub name: Name,
+    /// The body of a `PUT` for that kind.
+    pub value: Value,
+}
+
+/// The options of a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct RollbackRequest {
+    /// A new random UUID, which makes it safe to repeat the request.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub draft: Option<Uuid>,
+    /// Name of the author, if the caller has none.
+    pub by: String,
+    /// Keep the results of the deploy, because they are fine.
+    pub keep_results: bool,
+    /// Check the rollback without making it.
+    pub dry_run: bool,
+}
+
+/// The options for restoring a version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RestoreRequest {
+    /// Name of the author, if the caller has none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub by: String,
+    /// Keep the results of the later versions, because they are fine.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_results: bool,
+}
 
 /// The workflows to look up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +127,16 @@ pub struct NextVersion {
     /// no new version, and is ignored before cluster version 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
+    /// In a deploy, the stored workflow to rename. The expected version is then that workflow's.
+    /// Default: the file's `renamed_from`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<Name>,
+    /// In a deploy, the workflow's project. Default: that of the deploy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+    /// In a deploy, the path of the workflow file in its project, of at most 4,096 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
 }
 
 /// The difference between a stored bundle and a new one.

@@ -36,8 +36,9 @@ pub use admin::{
 pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
 pub use connection::{ConnectionAccess, TestConnectionRequest};
 pub use deploy::{
-    BULK_WORKFLOWS_MAX, BundlePatch, GetWorkflowsRequest, NextVersion, PatchFile,
-    PutWorkflowsRequest,
+    BULK_WORKFLOWS_MAX, BundlePatch, DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest,
+    GetWorkflowsRequest, NextVersion, PatchFile, PutWorkflowsRequest, RestoreRequest,
+    RollbackRequest,
 };
 pub use import::{
     ImportAssetEventsRequest, ImportDateRequest, ImportedAssetEvent, ResumeScheduleRequest,

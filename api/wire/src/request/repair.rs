@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The dates and tasks to repair. Set `from` or `cells`.
+/// The dates and tasks to repair. Set `from`, `cells` or `made_by`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -14,6 +14,9 @@ pub struct RepairRequest {
     pub to: Option<String>,
     /// Single dates, or tasks of single dates, to use instead of a range.
     pub cells: Vec<RepairCell>,
+    /// A deploy whose results to repair. A range then limits the dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub made_by: Option<u64>,
     /// Tasks to rerun on every selected date, with their downstream tasks. By default, the failed,
     /// missing and stale tasks run.
     pub tasks: Vec<String>,
@@ -27,7 +30,7 @@ pub struct RepairRequest {
     /// The request fails if the plan has changed.
     pub digest: Option<String>,
     /// Keep the successes that the repair would repeat although they were not selected. The request
-    /// is refused if one cannot be kept.
+    /// is refused if one cannot be kept. The withdrawn results of the dates are kept for good.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_results: bool,
     /// Allow successes to run again although they were not selected. Without it, such a request is

@@ -79,6 +79,9 @@ pub struct StaleInputView {
     /// Logical date of the upstream workflow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical_time: Option<Time>,
+    /// Set if the task's own code or settings were withdrawn: the version in which it ran.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawn_version: Option<u32>,
 }
 
 /// One run of a date.
@@ -189,10 +192,13 @@ impl DateTaskView {
         let stale = task.stale.clone().map(|cause| match cause {
             Staleness::Task(task) => StaleInputView { task: Some(task), ..Default::default() },
             Staleness::Upstream(workflow, at) => StaleInputView {
-                task: None,
                 workflow: Some(workflow),
                 logical_time: Some(Time(at)),
+                ..Default::default()
             },
+            Staleness::Withdrawn(version) => {
+                StaleInputView { withdrawn_version: Some(version), ..Default::default() }
+            }
         });
         let result = task.end.map(TaskState::from);
         Self { id: id.clone(), state: task.state, result, run: task.run, stale }
@@ -202,6 +208,9 @@ impl DateTaskView {
 impl StaleInputView {
     /// Names the input, such as `task extract`. `time` formats a logical date.
     pub fn describe(&self, time: impl Fn(Time) -> String) -> String {
+        if let Some(version) = self.withdrawn_version {
+            return format!("withdrawn code or settings of version {version}");
+        }
         match (&self.workflow, self.logical_time, &self.task) {
             (Some(workflow), Some(at), _) => format!("{workflow} of {}", time(at)),
             (_, _, Some(task)) => format!("task {task}"),

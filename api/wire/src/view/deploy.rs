@@ -1,8 +1,8 @@
 //! The facts about a stored workflow that a client needs to plan a deploy.
 
 use quorate_model::format::Since;
-use quorate_model::workflow::Definition;
-use quorate_model::{BundleId, Name, VersionTag};
+use quorate_model::workflow::{Definition, DefinitionId};
+use quorate_model::{BundleId, Name, State};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -22,7 +22,7 @@ pub struct DeployedWorkflow {
     pub index: u64,
     /// SHA-256 of the workflow file, in hexadecimal.
     pub source_sha256: String,
-    /// Opaque digest of the compiled definition without its bundle. It differs between releases.
+    /// Opaque digest of the compiled definition. It differs between releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition_digest: Option<String>,
     /// ID of the bundle that holds the project files.
@@ -40,25 +40,47 @@ pub struct DeployedWorkflow {
     /// Whether it was written in edition 1 or 2, so that the same file may now mean something else.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_older_rules: bool,
+    /// The git commit from which the version was deployed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
+    /// The named project that has deployed the workflow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+    /// The path of its file when it was last applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// The names that it has had before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_names: Vec<Name>,
 }
 
 impl DeployedWorkflow {
-    /// Builds the view from the stored state. Hashes the whole definition.
+    /// Builds the view of the workflow that has this name, or had it.
     #[must_use]
-    pub fn of(name: Name, tag: VersionTag, paused: bool, definition: &Definition) -> Self {
-        Self {
+    pub fn of(state: &State, name: &Name) -> Option<Self> {
+        let mut names = state.renames().names_of(name).cloned();
+        let name = names.next()?;
+        let workflow = state.workflows().get(&name)?;
+        let (version, latest) = workflow.latest();
+        let (definition, source) =
+            (state.definition(latest.definition), workflow.provenance.as_ref());
+        Some(Self {
             name,
-            version: tag.version,
-            index: tag.index.map_or(0, |index| index.0),
+            version,
+            index: latest.created_index.0,
             source_sha256: sha256(&definition.source),
-            definition_digest: Some(digest(definition)),
+            definition_digest: Some(digest(latest.definition)),
             bundle: definition.bundle.0,
             schedules: definition.schedules.iter().map(|one| one.name.clone()).collect(),
             triggers: definition.triggers.iter().map(|one| one.name.clone()).collect(),
             retention: RetentionSpecView::of(definition.retention.0),
-            paused,
+            paused: workflow.pause.is_some(),
             has_older_rules: definition.is_from_older_edition(),
-        }
+            commit: latest.commit.as_ref().map(ToString::to_string),
+            project: source.and_then(|it| it.project.clone()),
+            file: source.and_then(|it| it.file.clone()),
+            former_names: names.collect(),
+        })
     }
 
     /// Whether the version was compiled from this text.
@@ -71,7 +93,8 @@ impl DeployedWorkflow {
     /// another release, which may compile the same file differently.
     #[must_use]
     pub fn has_definition(&self, definition: &Definition) -> bool {
-        self.definition_digest.as_ref().is_some_and(|stored| *stored == digest(definition))
+        let id = || Definition { bundle: Since(self.bundle), ..definition.clone() }.id();
+        self.definition_digest.as_ref().is_some_and(|stored| *stored == digest(id()))
     }
 }
 
@@ -89,6 +112,10 @@ impl From<&WorkflowView> for DeployedWorkflow {
             retention: view.retention.clone(),
             paused: view.pause.is_some(),
             has_older_rules: false,
+            commit: view.commit.clone(),
+            project: None,
+            file: None,
+            former_names: Vec::new(),
         }
     }
 }
@@ -97,7 +124,6 @@ fn sha256(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-fn digest(definition: &Definition) -> String {
-    let id = Definition { bundle: Since(None), ..definition.clone() }.id();
+fn digest(id: DefinitionId) -> String {
     sha256(&format!("{} {}", env!("CARGO_PKG_VERSION"), id.0))
 }

@@ -23,6 +23,7 @@ mod demand;
 mod dependency_map;
 mod dependent;
 mod deploy;
+mod deploy_record;
 mod entry;
 mod graph;
 mod intervention;
@@ -82,6 +83,7 @@ pub use demand::DemandView;
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};
 pub use dependent::DependentView;
 pub use deploy::DeployedWorkflow;
+pub use deploy_record::{DeployResult, DeployView, SettingChangeView, WorkflowChangeView};
 pub use entry::EntryView;
 pub use graph::{EdgeView, GraphView, NodeView};
 pub use intervention::{InterventionView, PauseView};
@@ -97,7 +99,9 @@ pub use pool::{HolderView, PoolAccepted, PoolView};
 pub use preview::{ColumnView, PreviewKind, PreviewView, PreviewsView};
 pub use queued::QueuedView;
 pub use reason::{MessagePart, ReasonView};
-pub use repair::{RepairAction, RepairCause, RepairDateView, RepairPlan, RepairTask};
+pub use repair::{
+    RepairAction, RepairCause, RepairDateView, RepairPlan, RepairTask, ReusedVersion,
+};
 pub use retention::{NodeRetentionView, RetentionSpecView, RetentionView, size_text};
 pub use retry_policy::RetryView;
 pub use run::{

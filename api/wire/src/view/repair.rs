@@ -23,6 +23,9 @@ pub struct RepairPlan {
     /// The same facts with their names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named_warnings: Vec<ValidationIssue>,
+    /// The number of dates whose withdrawn results `keep_results` declares to be fine.
+    #[serde(default)]
+    pub kept_dates: usize,
 }
 
 impl RepairPlan {
@@ -56,6 +59,9 @@ pub struct RepairDateView {
     pub tasks: Vec<RepairTask>,
     /// The tasks whose earlier results the run uses.
     pub reused: Vec<Name>,
+    /// The versions that made those results.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reused_versions: Vec<ReusedVersion>,
     /// The items of `for_each` tasks whose earlier results the run uses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reused_items: Vec<ReusedItemsView>,
@@ -66,6 +72,29 @@ pub struct RepairDateView {
     pub params: Map<String, Value>,
     /// The variables that the run overrides.
     pub vars: BTreeMap<Name, Value>,
+}
+
+/// The reused results of one version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReusedVersion {
+    /// Workflow version.
+    pub version: u32,
+    /// The tasks that have their results from it.
+    pub tasks: Vec<Name>,
+    /// Whether the workflow file has changed since.
+    pub is_source_changed: bool,
+    /// The first 20 project files that have changed since. Absent if the old files are gone.
+    pub changed_files: Option<Vec<String>>,
+}
+
+impl ReusedVersion {
+    /// Lists what has changed since. `translate` maps the fixed phrases.
+    pub fn changes(&self, translate: impl Fn(&'static str) -> String) -> String {
+        let source = self.is_source_changed.then(|| translate("the workflow file"));
+        let files = self.changed_files.clone().unwrap_or_else(|| vec![translate("unknown files")]);
+        source.into_iter().chain(files).collect::<Vec<_>>().join(", ")
+    }
 }
 
 impl RepairDateView {
@@ -152,6 +181,8 @@ pub enum RepairCause {
     Missing,
     /// The task read results that were recomputed, or that this repair recomputes.
     Stale,
+    /// The task ran with code or settings that were withdrawn.
+    Withdrawn,
     /// The task is new, or its result does not fit the latest version.
     GraphChanged,
     /// The task ran with other parameters or variables.
@@ -173,6 +204,7 @@ impl RepairCause {
             Self::Failed => "failed",
             Self::Missing => "missing",
             Self::Stale => "stale",
+            Self::Withdrawn => "withdrawn",
             Self::GraphChanged => "graph changed",
             Self::ValuesChanged => "ran with other values",
             Self::ResultExpired => "result expired",

@@ -167,10 +167,20 @@ impl WorkflowView {
             created_at: UnixMs(0),
             created_index: LogIndex(0),
             commit: Default::default(),
+            fingerprint: Default::default(),
         };
-        let (versions, schedules, triggers) = ([].into(), [].into(), [].into());
-        let left = LogIndex(0);
-        let workflow = Workflow { versions, pause: None, schedules, left, triggers };
+        let (versions, pause, schedules, triggers) = Default::default();
+        let (left, provenance, withdrawals, first_name) = Default::default();
+        let workflow = Workflow {
+            versions,
+            pause,
+            schedules,
+            left,
+            triggers,
+            provenance,
+            withdrawals,
+            first_name,
+        };
         Self::of(name.clone(), &workflow, (0, &version), definition)
     }
 
@@ -218,6 +228,7 @@ impl WorkflowView {
             on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
             source, bundle, retention, keeps_types, result_from, decides_early, origin, folder,
             namespace: _, conventions: _, fresh_within, converted_from: _, has_safe_defaults,
+            renamed_from: _, task_aliases: _,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =

@@ -49,6 +49,12 @@ pub struct WorkflowSummary {
     /// The assets that its tasks update.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub outlets: BTreeSet<String>,
+    /// The named project that has deployed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+    /// The path of its file when it was last applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
 }
 
 /// The state and duration of one of a workflow's newest runs.
@@ -90,6 +96,8 @@ impl WorkflowSummary {
             index: version.created_index.0,
             recent_runs: Vec::new(),
             overdue: None,
+            project: workflow.provenance.as_ref().and_then(|it| it.project.clone()),
+            file: workflow.provenance.as_ref().and_then(|it| it.file.clone()),
             outlets: spec.tasks.iter().flat_map(|it| it.outlets.iter().cloned()).collect(),
             origin: spec.origin.as_deref().map(|origin| WorkflowOrigin {
                 project: origin.project.clone(),

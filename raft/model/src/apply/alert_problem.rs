@@ -105,6 +105,17 @@ impl State {
         }
     }
 
+    /// Replaces the former names in the alerts that await a recovery. An incident keeps its name,
+    /// because the receiver knows it by a key that contains the name.
+    pub(crate) fn rename_recoveries(&mut self) {
+        let channels = self.outboxes.keys().filter(|channel| !self.tracks_problems(channel));
+        for channel in channels.cloned().collect::<Vec<_>>() {
+            for known in &mut self.outboxes.entry(channel).or_default().open.0 {
+                known.notice = known.notice.followed(&self.renames).into_owned();
+            }
+        }
+    }
+
     fn tracks_problems(&self, channel: &Name) -> bool {
         self.channel(channel.as_str()).is_some_and(Channel::tracks_problems)
     }
@@ -115,7 +126,7 @@ impl State {
         for (channel, outbox) in &mut self.outboxes {
             let firing = outbox.open.0.iter_mut().filter(|known| known.resolved_at.is_none());
             let mut has_changed = false;
-            for known in firing.filter(|known| is_over(&known.notice)) {
+            for known in firing.filter(|known| is_over(&known.notice.followed(&self.renames))) {
                 (known.resolved_at, has_changed) = (Some(now), true);
             }
             if has_changed && outbox.has_resolutions() {

@@ -31,6 +31,7 @@ impl Command {
             Self::PutWorkflow(put) => workflow("put", &put.name),
             Self::SetBundle(set) => workflow("put", &set.name),
             Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
+            Self::KeepResults(keep) => workflow("keep-results", &keep.workflow),
             Self::PauseWorkflow(pause) => workflow("pause", &pause.workflow),
             Self::ResumeWorkflow(resume) => workflow("resume", &resume.workflow),
             Self::StartRun(start) => start_action(start),
@@ -120,6 +121,8 @@ impl Command {
             | Self::UpdateJob(_)
             | Self::RecordCalls(_)
             | Self::StartStep(_)
+            // It records each of its changes when it takes effect.
+            | Self::Deploy(_)
             | Self::DeferTask(_)
             | Self::RecordCondition(_)
             | Self::TakeOverJob(_)

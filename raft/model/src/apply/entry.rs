@@ -110,7 +110,7 @@ impl State {
         let Output {
             effects, mut events, retired, pruned, expired, amended, late_reports, deeds,
             schedules_advanced, changed_groups: _, changed_runs: _, beyond_quota: _,
-            changed_lines: _, events_seen: _,
+            changed_lines: _, events_seen: _, actions: _,
         } = output;
         events.extend(schedules_advanced.then_some(Event::Schedules));
         Applied { answers, effects, events, retired, pruned, expired, amended, late_reports, deeds }
@@ -152,16 +152,11 @@ impl State {
         let action = actor.as_ref().and_then(|_| command.audit_action(self));
         let reply = command.apply(self, output)?;
         concurrency::settle(self, output);
-        if let (Some(actor), Some(action)) = (actor, action)
-            && reply.changed()
-        {
+        let actions = std::mem::take(&mut output.actions).into_iter();
+        for gist in actions.chain(action.filter(|_| reply.changed())) {
+            let Some(asker) = actor.clone() else { break };
             let number = self.next_audit_number();
-            output.deeds.push(AuditRecord {
-                number,
-                mark: self.stamp(),
-                asker: actor,
-                gist: action,
-            });
+            output.deeds.push(AuditRecord { number, mark: self.stamp(), asker, gist });
         }
         Ok(reply)
     }

@@ -125,6 +125,8 @@ fn readers(state: &State, writer: RunId, task: Option<&Name>) -> Vec<(RunId, Gat
     let Some(run) = state.runs.get(&writer).filter(|run| run.standing().is_seen()) else {
         return Vec::new();
     };
+    // A reader may know the task by another id.
+    let task = task.filter(|_| state.definition(run.definition).task_aliases.is_empty());
     let all = state.gates.readers.get(&run.workflow).into_iter().flatten();
     let watching = all.filter(|id| **id != writer).filter_map(|&id| {
         let gate = state.runs.get(&id)?.gate.as_deref()?;

@@ -47,6 +47,8 @@ pub(super) fn delete(
     for definition in own.filter_map(|it| *it.definition).collect::<Vec<_>>() {
         state.release_definition(definition);
     }
+    state.deploys.0.records.retain(|_, it| it.namespace != *name);
+    state.deploys.0.drafts.retain(|_, it| !it.staged.contains_key(name));
     state.backfills.retain(|_, backfill| !backfill.schedule.workflow.is_in(name));
     super::wait::on_grants_changed(state, output, name);
     Ok(())

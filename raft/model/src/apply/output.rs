@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::concurrency::GroupKey;
 use crate::state::turns::LineKey;
-use crate::types::audit::AuditRecord;
+use crate::types::audit::{AuditAction, AuditRecord};
 use crate::types::date_record::Expiry;
 use crate::types::effect::{Dispatch, Effect, Event};
 use crate::types::id::RunId;
@@ -14,7 +14,7 @@ use crate::types::run::ArchivedRun;
 use crate::types::task::{LogStamp, StopReason};
 
 /// Collects everything that the commands of an entry produce besides their replies.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Output {
     pub(crate) effects: Vec<Effect>,
     pub(crate) events: Vec<Event>,
@@ -24,6 +24,8 @@ pub(crate) struct Output {
     pub(crate) amended: Vec<(RunId, Amendment, LogStamp)>,
     pub(crate) late_reports: Vec<LateReport>,
     pub(crate) deeds: Vec<AuditRecord>,
+    /// The changes that the current command has made for its caller, if it is a deploy.
+    pub(crate) actions: Vec<AuditAction>,
     /// Whether a schedule or a backfill made progress.
     pub(crate) schedules_advanced: bool,
     /// Concurrency groups in which a queued run may now be able to start.
@@ -39,7 +41,7 @@ pub(crate) struct Output {
 }
 
 /// The part of a run that has changed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum RunChange {
     /// Only the tasks at these positions, which have ended.
     Tasks(Vec<usize>),

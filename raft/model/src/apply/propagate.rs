@@ -39,6 +39,7 @@ pub(crate) fn create_run(
         run.serial.0 = run.serial.followed_by(number);
         state.last_serial.0 = number.saturating_add(run.tasks.len() as u64);
     }
+    super::rename::follow_run(state, &mut run);
     state.runs_of.entry(run.workflow.clone()).or_default().insert(id);
     let is_imported = run.is_imported();
     if is_imported {

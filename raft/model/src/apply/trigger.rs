@@ -8,12 +8,13 @@
 //! loses nor repeats a trigger.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::state::State;
 use crate::types::id::{Name, RunId, TaskId};
 use crate::types::run::RunEnd;
 use crate::types::trigger::TriggerState;
-use crate::types::workflow::{EventSource, TriggerDefinition};
+use crate::types::workflow::{Definition, EventSource, TriggerDefinition};
 
 impl State {
     /// Returns a trigger of the workflow's latest version.
@@ -23,7 +24,11 @@ impl State {
 
     /// Returns the triggers of the previous version.
     fn previous_triggers(&self, workflow: &Name) -> Vec<TriggerDefinition> {
-        self.version_outlines(workflow).nth(1).map(|it| it.triggers.to_vec()).unwrap_or_default()
+        let triggers = self.version_outlines(workflow).nth(1).map(|it| it.triggers.to_vec());
+        let mut previous =
+            Definition { triggers: triggers.unwrap_or_default(), ..Definition::default() };
+        previous.visit_workflows(|name| self.renames.update(name));
+        previous.triggers
     }
 
     /// Unregisters the triggers of the workflow's latest version.
@@ -100,8 +105,10 @@ impl State {
         if self.run_triggers.is_empty() {
             return;
         }
-        let Ok(id) = self.task_definition(task).map(|spec| spec.id.clone()) else { return };
-        self.queue_triggers(task.run, |spec| spec.task.as_ref() == Some(&id));
+        let Some(run) = self.runs.get(&task.run) else { return };
+        let definition = Arc::clone(self.definition(run.definition));
+        let is_meant = |id: &Name| definition.position(id.as_str()) == Some(task.position());
+        self.queue_triggers(task.run, |spec| spec.task.as_ref().is_some_and(is_meant));
     }
 
     fn queue_triggers(&mut self, run: RunId, fires: impl Fn(&TriggerDefinition) -> bool) {

@@ -304,8 +304,10 @@ fn affected_waiters(state: &State, run: &Run, change: &RunChange) -> BTreeSet<Ta
     let RunChange::Tasks(ended) = change else {
         return state.waiters.get(&run.workflow).cloned().unwrap_or_default();
     };
-    let specs = ended.iter().filter_map(|&at| state.definition(run.definition).tasks.get(at));
-    let keys = specs.map(|spec| (run.workflow.clone(), spec.id.clone()));
+    let definition = state.definition(run.definition);
+    let ids = ended.iter().filter_map(|&at| Some(&definition.tasks.get(at)?.id));
+    let keys =
+        ids.chain(definition.task_aliases.keys()).map(|id| (run.workflow.clone(), id.clone()));
     keys.filter_map(|key| state.wait_index.by_task.get(&key)).flatten().copied().collect()
 }
 

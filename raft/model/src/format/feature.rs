@@ -140,5 +140,6 @@ features! {
         Turns: "The runs that Quorate starts take turns",
         Credentials: "The credentials of channels are encrypted, and fetched secrets are masked",
         Steps: "The steps of flows, and the checks of their open calls at every restart",
+        Deploys: "Deploys, rollbacks and renames, and one run on the day that a schedule moves",
     }
 }

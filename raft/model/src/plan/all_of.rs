@@ -51,7 +51,10 @@ impl ResolvedTrigger {
             let records = || required.iter().flat_map(|date| date.runs.iter().rev());
             last = last.max(records().filter_map(|run| Some((run.ended?.1.index, run.run))).max());
             let newest = records().find(|run| matches!(run.ended, Some((RunEnd::Succeeded, _))));
-            runs.extend(newest.map(|run| (workflow.clone(), run.run)));
+            // The trigger's expressions may have a former name.
+            let renames = dates.renames();
+            let names = renames.names_of(workflow);
+            runs.extend(names.filter_map(|name| Some((name.clone(), newest?.run))));
         }
         if last.is_none_or(|(_, run)| run != ended.id) {
             return Ok(None);

@@ -1,6 +1,7 @@
 //! Finds the start of a run's data interval.
 
 use super::dates::Timetable;
+use super::ticks::Move;
 use super::{Dates, DueSchedule, Ticks};
 use crate::state::State;
 use crate::types::calendar::calendar;
@@ -37,6 +38,7 @@ pub struct ScheduleChange {
     timetable: Option<Timetable>,
     /// The times that a change has lost, and that have a run.
     mended: Vec<UnixMs>,
+    pub(super) moved: Option<Move>,
 }
 
 impl ScheduleChange {
@@ -44,7 +46,9 @@ impl ScheduleChange {
         let stored = state.workflows.get(&id.workflow).filter(|it| it.versions.len() > 1);
         let recent = stored.filter(|it| Some(it.latest().1.created_at) >= interval_end);
         let timetable = recent.map(|_| Timetable::of(state, &id.workflow));
-        Self { timetable: timetable.filter(Timetable::has_changed), mended: Vec::new() }
+        let timetable = timetable.filter(Timetable::has_changed);
+        let moved = timetable.as_ref().and_then(|it| it.moved(&id.name));
+        Self { timetable, mended: Vec::new(), moved }
     }
 }
 

@@ -42,6 +42,7 @@ mod ticks;
 mod trigger;
 mod variable;
 mod wait;
+pub mod withdrawal;
 
 pub use all_of::CompletedDate;
 pub use asset::{DueAssets, due_assets};
@@ -54,8 +55,8 @@ pub use connection::{
 #[doc(hidden)]
 pub use dates::Baselines;
 pub use dates::{
-    DateSource, Dates, Frame, FreshnessCheck, MemoryDates, MovedDay, PREVIOUS, PREVIOUS_RUN,
-    PlannedDates, Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, is_previous, window_ranges,
+    DateSource, Dates, Frame, FreshnessCheck, MemoryDates, PREVIOUS, PREVIOUS_RUN, PlannedDates,
+    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, deferred_moves, is_previous, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};

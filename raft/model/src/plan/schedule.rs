@@ -170,7 +170,9 @@ impl DueSchedule {
         let spec = self
             .definition()
             .ok_or_else(|| format!("workflow {} has no such schedule", self.id.workflow))?;
-        self.ticks_of(spec)
+        let mut ticks = self.ticks_of(spec)?;
+        ticks.moved.clone_from(&self.change.moved);
+        Ok(ticks)
     }
 
     pub(super) fn ticks_of<'a>(

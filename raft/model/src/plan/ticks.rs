@@ -3,6 +3,8 @@
 //! A *regular* time comes directly from the cron pattern, interval or list. A calendar can
 //! *exclude* its day, and can then *shift* the time to the next or previous included day.
 
+use std::ops::Range;
+
 use quorate_expression::{
     ClockChange, Cron, DaySet, Dialect, Repeated, Window, WorkingDays, ZONE_DEFAULT, Zone,
 };
@@ -36,6 +38,16 @@ pub struct Ticks<'a> {
     clock: Option<(Cron, ClockChange)>,
     /// Set if the schedule uses a calendar.
     days: Option<(WorkingDays, Shift)>,
+    /// Set if the schedule has replaced another one in the middle of a day.
+    pub(super) moved: Option<Move>,
+}
+
+/// The day on which a schedule has moved, and which keeps the time of the schedule before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Move {
+    /// Holds the times that the new schedule has on that day.
+    pub(super) dropped: Range<UnixMs>,
+    pub(super) kept: UnixMs,
 }
 
 impl<'a> Ticks<'a> {
@@ -52,7 +64,7 @@ impl<'a> Ticks<'a> {
         let zone = Zone::named(name).ok_or_else(|| format!("unknown time zone {name:?}"))?;
         let days = calendar.map(days).transpose()?;
         let Timing::Cron { pattern, is_quartz } = &schedule.timing else {
-            return Ok(Self { schedule, zone, clock: None, days });
+            return Ok(Self { schedule, zone, clock: None, days, moved: None });
         };
         let dialect = if *is_quartz { Dialect::Quartz } else { Dialect::Posix };
         let cron = Cron::read(pattern, dialect).map_err(|error| error.to_string())?;
@@ -64,7 +76,7 @@ impl<'a> Ticks<'a> {
                 RepeatedTime::Both => Repeated::Both,
             },
         };
-        Ok(Self { schedule, zone, clock: Some((cron, change)), days })
+        Ok(Self { schedule, zone, clock: Some((cron, change)), days, moved: None })
     }
 
     /// The name of the schedule's calendar.
@@ -80,8 +92,15 @@ impl<'a> Ticks<'a> {
     /// The first scheduled time after `after`, even an [excluded](Self::is_excluded) one.
     #[must_use]
     pub fn next(&self, after: UnixMs) -> Option<UnixMs> {
-        let regular = self.next_regular(after);
-        regular.into_iter().chain(self.next_shifted(after, regular)).min()
+        let own = |after| {
+            let regular = self.next_regular(after);
+            regular.into_iter().chain(self.next_shifted(after, regular)).min()
+        };
+        let Some(Move { dropped, kept }) = &self.moved else { return own(after) };
+        let beyond = || own(UnixMs(dropped.end.0.saturating_sub(1)));
+        let next =
+            own(after).and_then(|at| if dropped.contains(&at) { beyond() } else { Some(at) });
+        next.into_iter().chain(Some(*kept).filter(|&kept| kept > after)).min()
     }
 
     /// The first scheduled time after `after` that is not excluded.
@@ -111,8 +130,14 @@ impl<'a> Ticks<'a> {
     /// start.
     #[must_use]
     pub fn previous(&self, before: UnixMs) -> Option<UnixMs> {
-        let regular = self.previous_included(before);
-        regular.into_iter().chain(self.previous_shifted(before, regular)).max()
+        let own = |before| {
+            let regular = self.previous_included(before);
+            regular.into_iter().chain(self.previous_shifted(before, regular)).max()
+        };
+        let Some(Move { dropped, kept }) = &self.moved else { return own(before) };
+        let last = own(before)
+            .and_then(|at| if dropped.contains(&at) { own(dropped.start) } else { Some(at) });
+        last.max(Some(*kept).filter(|&kept| kept < before))
     }
 
     /// The last regular time before `before` that is not excluded.

@@ -27,15 +27,25 @@ pub struct ResolvedTrigger {
     pub definition: Arc<Definition>,
     /// The trigger's name.
     pub name: Name,
+    /// See [`Workflow::first_name`](crate::workflow::Workflow::first_name).
+    pub first_name: Option<Name>,
 }
 
 impl ResolvedTrigger {
     /// Looks up a trigger in the latest version of a workflow.
     #[must_use]
     pub fn find(state: &State, workflow: &Name, name: &Name) -> Option<Self> {
-        let (version, latest) = state.workflows().get(workflow)?.latest();
+        let workflow = state.renames().current(workflow);
+        let stored = state.workflows().get(workflow)?;
+        let ((version, latest), first_name) = (stored.latest(), stored.first_name.0.clone());
         let definition = Arc::clone(state.definition(latest.definition));
-        let found = Self { workflow: workflow.clone(), version, definition, name: name.clone() };
+        let found = Self {
+            workflow: workflow.clone(),
+            version,
+            definition,
+            name: name.clone(),
+            first_name,
+        };
         found.definition().is_some().then_some(found)
     }
 

@@ -16,6 +16,7 @@ use crate::state::State;
 use crate::state::blocker::BlockedReason;
 use crate::state::ready_queue::QueueKey;
 use crate::types::id::{Name, RunId, TaskId};
+use crate::types::renames::Renames;
 use crate::types::task::TaskStatus;
 use crate::types::workflow::Requirements;
 
@@ -53,6 +54,27 @@ pub(crate) struct LimitIndex {
 }
 
 impl LimitIndex {
+    /// Replaces the former names of workflows.
+    pub(crate) fn follow(&mut self, renames: &Renames) {
+        let scope = |mut scope: Scope| {
+            if let Scope::Task { workflow, .. } = &mut scope {
+                renames.update(workflow);
+            }
+            scope
+        };
+        let lane = |LaneKey { limits, demand }| LaneKey {
+            limits: limits.into_iter().map(|(it, limit)| (scope(it), limit)).collect(),
+            demand,
+        };
+        let usage = |Usage { running, lanes }| Usage {
+            running,
+            lanes: lanes.into_iter().map(lane).collect(),
+        };
+        let Self { scopes, lanes } = std::mem::take(self);
+        self.scopes = scopes.into_iter().map(|(key, it)| (scope(key), usage(it))).collect();
+        self.lanes = lanes.into_iter().map(|(key, it)| (lane(key), it)).collect();
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.scopes.is_empty()
     }

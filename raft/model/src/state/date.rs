@@ -108,6 +108,7 @@ fn outline(definition: &Definition) -> Outline {
         is_hook: spec.hook.is_some(),
         needs: spec.needs.iter().copied().filter(is_task).collect(),
         inputs: inputs(spec).into_iter().chain(call(spec)).chain(links(spec)).collect(),
+        aliases: Vec::new(),
     };
     let tasks = definition.tasks.iter().map(task).collect();
     let separate =

@@ -52,6 +52,7 @@ impl State {
         self.runs.check()?;
         self.check_triggers()?;
         self.check_watchlist()?;
+        self.check_renames()?;
         self.check_asset_queues()?;
         for (&id, run) in self.runs.iter() {
             self.check_run(id, run)?;

@@ -76,6 +76,7 @@ impl State {
         let now = self.now.max(proposed_at);
         self.jumps.0.retain(|jump| jump.until > now);
         self.steps.0.retain(|step| step.until > now);
+        self.deploys.0.drafts.retain(|_, draft| draft.expires > now);
         (self.now, self.applied) = (now, index);
     }
 

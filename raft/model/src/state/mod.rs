@@ -17,6 +17,7 @@ pub(crate) mod contest;
 mod date;
 pub(crate) mod deadlock;
 mod delta;
+pub(crate) mod deploy;
 mod ephemeral;
 pub(crate) mod fence;
 mod freshness;
@@ -29,7 +30,7 @@ pub(crate) mod job;
 pub(crate) mod live_runs;
 pub(crate) mod log_time;
 mod namespace;
-mod packed;
+pub(crate) mod packed;
 pub(crate) mod preemption;
 pub(crate) mod project;
 pub(crate) mod quota;
@@ -175,8 +176,8 @@ pub struct State {
     pub(crate) limit_index: Since<3, active_limit::LimitIndex>,
     /// The old versions of each workflow that has any. They hold nothing in `definitions`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    packed: Since<3, BTreeMap<Name, Arc<PackedVersions>>>,
-    /// The workflows that may have whole old versions from before format 3.
+    pub(crate) packed: Since<3, BTreeMap<Name, Arc<PackedVersions>>>,
+    /// The workflows that may have whole old versions, from before format 3 or a large deploy.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) packing_backlog: Since<3, Vec<Name>>,
     /// The namespaces. `default` is absent until it is changed.
@@ -211,6 +212,10 @@ pub struct State {
     pub(crate) asset_queues: Since<5, BTreeMap<ScheduleId, Arc<crate::types::asset::AssetQueue>>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) turns: Since<6, turns::Turns>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) deploys: Since<6, deploy::Deploys>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) renames: Since<6, Arc<crate::types::renames::Renames>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

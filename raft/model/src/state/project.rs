@@ -60,7 +60,7 @@ impl State {
     }
 
     /// Records that a definition started or stopped using a bundle.
-    pub(super) fn touch_bundle(&mut self, bundle: Option<BundleId>) {
+    pub(crate) fn touch_bundle(&mut self, bundle: Option<BundleId>) {
         let now = self.now();
         if let Some(found) = bundle.and_then(|id| self.bundles.0.get_mut(&id)) {
             found.last_used = Some(now);

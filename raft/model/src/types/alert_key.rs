@@ -2,10 +2,13 @@
 
 use std::fmt;
 
+use std::borrow::Cow;
+
 use crate::types::alert::{AlertKind, Notification, Subject};
 use crate::types::condition::Condition;
 use crate::types::id::{Name, WorkerId};
 use crate::types::namespace::Namespace;
+use crate::types::renames::Renames;
 use crate::types::schedule::ScheduleId;
 
 /// The key shared by all alerts about one problem and its recovery, whichever node raises them.
@@ -68,6 +71,24 @@ impl Notification {
             | Subject::Condition(_)
             | Subject::ObjectStore(()) => None,
         }
+    }
+}
+
+impl Notification {
+    /// Returns the notification with the current name of its workflow.
+    pub(crate) fn followed(&self, renames: &Renames) -> Cow<'_, Self> {
+        if self.workflow().is_none_or(|name| renames.current(name) == name) {
+            return Cow::Borrowed(self);
+        }
+        let mut notice = self.clone();
+        if let Subject::Run { workflow, .. }
+        | Subject::Trigger { workflow, .. }
+        | Subject::Workflow(workflow)
+        | Subject::Schedule { schedule: ScheduleId { workflow, .. }, .. } = &mut notice.about
+        {
+            renames.update(workflow);
+        }
+        Cow::Owned(notice)
     }
 }
 

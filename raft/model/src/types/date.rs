@@ -67,6 +67,8 @@ pub enum Staleness {
     Task(Name),
     /// A date of an upstream workflow.
     Upstream(Name, UnixMs),
+    /// The task's own code or settings, which were withdrawn. It ran in this version.
+    Withdrawn(u32),
 }
 
 /// The state of one task on a date.
@@ -193,7 +195,7 @@ impl Date {
     /// Returns a task or a hook, if the date's version has it.
     #[must_use]
     pub fn task(&self, id: &str) -> Option<&DateTask> {
-        self.cells.get(self.outline.tasks.iter().position(|task| task.id.as_str() == id)?)
+        self.cells.get(self.outline.tasks.iter().position(|task| task.is(id))?)
     }
 
     /// Whether the result of any task is out of date.
@@ -270,7 +272,7 @@ impl Date {
         let has_succeeded = |run: &&RunRecord| {
             let mut tasks = run.named_tasks();
             !run.is_ignored
-                && tasks.any(|(it, task)| it.id == *id && task.end == Some(TaskEnd::Succeeded))
+                && tasks.any(|(it, task)| it.is(id) && task.end == Some(TaskEnd::Succeeded))
         };
         self.runs.iter().rev().filter(has_succeeded).map(|run| run.run).collect()
     }

@@ -2,6 +2,7 @@
 //!
 //! The history stores these records, and keeps them after it has pruned their runs.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -87,6 +88,16 @@ pub(crate) struct TaskOutline {
     /// Without hooks, which execute in every run.
     pub(crate) needs: Vec<u32>,
     pub(crate) inputs: Vec<DateInput>,
+    /// The former ids, which [`Renames`](crate::Renames) adds when a record is read.
+    #[serde(skip)]
+    pub(crate) aliases: Vec<Name>,
+}
+
+impl TaskOutline {
+    /// Whether the task has this id, or had it.
+    pub(crate) fn is(&self, id: &(impl Borrow<str> + ?Sized)) -> bool {
+        [&self.id].into_iter().chain(&self.aliases).any(|own| own.as_str() == id.borrow())
+    }
 }
 
 /// The upstream dates that a wait, a trigger or a sub-workflow task reads.

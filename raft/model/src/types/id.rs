@@ -47,6 +47,11 @@ newtype!(
     "b"
 );
 newtype!(
+    /// The id of a deploy. Deploys are numbered in their order.
+    DeployId(u64),
+    ""
+);
+newtype!(
     /// The unique id of a message to a notification channel.
     MessageId(u64),
     "m"

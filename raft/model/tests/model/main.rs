@@ -1,6 +1,7 @@
 //! The integration tests of the state machine, in one binary to save link time.
 
 mod date_order;
+mod deploys;
 mod flows;
 mod forecast;
 mod fuzz;

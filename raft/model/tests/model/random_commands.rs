@@ -116,7 +116,7 @@ impl RandomCommands {
         notation::name(["inner", "w"][self.rng.index(2)])
     }
 
-    fn definition(&mut self) -> quorate_model::workflow::Definition {
+    pub(crate) fn definition(&mut self) -> quorate_model::workflow::Definition {
         if self.rng.percent(20) {
             let line = self.rng.pick(&BROKEN);
             return notation::workflow(line).expect("an invalid workflow still parses");

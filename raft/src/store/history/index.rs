@@ -156,7 +156,7 @@ pub(super) fn matches(query: &HistoryQuery, retired: &ArchivedRun) -> bool {
 const IN_DEFAULT: &str = "default::";
 
 /// Like `WorkflowPattern::covers`, except that `*` matches in all namespaces.
-fn covers(pattern: &str, name: &str) -> bool {
+pub(super) fn covers(pattern: &str, name: &str) -> bool {
     let stored = pattern.strip_prefix(IN_DEFAULT).unwrap_or(pattern);
     let Some(start) = stored.strip_suffix('*') else { return stored == name };
     pattern == "*" || name.strip_prefix(start).is_some_and(|rest| !rest.contains(':'))

@@ -34,7 +34,7 @@ mod transfer;
 mod trees;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use quorate_model::plan::{Finished, HistoryEntry};
 use quorate_model::{
     Amendment, ArchivedRun, AuditRecord, Feature, FormatVersion, LateReport, LogIndex, LogStamp,
-    Name, Run, RunEnd, RunId, RunOutline, RunSummary, UnixMs,
+    Name, Renames, Run, RunEnd, RunId, RunOutline, RunSummary, UnixMs,
 };
 
 use crate::error::HistoryError;
@@ -104,6 +104,8 @@ pub struct History {
     damage: Arc<Damage>,
     /// The result of the last repair that could not restore everything, and the damage it covered.
     loss: Mutex<Option<(Findings, Arc<HistoryLoss>)>>,
+    /// Runs are stored under the name that their workflow had, and are read with its current one.
+    renames: RwLock<Arc<Renames>>,
 }
 
 impl History {
@@ -116,6 +118,7 @@ impl History {
         Ok(Self {
             damage: Arc::clone(&trees.damage),
             loss: Mutex::default(),
+            renames: RwLock::default(),
             trees: RwLock::new(Some(Arc::new(trees))),
             staged: Mutex::default(),
             refill: Mutex::default(),
@@ -164,13 +167,15 @@ impl History {
     /// If the history cannot be read.
     pub fn get(&self, run: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
         let staged = self.staged().iter().find(|retired| retired.id == run).cloned();
-        if staged.is_some() {
-            return Ok(staged);
-        }
-        self.checked(Need::Run(run), || match self.stored(run)? {
-            None => self.checked(Need::Absence, || Ok(None)),
-            found => Ok(found),
-        })
+        let found = if staged.is_some() {
+            staged
+        } else {
+            self.checked(Need::Run(run), || match self.stored(run)? {
+                None => self.checked(Need::Absence, || Ok(None)),
+                found => Ok(found),
+            })?
+        };
+        Ok(found.map(|found| self.renames().follow_run(found)))
     }
 
     fn stored(&self, run: RunId) -> Result<Option<ArchivedRun>, HistoryError> {
@@ -211,13 +216,17 @@ impl History {
         query: &HistoryQuery,
         skip_for_each: bool,
     ) -> Result<Vec<ArchivedRun>, HistoryError> {
-        let limit = query.limit.min(LIST_RUNS_MAX);
+        let (limit, asked, renames) = (query.limit.min(LIST_RUNS_MAX), query, self.renames());
+        let query = &self.with_former_names(query);
+        // A pattern may match only the former name.
+        let followed = |it| Some(renames.follow_run(it)).filter(|it| index::matches(asked, it));
         let staged: Vec<ArchivedRun> = self
             .staged()
             .iter()
             .filter(|retired| index::matches(query, retired))
             .filter(|retired| !(skip_for_each && retired.run.items().is_some()))
             .cloned()
+            .filter_map(followed)
             .collect();
         let trees = self.trees()?;
         let (mut found, mut definitions) = (Vec::new(), BTreeMap::new());
@@ -231,7 +240,7 @@ impl History {
             }
             let id = listed?.run();
             let Some(value) = trees.runs.get(&run_key(id))? else { continue };
-            found.extend(trees.retired(id, &value, &mut definitions)?);
+            found.extend(trees.retired(id, &value, &mut definitions)?.and_then(followed));
         }
         found.extend(staged);
         found.sort_by_key(Position::of);
@@ -272,7 +281,7 @@ impl History {
         summary: fn(&T) -> &RunSummary,
     ) -> Result<Vec<T>, HistoryError> {
         let verify = self.begin_read(Need::Remains)?;
-        let limit = query.limit.min(SUMMARIES_MAX);
+        let (limit, query) = (query.limit.min(SUMMARIES_MAX), &self.with_former_names(query));
         let mut found: Vec<T> = self
             .staged()
             .iter()
@@ -304,14 +313,18 @@ impl History {
     ) -> Result<Vec<RunSummary>, HistoryError> {
         let query =
             HistoryQuery { workflows: vec![workflow.to_owned()], ..HistoryQuery::default() };
+        let query = self.with_former_names(&query);
         let staged: Vec<RunSummary> = self
             .staged()
             .iter()
             .filter(|retired| index::matches(&query, retired) && retired.run.created.at >= since)
             .filter_map(|retired| RunSummary::of(retired.id, &retired.run))
             .collect();
-        let mut summaries =
-            self.checked(Need::Remains, || index::run_summaries(&*self.trees()?, workflow, since))?;
+        let mut summaries = Vec::new();
+        for name in &query.workflows {
+            let read = || index::run_summaries(&*self.trees()?, name, since);
+            summaries.append(&mut self.checked(Need::Remains, read)?);
+        }
         summaries.retain(|summary| staged.iter().all(|staged| staged.run != summary.run));
         summaries.extend(staged);
         Ok(summaries)
@@ -357,7 +370,10 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn workflows(&self) -> Result<Vec<Name>, HistoryError> {
-        self.checked(Need::Remains, || index::workflows(&*self.trees()?))
+        let (stored, renames) =
+            (self.checked(Need::Remains, || index::workflows(&*self.trees()?))?, self.renames());
+        let current: BTreeSet<_> = stored.iter().map(|name| renames.current(name)).collect();
+        Ok(current.into_iter().cloned().collect())
     }
 
     /// Streams the [`entries`](Self::entries) of one workflow, newest first.
@@ -372,7 +388,8 @@ impl History {
     {
         let query = HistoryQuery { workflows: vec![workflow.to_string()], ..Default::default() };
         let verify = self.begin_read(Need::Everything)?;
-        let (listed, workflow) = (index::newest(&*self.trees()?, &query)?, workflow.clone());
+        let (listed, workflow) =
+            (index::newest(&*self.trees()?, &self.with_former_names(&query))?, workflow.clone());
         // The end is verified too, because the last block may have been skipped.
         Ok(listed.map(Some).chain([None]).filter_map(move |listed| {
             let listed = verify().and_then(|()| listed.transpose()).transpose()?;
@@ -396,11 +413,18 @@ impl History {
     ///
     /// If the history cannot be read.
     pub fn run(&self, id: RunId) -> Result<Option<Arc<Run>>, HistoryError> {
+        let followed = |mut run: Arc<Run>| {
+            let current = self.renames().current(&run.workflow).clone();
+            if current != run.workflow {
+                Arc::make_mut(&mut run).workflow = current;
+            }
+            run
+        };
         if let Some(staged) = self.staged().iter().find(|retired| retired.id == id) {
-            return Ok(Some(Arc::clone(&staged.run)));
+            return Ok(Some(followed(Arc::clone(&staged.run))));
         }
         let value = self.checked(Need::Remains, || self.trees()?.runs.get(&run_key(id)))?;
-        value.map(|value| trees::unpack(&value).map(Arc::new)).transpose()
+        value.map(|value| trees::unpack(&value).map(Arc::new).map(followed)).transpose()
     }
 
     /// Expands `runs` with their awaited child runs, children before parents. Returns at most
@@ -419,6 +443,24 @@ impl History {
             trees.gather(run, max, &mut all)?;
         }
         verify().map(|()| all)
+    }
+
+    /// Takes the former names from the state. Call this while the state is locked.
+    pub(crate) fn follow(&self, renames: &Arc<Renames>) {
+        self.renames.write().unwrap_or_else(PoisonError::into_inner).clone_from(renames);
+    }
+
+    fn renames(&self) -> Arc<Renames> {
+        Arc::clone(&self.renames.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn with_former_names(&self, query: &HistoryQuery) -> HistoryQuery {
+        let (mut wider, renames) = (query.clone(), self.renames());
+        let is_named =
+            |name: &Name| query.workflows.iter().any(|it| index::covers(it, name.as_str()));
+        let former = renames.all().filter(|(_, current)| is_named(current));
+        wider.workflows.extend(former.map(|(name, _)| name.to_string()));
+        wider
     }
 
     /// Buffers runs that leave the live state. Must be fast, because the state lock is held.

@@ -133,6 +133,7 @@ pub fn unpack(file: &Path, folder: &Path) -> io::Result<Unpacked> {
     let state = reader.state()?;
     let history = History::open(folder).map_err(io::Error::other)?;
     history.use_format(FormatVersion::LATEST).map_err(io::Error::other)?;
+    history.follow(state.renames());
     let live = state.runs().keys().copied().collect();
     let replaced = history.replace(|| reader.next_record(), &live, state.applied());
     replaced.map_err(io::Error::other)?;

@@ -24,6 +24,7 @@ use crate::session::exit::{Exit, Failure};
 use crate::session::git::Commits;
 use crate::session::options::Global;
 use crate::session::project::LocalWorkflow;
+use crate::session::provenance::Source;
 
 /// The label that the parser gives to each workflow.
 const LABEL: (&str, &str) = ("airflow", "dag");
@@ -108,10 +109,19 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         both.map(|(document, it)| commits.of(Path::new(&document.file), it.files.as_deref()))
             .collect()
     };
+    let mut workflows = workflows;
+    // One file may generate any DAGs, so a DAG is not known by its file.
+    let project = documents.first().and_then(|it| Source::of_dir(it.dir()).project);
+    workflows.iter_mut().for_each(|it| it.source.project.clone_from(&project));
     let part = Part { to, projects, workflows: documents };
     let all = vec![Deployment::new(part, declared, workflows, commits)];
-    let options =
-        Options { prune: args.prune, selector, dry_run: args.dry_run, output: args.output };
+    let options = Options {
+        prune: args.prune,
+        selector,
+        keep_results: false,
+        dry_run: args.dry_run,
+        output: args.output,
+    };
     Box::pin(deploy_all(global, &options, all, &Found::default())).await
 }
 

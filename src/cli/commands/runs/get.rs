@@ -88,6 +88,7 @@ async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> a
         Kind::Workers => print(output, &client.worker(worker::find(client, name).await?).await?),
         Kind::Schedules => print(output, &client.schedule(&name.parse()?).await?),
         Kind::Backfills => print(output, &client.get_backfill(name.parse()?).await?),
+        Kind::Deploys => print(output, &client.get_deploy(name.parse()?).await?),
         Kind::Namespaces => print(output, &client.get_namespace(&name.parse()?).await?),
         Kind::Pools => print(output, &client.pool(name).await?),
         Kind::Connections => print(output, &client.connection(name).await?),

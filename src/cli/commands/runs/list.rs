@@ -121,6 +121,9 @@ pub(crate) enum Kind {
     /// Backfills, newest first
     #[value(alias = "backfill")]
     Backfills,
+    /// Deploys, newest first
+    #[value(alias = "deploy")]
+    Deploys,
     /// Namespaces in which you have a role
     #[value(alias = "namespace")]
     Namespaces,
@@ -196,6 +199,7 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
         Kind::Queue => show(client, &args, async || client.queue(limit).await).await,
         Kind::Schedules => whole(client, &args, async || client.schedules(None).await).await,
         Kind::Backfills => show(client, &args, async || client.backfills().await).await,
+        Kind::Deploys => show(client, &args, async || client.deploys(limit).await).await,
         Kind::Namespaces => whole(client, &args, async || client.namespaces().await).await,
         Kind::Tokens => whole(client, &args, async || client.tokens().await).await,
         Kind::Pools => whole(client, &args, async || client.pools().await).await,

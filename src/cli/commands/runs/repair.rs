@@ -20,19 +20,22 @@ use crate::session::options::Global;
 /// Arguments of `quorate repair`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct RepairArgs {
-    /// Workflow to repair
-    #[arg(value_parser = Name::parse_full)]
-    workflow: Name,
+    /// Workflow to repair; with --made-by, the default is all that the deploy has affected
+    #[arg(value_parser = Name::parse_full, required_unless_present = "made_by")]
+    workflow: Option<Name>,
     /// Start of the range in the workflow's time zone, such as 2026-11-01 or 2026-11-01T09:30
-    #[arg(long, value_name = "TIME")]
-    from: String,
+    #[arg(long, value_name = "TIME", required_unless_present = "made_by")]
+    from: Option<String>,
     /// End of the range; a date includes the whole day [default: now]
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
     /// Rerun this task and its downstream tasks, even where they succeeded (repeatable)
     #[arg(long = "task", value_name = "TASK")]
     tasks: Vec<String>,
-    /// Keep the results of successful tasks, even if their values have changed
+    /// Repair the results that the code or the settings of this deploy have made
+    #[arg(long, value_name = "DEPLOY", conflicts_with = "tasks")]
+    made_by: Option<u64>,
+    /// Keep the results of successful tasks, even if their values have changed or were withdrawn
     #[arg(long)]
     keep_results: bool,
     /// Then repair the dates that read these dates through a wait or a trigger
@@ -59,16 +62,19 @@ pub struct RepairArgs {
 ///
 /// If the selection is invalid, the user does not confirm, or a date is blocked.
 pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<Exit> {
-    let (workflow, output) = (&args.workflow, &args.output);
+    let (workflow, output) = (args.workflow.as_ref(), &args.output);
     let mut request = RepairRequest::default();
-    (request.from, request.to, request.tasks) = (Some(args.from), args.to, args.tasks);
+    (request.from, request.to, request.tasks) = (args.from, args.to, args.tasks);
     (request.downstream, request.parallel) = (args.downstream, Some(args.parallel));
-    request.keep_results = args.keep_results;
+    (request.keep_results, request.made_by) = (args.keep_results, args.made_by);
     let client = connect::client(global).await?;
     let plan = client.plan_repair(workflow, &request).await?;
     let (is_empty, count) = (plan.repairable() == 0, counted(plan.repairable(), "date"));
     show(&plan, output, args.dry_run || (is_empty && output.is_machine_readable()))?;
-    if plan.dates.is_empty() {
+    let kept = counted(plan.kept_dates, "date");
+    if plan.kept_dates > 0 {
+        eprint_line(format_args!("the withdrawn results of {kept} are kept, and no longer stale"));
+    } else if plan.dates.is_empty() {
         eprint_line("nothing to repair: no date is failed, missing or stale; --task reruns a task");
         return Ok(Exit::Done);
     }
@@ -76,14 +82,18 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
         eprint_line(format_args!("dry run: would repair {count}"));
         return Ok(Exit::Done);
     }
-    if is_empty {
+    if is_empty && plan.kept_dates == 0 {
         return check_blocked(&plan);
     }
     let has_repeats = plan.named_warnings.iter().any(ValidationIssue::repeats_success);
     let repeats = if has_repeats { ", and repeat work that has succeeded" } else { "" };
-    confirm(global, &format!("repair {count}{repeats}?"))?;
+    let work =
+        if is_empty { format!("keep the results of {kept}") } else { format!("repair {count}") };
+    confirm(global, &format!("{work}{repeats}?"))?;
     request.digest = Some(plan.digest.clone());
-    let accepted = client.repair(workflow, &request, &args.why.words()).await?;
+    let Some(accepted) = client.repair(workflow, &request, &args.why.words()).await? else {
+        return check_blocked(&plan);
+    };
     let id = accepted.id;
     if !output.is_human_readable() {
         let mut out = stdout();
@@ -117,7 +127,19 @@ fn work(date: &RepairDateView) -> String {
     let triggers = TriggeredView::describe(&date.triggers, "maybe");
     let parts = [("with", date.values()), ("reuses", date.items()), ("triggers", triggers)];
     let parts = parts.into_iter().filter(|(_, text)| !text.is_empty());
-    parts.fold(date.work(), |all, (word, text)| format!("{all}; {word} {text}"))
+    let older = date.reused_versions.iter().filter(|it| it.version != date.version);
+    let older = older.map(|it| {
+        let tasks = Vec::from_iter(it.tasks.iter().map(Name::as_str)).join(", ");
+        (
+            "reuses",
+            format!(
+                "{tasks} of version {} (changed since: {})",
+                it.version,
+                it.changes(str::to_owned)
+            ),
+        )
+    });
+    parts.chain(older).fold(date.work(), |all, (word, text)| format!("{all}; {word} {text}"))
 }
 
 fn check_blocked(plan: &RepairPlan) -> anyhow::Result<Exit> {
@@ -145,7 +167,10 @@ impl Item for RepairDateView {
             self.local.clone().into(),
             Cell::state(&self.state),
             self.version.to_string().into(),
-            self.reused.len().to_string().into(),
+            self.reused_versions
+                .iter()
+                .fold(self.reused.len().to_string(), |all, it| format!("{all} v{}", it.version))
+                .into(),
             work(self).into(),
         ]
     }

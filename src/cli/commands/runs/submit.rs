@@ -322,7 +322,13 @@ async fn start(
         let parsed = Parsed { name: stored.name.local(), definition, warnings: Vec::new() };
         (
             WorkflowRef::Stored { name, version: args.version },
-            LocalWorkflow { parsed, files: None, compiler_warnings: Vec::new(), calls: Vec::new() },
+            LocalWorkflow {
+                parsed,
+                files: None,
+                compiler_warnings: Vec::new(),
+                calls: Vec::new(),
+                source: Default::default(),
+            },
         )
     };
     let is_file = matches!(what, WorkflowRef::Inline { .. });

@@ -1,7 +1,7 @@
 //! `apply`: makes the cluster's settings and workflows match local files.
 //!
-//! Everything that can fail on this machine happens before the first change: the files are
-//! validated, `--prune` is checked, and the bundles are uploaded.
+//! The files are validated, compared with the cluster and uploaded. All changes then take effect
+//! together, as one deploy for each namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -10,17 +10,19 @@ use std::path::PathBuf;
 
 use quorate_client::Client;
 use quorate_model::{Name, Namespace};
+use quorate_spec::Warning;
 use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
-use quorate_wire::view::{Put, WorkflowSummary};
+use quorate_wire::request::{DeclaredSetting, DeployRequest};
+use quorate_wire::view::{DeployResult, DeployedWorkflow, Put, WorkflowSummary};
 
 use super::deploy::{self, Step};
 use super::ownership::{self, Claim};
 use super::settings::Declarations;
 use super::target::Switch;
-use super::workflow::{check_unused, delete_all};
-use super::{missing, notices, retention, upstreams};
+use super::workflow::{check_unused, confirm_deletion};
+use super::{missing, notices, rename, retention, upstreams};
 use crate::render::output::{OutputArgs, print_list};
-use crate::render::stdio::{eprint_line, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, stdout};
 use crate::session::archive::{self, Upload};
 use crate::session::confirm::confirm_effect;
 use crate::session::connect::now_ms;
@@ -29,8 +31,10 @@ use crate::session::discovery::{self, Found, Recursion};
 use crate::session::document::Document;
 use crate::session::exit::{Exit, Failure};
 use crate::session::git::Commits;
-use crate::session::options::{Global, key_value};
+use crate::session::options::{Global, key_value, user};
+use crate::session::parallel;
 use crate::session::project::{self, FileCache, LocalWorkflow};
+use crate::session::provenance::{Source, Sources};
 
 /// Arguments of `quorate apply`.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,7 +49,7 @@ pub struct ApplyArgs {
     recursion: Recursion,
     #[command(flatten)]
     target: TargetArgs,
-    /// Delete every workflow in the namespace that these files do not define
+    /// Delete the workflows that these files do not define, except those of other named projects
     #[arg(long)]
     prune: bool,
     /// With --prune, delete only workflows that have all of these labels
@@ -58,6 +62,9 @@ pub struct ApplyArgs {
         requires = "prune"
     )]
     selector: Vec<(Name, String)>,
+    /// Keep the results of a change that these files revert, because they are fine
+    #[arg(long)]
+    keep_results: bool,
     /// Show what would change, without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -71,7 +78,7 @@ fn label(text: &str) -> Result<(Name, String), String> {
     Ok((key, value))
 }
 
-/// Stores the settings of project files, then the workflows.
+/// Stores the workflows, and the settings of project files.
 ///
 /// # Errors
 ///
@@ -94,14 +101,21 @@ pub(crate) async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Ex
             load_with_commits(take(&mut part.workflows), &part.to.namespace)?;
         all.push(Deployment::new(part, declared, workflows, commits));
     }
-    let ApplyArgs { prune, selector, dry_run, output, .. } = args;
-    Box::pin(deploy_all(global, &Options { prune, selector, dry_run, output }, all, &found)).await
+    let ApplyArgs { prune, selector, keep_results, dry_run, output, .. } = args;
+    Box::pin(deploy_all(
+        global,
+        &Options { prune, selector, keep_results, dry_run, output },
+        all,
+        &found,
+    ))
+    .await
 }
 
 /// The options of `apply` that do not select files.
 pub(crate) struct Options {
     pub(crate) prune: bool,
     pub(crate) selector: Vec<(Name, String)>,
+    pub(crate) keep_results: bool,
     pub(crate) dry_run: bool,
     pub(crate) output: OutputArgs,
 }
@@ -125,7 +139,7 @@ pub(crate) async fn deploy_all(
             Some(client) => client.clone(),
             None if args.dry_run => {
                 let new =
-                    |local| Step { local, before: None, bundle: None, commit: None }.preview();
+                    |local| Step { local, before: None, bundle: None, commit: None }.result(true);
                 put.extend(one.workflows.iter().map(new));
                 continue;
             }
@@ -140,34 +154,52 @@ pub(crate) async fn deploy_all(
             others.retain(|name| !one.pruned.contains(name));
             switch.confirm(global, &client, &others)?;
         }
-        let stored = deploy::look_up(&client, &one.workflows).await?;
-        super::older::check(&client, &one.workflows, &stored).await?;
+        let stored = &one.stored;
+        super::older::check(&client, &one.workflows, stored).await?;
         let files = Vec::from_iter(one.workflows.iter().map(|it| &it.parsed));
         upstreams::check(&client, &files).await?;
         check_unused(&client, &one.pruned, &files).await?;
+        if !one.pruned.is_empty() && !args.dry_run {
+            confirm_deletion(global, &one.pruned)?;
+        }
         let lowered = files.iter().filter(|it| {
             stored.get(&it.name).is_some_and(|before| retention::warn_about_change(it, before))
         });
         if lowered.count() > 0 && !args.dry_run {
             confirm_effect(global, "this may delete runs")?;
         }
-        ready.push(Ready { one, client, switch, stored, is_dry: args.dry_run });
+        ready.push(Ready {
+            one,
+            switch,
+            settings: one.declared.differing(&client).await?,
+            client,
+            is_dry: args.dry_run,
+        });
     }
     let owners = ready.iter().filter(|it| it.one.claim.is_owner && !args.dry_run);
     missing::check_channels(&Vec::from_iter(owners.map(|it| (&it.client, &it.one.declared))))
         .await?;
+    let (mut steps, mut requests) = (Vec::new(), Vec::new());
     for one in &ready {
-        put.extend(one.store().await?);
+        let own = one.upload().await?;
+        if !args.dry_run {
+            requests.push((&one.client, one.request(&own, args.keep_results)?));
+        }
+        steps.push(own);
     }
-    // A switch that is still to come would make the notes about schedules wrong.
-    for one in ready.iter().filter(|one| one.switch.is_none()) {
-        one.report().await?;
+    let done = deploy::send(requests).await?;
+    for (one, steps) in ready.iter().zip(steps) {
+        put.extend(one.report(&steps, &done).await?);
     }
+    done.warnings.iter().for_each(eprint_issue);
     if !put.is_empty() || args.output.is_machine_readable() {
         print(&args.output, &Page::whole(put))?;
     }
-    for one in &ready {
-        one.finish(global).await?;
+    for deploy in &done.deploys {
+        eprint_line(format_args!(
+            "deploy {0} is in effect; undo it with `quorate rollback {0}`",
+            deploy.id
+        ));
     }
     Ok(Exit::Done)
 }
@@ -177,9 +209,13 @@ pub(crate) struct Deployment {
     to: Destination,
     declared: Declarations,
     claim: Claim,
+    /// The project of the first project file.
+    project: Option<Name>,
     workflows: Vec<LocalWorkflow>,
     commits: Vec<Option<String>>,
     pruned: Vec<String>,
+    /// The stored workflows, by the names in their files.
+    stored: BTreeMap<Name, DeployedWorkflow>,
     /// `None` if the namespace has to be created.
     client: Option<Client>,
 }
@@ -192,7 +228,18 @@ impl Deployment {
         commits: Vec<Option<String>>,
     ) -> Self {
         let claim = Claim::of(&part);
-        Self { to: part.to, declared, claim, workflows, commits, pruned: Vec::new(), client: None }
+        let project = part.projects.first().and_then(|it| Source::of_dir(it.dir()).project);
+        Self {
+            to: part.to,
+            declared,
+            claim,
+            project,
+            workflows,
+            commits,
+            pruned: Vec::new(),
+            stored: BTreeMap::new(),
+            client: None,
+        }
     }
 
     /// Finds out what the files would replace and delete.
@@ -207,15 +254,29 @@ impl Deployment {
             return Ok(());
         }
         let client = self.client.insert(self.to.client(global).await?);
-        if self.workflows.iter().any(|local| local.parsed.definition.origin.is_some()) {
-            ownership::check_origins(global, client, &self.workflows, args.dry_run).await?;
-        }
+        self.stored = rename::stored(client, &mut self.workflows).await?;
+        let both = (&self.workflows[..], &self.stored);
+        ownership::check_origins(global, client, both, args.dry_run).await?;
+        ownership::check_projects(global, both, args.dry_run)?;
+        let is_new = |it: &&LocalWorkflow| {
+            it.source.file.is_some() && !self.stored.contains_key(&it.parsed.name)
+        };
+        let new = Vec::from_iter(self.workflows.iter().filter(is_new));
         // A project file alone must not empty its namespace.
-        if args.prune && !self.workflows.is_empty() {
-            self.pruned = undefined(client, &self.workflows, &args.selector).await?;
-            found.check_undefined(&self.pruned)?;
+        let prunes = args.prune && !self.workflows.is_empty();
+        if new.is_empty() && !prunes {
+            return Ok(());
         }
-        Ok(())
+        let others = others(client, self.stored.values().map(|it| &it.name).collect()).await?;
+        let projects: BTreeSet<_> = self.workflows.iter().map(|it| &it.source.project).collect();
+        let (pruned, staying): (Vec<_>, Vec<_>) = others.iter().partition(|it| {
+            prunes
+                && has_labels(it, &args.selector)
+                && (it.project.is_none() || projects.contains(&it.project))
+        });
+        self.pruned = pruned.iter().map(|it| it.name.to_string()).collect();
+        found.check_undefined(&self.pruned)?;
+        rename::check_undeclared(client, &new, &staying).await
     }
 }
 
@@ -224,66 +285,114 @@ struct Ready<'a> {
     one: &'a Deployment,
     client: Client,
     switch: Option<Switch>,
-    stored: BTreeMap<Name, quorate_wire::view::DeployedWorkflow>,
+    /// See [`Declarations::differing`].
+    settings: Vec<(DeclaredSetting, Option<&'static str>)>,
     is_dry: bool,
 }
 
 impl Ready<'_> {
-    async fn store(&self) -> anyhow::Result<Vec<Put>> {
-        let Self { one: Deployment { declared, workflows, commits, .. }, client, stored, .. } =
-            self;
+    async fn upload(&self) -> anyhow::Result<Vec<Step<'_>>> {
+        let Deployment { workflows, commits, stored, .. } = self.one;
         let upload = if self.is_dry { Upload::Skip } else { Upload::AndReport };
         let before = |local: &LocalWorkflow| stored.get(&local.parsed.name);
         let bases: Vec<_> =
             workflows.iter().map(|it| (it, before(it).and_then(|it| it.bundle))).collect();
-        let bundles = archive::ship_all(client, &bases, upload).await?;
-        // Schedules go off first and on last, so that none fires in a deploy that is half done.
-        if let Some(switch) = self.switch.filter(|switch| !switch.turns_on) {
-            switch.apply(client, self.is_dry).await?;
-        }
-        declared.apply(client, self.is_dry).await?;
+        let bundles = archive::ship_all(&self.client, &bases, upload).await?;
         let steps = workflows.iter().zip(bundles).zip(commits.iter().cloned());
-        let mut steps: Vec<_> = steps
+        Ok(steps
             .map(|((local, bundle), commit)| Step { local, before: before(local), bundle, commit })
-            .collect();
-        // A trigger must leave a task before that task can go, and the batches are stored in turn.
+            .collect())
+    }
+
+    fn request(&self, steps: &[Step<'_>], keep_results: bool) -> anyhow::Result<DeployRequest> {
+        let mut steps = Vec::from_iter(steps);
+        // A trigger must leave a task before that task can go, and the parts are checked in turn.
         steps.sort_by_key(|it| {
             it.local.parsed.definition.triggers.iter().all(|it| it.task.is_none())
         });
-        let mut put: Vec<Put> = if self.is_dry {
-            steps.iter().map(Step::preview).collect()
-        } else {
-            deploy::store(client, &steps).await?
-        };
-        deploy::warn_about_moved_days(client, &steps, &put, self.is_dry).await;
-        missing::warn(client, workflows, declared).await?;
-        let order: BTreeMap<_, _> = workflows.iter().map(|it| &it.parsed.name).zip(0..).collect();
-        put.sort_by_key(|it| order.get(&it.name).copied());
-        Ok(put)
-    }
-
-    async fn report(&self) -> anyhow::Result<()> {
-        let files = self.one.workflows.iter().map(|it| &it.parsed);
-        let files: Vec<_> = files.map(|it| (it, self.stored.get(&it.name))).collect();
-        notices::report(&self.client, &files, &self.one.declared.calendars(), self.is_dry).await?;
-        Ok(())
-    }
-
-    async fn finish(&self, global: &Global) -> anyhow::Result<()> {
-        let (client, pruned) = (&self.client, &self.one.pruned);
-        if self.is_dry {
-            pruned
+        let projects = BTreeSet::from_iter(steps.iter().map(|it| &it.local.source.project));
+        let commits = steps.iter().flat_map(|it| &it.commit);
+        Ok(DeployRequest {
+            project: match projects.len() {
+                0 => self.one.project.clone(),
+                count => projects.first().and_then(|&it| it.clone()).filter(|_| count == 1),
+            },
+            commit: commits.max_by_key(|it| it.len()).cloned(),
+            by: user(),
+            workflows: parallel::map(&steps, |it| it.change()).flatten().collect(),
+            delete: self
+                .one
+                .pruned
                 .iter()
-                .for_each(|name| eprint_line(format_args!("would delete workflow {name}")));
-        } else if !pruned.is_empty() {
-            // Stdout holds the applied workflows, so report deletions only on stderr.
-            delete_all(global, client, pruned, &OutputArgs::default()).await?;
+                .map(|it| Name::parse_full(it))
+                .collect::<Result<_, _>>()?,
+            settings: self.settings.iter().map(|(setting, _)| setting.clone()).collect(),
+            schedules: self.switch.map(|switch| switch.turns_on),
+            keep_results,
+            ..DeployRequest::default()
+        })
+    }
+
+    /// Reports the changes on stderr, and returns the result for each workflow.
+    async fn report(&self, steps: &[Step<'_>], done: &DeployResult) -> anyhow::Result<Vec<Put>> {
+        let Self { one: Deployment { declared, workflows, pruned, .. }, client, is_dry, .. } = self;
+        let deploy = done.deploys.iter().find(|it| it.namespace == *client.namespace());
+        let say = |verb: &str, what: std::fmt::Arguments<'_>| {
+            eprint_line(if *is_dry {
+                format!("would {verb} {what}")
+            } else {
+                format!("{verb}d {what}")
+            });
+        };
+        for (DeclaredSetting { kind, name, .. }, verb) in &self.settings {
+            let mut changed = deploy.iter().flat_map(|it| &it.settings);
+            let verb = verb.or_else(|| {
+                changed.any(|it| it.path == format!("{kind}s.{name}")).then_some("update")
+            });
+            verb.into_iter().for_each(|verb| say(verb, format_args!("{kind} {name}")));
         }
-        let Some(switch) = self.switch else { return Ok(()) };
-        if switch.turns_on {
-            switch.apply(client, self.is_dry).await?;
+        self.switch.into_iter().for_each(|switch| switch.report(client, *is_dry));
+        let sent = BTreeMap::from_iter(done.workflows.iter().map(|it| (&it.name, it)));
+        let made = BTreeMap::from_iter(
+            deploy.iter().flat_map(|it| &it.workflows).map(|it| (&it.name, it)),
+        );
+        let (mut results, mut files) = (Vec::new(), Vec::new());
+        for step in steps {
+            let (parsed, sent) = (&step.local.parsed, sent.get(&step.local.parsed.name));
+            let mut put = if *is_dry {
+                step.preview(client).await
+            } else {
+                step.result(sent.is_some_and(|it| it.changed))
+            };
+            if let Some(made) = made.get(&parsed.name) {
+                (put.version, put.changed) = (made.after.unwrap_or(put.version), true);
+            }
+            // The server has no warnings about a file that it did not compile.
+            if let Some(sent) = sent.filter(|it| !it.warnings.is_empty()) {
+                put.warnings.clone_from(&sent.warnings);
+            }
+            notices::warn_about_removals(parsed, step.before);
+            if let Some(old) = step.before.filter(|it| it.name != parsed.name) {
+                say("rename", format_args!("workflow {} to {}", old.name, parsed.name));
+            }
+            let of_cluster = put.warnings.iter().filter(|it| {
+                matches!(it.warning(), Some(Warning::MovedSchedule | Warning::WithdrawnCode))
+            });
+            of_cluster.clone().for_each(eprint_issue);
+            // The note about a moved schedule names its next run.
+            if of_cluster.clone().all(|it| it.warning() != Some(Warning::MovedSchedule)) {
+                files.push((parsed, step.before));
+            }
+            results.push(put);
         }
-        if self.is_dry { Ok(()) } else { self.report().await }
+        let kept = if *is_dry { "" } else { "; its runs are kept" };
+        pruned.iter().for_each(|name| say("delete", format_args!("workflow {name}{kept}")));
+        missing::warn(client, workflows, declared).await?;
+        // A switch that is still to come would make the notes about schedules wrong.
+        if !*is_dry || self.switch.is_none() {
+            notices::report(client, &files, &declared.calendars(), *is_dry).await?;
+        }
+        Ok(results)
     }
 }
 
@@ -320,10 +429,11 @@ pub(crate) fn load_all(
     namespace: &Namespace,
 ) -> anyhow::Result<Vec<LocalWorkflow>> {
     let (mut workflows, mut files) = (Vec::new(), BTreeMap::new());
-    let mut cache = FileCache::default();
+    let (mut cache, mut sources) = (FileCache::default(), Sources::default());
     for document in documents {
         let mut workflow = project::load_with(&document, &mut cache)?;
         destination::place(&mut workflow.parsed, namespace);
+        workflow.source = sources.of(&document);
         let (name, file) = (&workflow.parsed.name, &document.file);
         if let Some(other) = files.insert(name.clone(), file.clone()) {
             let message = format!("{other} and {file} both define workflow {name}");
@@ -341,21 +451,25 @@ pub(crate) async fn undefined(
     workflows: &[LocalWorkflow],
     selector: &[(Name, String)],
 ) -> anyhow::Result<Vec<String>> {
-    let kept: BTreeSet<&Name> = workflows.iter().map(|workflow| &workflow.parsed.name).collect();
-    let is_undefined = |found: &WorkflowSummary| {
-        found.name.is_in(client.namespace())
-            && !kept.contains(&found.name)
-            && selector.iter().all(|(key, value)| found.labels.get(key) == Some(value))
-    };
-    let (mut names, mut token) = (Vec::new(), None);
+    let others = others(client, workflows.iter().map(|it| &it.parsed.name).collect()).await?;
+    Ok(others.iter().filter(|it| has_labels(it, selector)).map(|it| it.name.to_string()).collect())
+}
+
+fn has_labels(workflow: &WorkflowSummary, selector: &[(Name, String)]) -> bool {
+    selector.iter().all(|(key, value)| workflow.labels.get(key) == Some(value))
+}
+
+/// Lists the workflows of the namespace, except those that are `known`.
+async fn others(client: &Client, known: BTreeSet<&Name>) -> anyhow::Result<Vec<WorkflowSummary>> {
+    let is_other =
+        |it: &WorkflowSummary| it.name.is_in(client.namespace()) && !known.contains(&it.name);
+    let (mut found, mut token) = (Vec::new(), None);
     loop {
         let page = client.workflows(token.as_deref(), PAGE_LIMIT_MAX).await?;
-        names.extend(
-            page.items.into_iter().filter(is_undefined).map(|found| found.name.to_string()),
-        );
+        found.extend(page.items.into_iter().filter(is_other));
         token = page.next_page_token;
         if token.is_none() {
-            return Ok(names);
+            return Ok(found);
         }
     }
 }

@@ -1,22 +1,22 @@
-//! Stores the workflows of `apply` in batches, and sends only the files that changed.
+//! Sends the changes of `apply` as one deploy, and leaves out the workflows that have not changed.
 
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
 use quorate_client::{Client, Error};
+use quorate_model::workflow::GitCommit;
 use quorate_model::{BundleId, Name};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
-use quorate_wire::request::{BULK_WORKFLOWS_MAX, NextVersion};
-use quorate_wire::view::{DeployedWorkflow, Put};
+use quorate_wire::request::{BULK_WORKFLOWS_MAX, DEPLOY_WORKFLOWS_MAX, DeployRequest, NextVersion};
+use quorate_wire::view::{DeployResult, DeployedWorkflow, Put};
 
-use super::notices::warn_about_removals;
-use crate::render::stdio::{eprint_issue, eprint_line, eprint_note};
+use crate::render::stdio::eprint_line;
 use crate::session::project::LocalWorkflow;
-use crate::session::{parallel, transfer};
+use crate::session::transfer;
 
-/// The most source text in a batch. Escaped as JSON, it still fits in a request.
-const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The most text in a part. Escaped as JSON, it still fits in a request.
+const PART_BYTES_MAX: usize = 1 << 20;
 
 /// How many lookups are in flight. Each keeps one core of the server busy.
 const LOOKUPS_MAX: usize = 2;
@@ -37,47 +37,68 @@ impl Step<'_> {
         &self.local.parsed.definition.source
     }
 
-    fn version_before(&self) -> u32 {
-        self.before.map_or(0, |before| before.version)
+    /// Returns the result if the workflow is `changed`.
+    pub(super) fn result(&self, changed: bool) -> Put {
+        let version = self.before.map_or(0, |it| it.version).saturating_add(changed.into());
+        let warnings = self.local.compiler_warnings.iter().cloned().map(ValidationIssue::from);
+        Put { name: self.local.parsed.name.clone(), version, changed, warnings: warnings.collect() }
     }
 
-    /// Predicts the result of storing the workflow.
-    pub(super) fn preview(&self) -> Put {
-        warn_about_removals(&self.local.parsed, self.before);
-        let changed =
-            !self.before.is_some_and(|it| it.bundle == self.bundle && it.has_source(self.source()));
-        let version = self.version_before().saturating_add(changed.into());
-        Put { name: self.local.parsed.name.clone(), version, changed, warnings: Vec::new() }
+    /// Predicts the result of storing the workflow. Only the cluster knows whether a moved schedule
+    /// keeps its time, so it validates each changed file that has one.
+    pub(super) async fn preview(&self, client: &Client) -> Put {
+        let is_same =
+            |it: &&DeployedWorkflow| it.bundle == self.bundle && it.has_source(self.source());
+        let mut put =
+            Put { warnings: Vec::new(), ..self.result(self.before.filter(is_same).is_none()) };
+        if self.before.is_some_and(|it| !it.schedules.is_empty() && !it.has_source(self.source())) {
+            let validated = client.validate(put.name.as_str(), self.source()).await;
+            put.warnings = validated.map(|it| it.warnings).unwrap_or_default();
+            put.warnings.retain(|it| it.warning() == Some(Warning::MovedSchedule));
+        }
+        put
     }
 
-    /// Compares compiled definitions, because the same file compiles differently after a change to
-    /// a SQL file or a template.
-    fn change(&self) -> NextVersion {
-        let keep_definition = self.before.is_some_and(|before| {
-            before.bundle.is_some() == self.bundle.is_some()
-                && before.has_definition(&self.local.parsed.definition)
+    /// Returns `None` if the cluster is up to date. Compares compiled definitions, because the same
+    /// file compiles differently after a change to a SQL file or a template.
+    pub(super) fn change(&self) -> Option<NextVersion> {
+        let LocalWorkflow { parsed, source, .. } = self.local;
+        let kept = self.before.filter(|before| {
+            before.name == parsed.name
+                && before.bundle.is_some() == self.bundle.is_some()
+                && before.has_definition(&parsed.definition)
         });
-        NextVersion {
-            name: self.local.parsed.name.clone(),
-            expected_version: self.version_before(),
+        let commit = |text: &Option<String>| text.as_ref()?.parse::<GitCommit>().ok();
+        let is_current = |it: &DeployedWorkflow| {
+            (it.bundle, &it.project, &it.file) == (self.bundle, &source.project, &source.file)
+                && !commit(&self.commit)
+                    .is_some_and(|new| new.replaces(commit(&it.commit).as_ref()))
+        };
+        (!kept.is_some_and(is_current)).then(|| NextVersion {
+            name: parsed.name.clone(),
+            expected_version: self.before.map_or(0, |before| before.version),
             expected_index: self.before.map(|before| before.index),
-            source: (!keep_definition).then(|| self.source().to_owned()),
-            keep_definition,
+            source: kept.is_none().then(|| self.source().to_owned()),
+            keep_definition: kept.is_some(),
             bundle: self.bundle,
             commit: self.commit.clone(),
-        }
+            renamed_from: self.before.map(|it| it.name.clone()).filter(|it| *it != parsed.name),
+            project: source.project.clone(),
+            file: source.file.clone(),
+        })
     }
 }
 
-/// Looks up the latest versions of those workflows that exist.
-pub(super) async fn look_up(
+/// Looks up the latest versions of the workflows that have these names, or had them.
+pub(super) async fn look_up<'a>(
     client: &Client,
-    workflows: &[LocalWorkflow],
+    names: impl IntoIterator<Item = &'a Name>,
 ) -> Result<BTreeMap<Name, DeployedWorkflow>, Error> {
-    let (bar, mut stored) = (transfer::items("comparing", workflows.len()), Vec::new());
-    let batches: Vec<_> = workflows.chunks(BULK_WORKFLOWS_MAX).collect();
-    let names = |batch: &&[LocalWorkflow]| batch.iter().map(|it| it.parsed.name.clone()).collect();
-    let requests: Vec<_> = batches.iter().map(|it| client.deployed_workflows(names(it))).collect();
+    let names: Vec<Name> = names.into_iter().cloned().collect();
+    let (bar, mut stored) = (transfer::items("comparing", names.len()), Vec::new());
+    let batches = names.chunks(BULK_WORKFLOWS_MAX);
+    let requests: Vec<_> =
+        batches.clone().map(|it| client.deployed_workflows(it.to_vec())).collect();
     let mut answers = stream::iter(requests).buffered(LOOKUPS_MAX);
     for batch in batches {
         let Some(answer) = answers.next().await else { break };
@@ -87,104 +108,88 @@ pub(super) async fn look_up(
     Ok(stored.into_iter().map(|found| (found.name.clone(), found)).collect())
 }
 
-/// Stores the workflows, and stops at the first batch that fails.
-pub(super) async fn store(client: &Client, steps: &[Step<'_>]) -> Result<Vec<Put>, Error> {
-    let (total, mut done) = (steps.len(), Vec::new());
-    let bar = transfer::items("applying", total);
-    let mut changes = parallel::map(steps, Step::change).peekable();
-    while let Some(first) = changes.next() {
-        let (start, mut bytes, mut batch) = (done.len(), size(&first), vec![first]);
-        while batch.len() < BULK_WORKFLOWS_MAX
-            && let Some(next) = changes.next_if(|next| bytes + size(next) <= BATCH_BYTES_MAX)
+/// Divides the changes of one namespace into parts that each fit in a request.
+fn divide(mut whole: DeployRequest) -> Vec<DeployRequest> {
+    let (settings, workflows) =
+        (std::mem::take(&mut whole.settings), std::mem::take(&mut whole.workflows));
+    let empty = DeployRequest { delete: Vec::new(), schedules: None, ..whole.clone() };
+    let (mut parts, mut bytes) = (vec![whole], 0);
+    let mut add = |size: usize, add: &mut dyn FnMut(&mut DeployRequest)| {
+        let is_full = parts.last().is_some_and(|it| it.workflows.len() == DEPLOY_WORKFLOWS_MAX);
+        if is_full || bytes > 0 && bytes + size > PART_BYTES_MAX {
+            parts.push(empty.clone());
+            bytes = 0;
+        }
+        bytes += size;
+        parts.last_mut().map(add);
+    };
+    for setting in settings {
+        add(setting.value.to_string().len() + 512, &mut |part| part.settings.push(setting.clone()));
+    }
+    for next in workflows {
+        let size = next.source.iter().chain(&next.file).map(String::len).sum();
+        let mut next = Some(next);
+        add(size, &mut |part| part.workflows.extend(next.take()));
+    }
+    parts
+}
+
+/// Sends the changes of several namespaces, which take effect together.
+pub(super) async fn send(all: Vec<(&Client, DeployRequest)>) -> anyhow::Result<DeployResult> {
+    let has_changes = |it: &DeployRequest| {
+        it.workflows.len() + it.delete.len() + it.settings.len() > 0 || it.schedules.is_some()
+    };
+    let all = all.into_iter().filter(|(_, it)| has_changes(it));
+    let parts = Vec::from_iter(
+        all.flat_map(|(client, it)| divide(it).into_iter().map(move |it| (client, it))),
+    );
+    let (count, total) = (parts.len(), parts.iter().map(|(_, it)| it.workflows.len()).sum());
+    let (bar, mut done) = (transfer::items("applying", total), DeployResult::default());
+    let (draft, mut sent, mut is_older) = (Some(Client::new_draft()), 0, false);
+    for (at, (client, part)) in parts.into_iter().enumerate() {
+        let part = DeployRequest { draft, part: u32::try_from(at)?, more: at + 1 < count, ..part };
+        let result = if is_older { None } else { Some(client.deploy(&part).await) };
+        let start = sent;
+        sent += part.workflows.len();
+        is_older =
+            result.as_ref().is_none_or(|it| at == 0 && it.as_ref().is_err_and(lacks_deploys));
+        let result = match result.filter(|_| !is_older) {
+            Some(result) => result?,
+            None => store_each(client, part).await?,
+        };
+        done.deploys.extend(result.deploys);
+        done.workflows.extend(result.workflows);
+        done.warnings.extend(result.warnings);
+        bar.set_position(sent as u64);
+        if bar.is_hidden()
+            && total > transfer::FEW_ITEMS
+            && sent * PROGRESS_LINES / total > start * PROGRESS_LINES / total
         {
-            bytes += size(&next);
-            batch.push(next);
-        }
-        let steps = &steps[start..start + batch.len()];
-        bar.suspend(|| {
-            for step in steps {
-                warn_about_removals(&step.local.parsed, step.before);
-            }
-        });
-        if let Err(error) = store_batch(client, steps, batch, &mut done).await {
-            bar.finish_and_clear();
-            if !done.is_empty() {
-                eprint_note(format_args!(
-                    "the first {} of {total} workflows were applied; apply again to finish",
-                    done.len()
-                ));
-            }
-            return Err(error);
-        }
-        bar.set_position(done.len() as u64);
-        let is_due = done.len() * PROGRESS_LINES / total > start * PROGRESS_LINES / total;
-        if is_due && bar.is_hidden() && total > transfer::FEW_ITEMS {
-            eprint_line(format_args!("applied {} of {total} workflows", done.len()));
+            eprint_line(format_args!("sent {sent} of {total} workflows"));
         }
     }
     Ok(done)
 }
 
-/// Prints the days to which the new versions give no run, or two. Only the cluster knows them, so a
-/// dry run asks it to validate each changed workflow that has a schedule.
-pub(super) async fn warn_about_moved_days(
-    client: &Client,
-    steps: &[Step<'_>],
-    results: &[Put],
-    is_dry: bool,
-) {
-    let is_about_day = |issue: &&ValidationIssue| {
-        matches!(issue.warning(), Some(Warning::DayWithoutRun | Warning::DayWithTwoRuns))
-    };
-    for (step, put) in steps.iter().zip(results).filter(|(_, put)| put.changed) {
-        let may_move =
-            step.before.is_some_and(|it| !it.schedules.is_empty() && !it.has_source(step.source()));
-        let mut foreseen = Vec::new();
-        if is_dry && may_move {
-            let validated = client.validate(put.name.as_str(), step.source()).await;
-            foreseen = validated.map(|it| it.warnings).unwrap_or_default();
-        }
-        put.warnings.iter().chain(&foreseen).filter(is_about_day).for_each(eprint_issue);
-    }
+fn lacks_deploys(error: &Error) -> bool {
+    [Code::UpgradeRequired, Code::NoSuchRoute].iter().any(|code| error.code() == Some(code.text()))
 }
 
-fn size(change: &NextVersion) -> usize {
-    change.source.as_ref().map_or(0, String::len)
-}
-
-/// Stores one batch, and appends its results to `done`.
-async fn store_batch(
-    client: &Client,
-    steps: &[Step<'_>],
-    batch: Vec<NextVersion>,
-    done: &mut Vec<Put>,
-) -> Result<(), Error> {
-    // One request per workflow also works with a file of the maximum size, and after another client
-    // or a try whose response was lost has stored a version.
-    let fallback = [Code::BodyTooLarge, Code::VersionMismatch];
-    match client.put_workflows(batch).await {
-        Ok(results) => done.extend(results.into_iter().zip(steps).map(|(mut put, step)| {
-            // The server has no warnings about a file that it did not compile.
-            if put.warnings.is_empty() {
-                let warnings = step.local.compiler_warnings.iter().cloned();
-                put.warnings = warnings.map(ValidationIssue::from).collect();
-            }
-            put
-        })),
-        Err(error) if fallback.iter().any(|code| error.code() == Some(code.text())) => {
-            store_each(client, steps, done).await?;
-        }
-        Err(error) => return Err(error),
+/// Makes the changes one after the other, in a cluster whose upgrade to version 6 is not final.
+async fn store_each(client: &Client, part: DeployRequest) -> anyhow::Result<DeployResult> {
+    if let Some(is_on) = part.schedules {
+        client.switch_schedules(client.namespace(), is_on).await?;
     }
-    Ok(())
-}
-
-async fn store_each(client: &Client, steps: &[Step<'_>], done: &mut Vec<Put>) -> Result<(), Error> {
-    for step in steps {
-        let (name, source) = (step.local.parsed.name.as_str(), step.source());
-        let put = client.put_workflow(name, source, step.bundle, None).await?;
-        let changed = put.changed || put.version != step.version_before();
-        done.push(Put { changed, ..put });
+    for setting in &part.settings {
+        client.put_declared(setting).await?;
     }
-    Ok(())
+    let mut done = DeployResult::default();
+    for batch in part.workflows.chunks(BULK_WORKFLOWS_MAX) {
+        let plain = |it: &NextVersion| NextVersion { project: None, file: None, ..it.clone() };
+        done.workflows.extend(client.put_workflows(batch.iter().map(plain).collect()).await?);
+    }
+    for name in &part.delete {
+        client.delete_workflow(name.as_str(), None).await?;
+    }
+    Ok(done)
 }

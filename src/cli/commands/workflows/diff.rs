@@ -125,12 +125,24 @@ struct Side {
 
 /// The project files that were listed so far. Many workflows may share them.
 #[derive(Default)]
-struct Listings {
+pub(super) struct Listings {
     packed: BTreeMap<usize, BundleId>,
     files: BTreeMap<BundleId, Arc<[BundleFileView]>>,
 }
 
 impl Listings {
+    /// Compares two stored versions of a workflow.
+    pub(super) async fn between(
+        &mut self,
+        client: &Client,
+        name: &Name,
+        [old, new]: [u32; 2],
+    ) -> anyhow::Result<Vec<Change>> {
+        let old = self.stored(client, client.workflow_version(name.as_str(), old).await?).await?;
+        let new = self.stored(client, client.workflow_version(name.as_str(), new).await?).await?;
+        Ok(Section::of(Some(&old), &new)?.changes)
+    }
+
     fn local(&mut self, workflow: &LocalWorkflow) -> anyhow::Result<Side> {
         let mut view = WorkflowView::draft(&workflow.parsed);
         if let Some(files) = &workflow.files {
@@ -244,7 +256,7 @@ async fn with_cluster(global: &Global, args: &DiffArgs) -> anyhow::Result<Vec<Se
 async fn in_namespace(global: &Global, part: Part, prefix: &str) -> anyhow::Result<Vec<Section>> {
     let (mut claim, to) = (Claim::of(&part), part.to);
     let declared = Declarations::load_for(&part.projects, &to)?;
-    let workflows = load_all(part.workflows, &to.namespace)?;
+    let mut workflows = load_all(part.workflows, &to.namespace)?;
     let client = to.client(global).await?;
     let mut changes = declared.changes(&client).await?;
     changes.extend(Switch::needed(&client, &to).await?.map(Switch::change));
@@ -256,20 +268,26 @@ async fn in_namespace(global: &Global, part: Part, prefix: &str) -> anyhow::Resu
     }));
     changes.iter_mut().for_each(|change| change.path.insert_str(0, prefix));
     let mut sections = vec![Section { workflow: None, new_tasks: None, changes }];
-    let stored = super::deploy::look_up(&client, &workflows).await?;
+    let stored = super::rename::stored(&client, &mut workflows).await?;
     super::older::print_differences(&client, &workflows, &stored).await?;
     let mut listings = Listings::default();
     for local in &workflows {
-        let before = match workflow::find(&client, &local.parsed.name).await? {
+        let name = stored.get(&local.parsed.name).map_or(&local.parsed.name, |it| &it.name);
+        let before = match workflow::find(&client, name).await? {
             Some(view) => Some(listings.stored(&client, view).await?),
             None => None,
         };
-        sections.push(Section::of(before.as_ref(), &listings.local(local)?)?);
+        let mut section = Section::of(before.as_ref(), &listings.local(local)?)?;
+        if *name != local.parsed.name && section.changes.iter().all(|it| it.path != "name") {
+            let [before, after] = [name, &local.parsed.name].map(|it| Some(it.as_str().into()));
+            section.changes.insert(0, Change { path: "name".to_owned(), before, after });
+        }
+        sections.push(section);
     }
     Ok(sections)
 }
 
-fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {
+pub(super) fn print_change(out: &mut dyn Write, change: &Change) -> io::Result<()> {
     let Change { path, before, after } = change;
     let path = escape::line(path);
     match (before, after) {

@@ -1,17 +1,17 @@
 //! The steps of `apply` that decide who owns a name: namespaces, grants and imported workflows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use quorate_client::{Client, Error};
-use quorate_model::{Namespace, NamespaceGrant};
+use quorate_model::{Name, Namespace, NamespaceGrant};
 use quorate_spec::Warning;
 use quorate_spec::project::read_project;
 use quorate_wire::request::{GrantRequest, UpdateNamespaceRequest};
+use quorate_wire::view::DeployedWorkflow;
 
-use super::deploy;
 use crate::render::stdio::{eprint_line, eprint_note, eprint_warning};
-use crate::session::confirm::confirm;
+use crate::session::confirm::{confirm, confirm_effect};
 use crate::session::connect;
 use crate::session::destination::Part;
 use crate::session::exit::{Exit, Failure};
@@ -106,13 +106,15 @@ pub(super) async fn establish(
 pub(super) async fn check_origins(
     global: &Global,
     client: &Client,
-    workflows: &[LocalWorkflow],
+    (workflows, stored): (&[LocalWorkflow], &BTreeMap<Name, DeployedWorkflow>),
     is_dry: bool,
 ) -> anyhow::Result<()> {
-    let (stored, mut native) = (deploy::look_up(client, workflows).await?, Vec::new());
+    let mut native = Vec::new();
     for LocalWorkflow { parsed, .. } in workflows {
         let (name, definition) = (&parsed.name, &parsed.definition);
-        let is_changed = stored.get(name).is_some_and(|it| !it.has_source(&definition.source));
+        let is_changed = stored
+            .get(name)
+            .is_some_and(|it| it.name == *name && !it.has_source(&definition.source));
         let Some(origin) = definition.origin.as_ref().filter(|_| is_changed) else { continue };
         match client.workflow(name.as_str()).await?.origin {
             Some(old) => {
@@ -129,4 +131,23 @@ pub(super) async fn check_origins(
         native.join(", ")
     ));
     if is_dry { Ok(()) } else { confirm(global, "Replace them?") }
+}
+
+/// Asks before files replace a workflow of another named project.
+pub(super) fn check_projects(
+    global: &Global,
+    (workflows, stored): (&[LocalWorkflow], &BTreeMap<Name, DeployedWorkflow>),
+    is_dry: bool,
+) -> anyhow::Result<()> {
+    let mut taken = workflows.iter().filter_map(|LocalWorkflow { parsed, source, .. }| {
+        let owner = stored.get(&parsed.name)?.project.as_ref();
+        owner.filter(|&it| Some(it) != source.project.as_ref()).map(|it| (&parsed.name, it))
+    });
+    let Some((name, owner)) = taken.next() else { return Ok(()) };
+    let more =
+        Some(taken.count()).filter(|&count| count > 0).map(|count| format!(", and {count} more"));
+    let effect =
+        format!("these files take over {name} from project {owner}{}", more.unwrap_or_default());
+    eprint_note(&effect);
+    if is_dry { Ok(()) } else { confirm_effect(global, &effect) }
 }

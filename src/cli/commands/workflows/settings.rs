@@ -14,11 +14,11 @@ use quorate_spec::project::{self, PROJECT_FILE, Project};
 use quorate_spec::{Code, Diagnostic, Severity, parse_duration};
 use quorate_wire::channel;
 use quorate_wire::diff::Change;
-use quorate_wire::request::ConnectionAccess;
+use quorate_wire::request::DeclaredSetting;
 use quorate_wire::time::Span;
 use quorate_wire::view::{Calendar, Channel, Connection, EnvironmentDefinition, Variable};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::calendar;
 use crate::render::stdio::eprint_line;
@@ -98,25 +98,17 @@ impl Setting {
         }
     }
 
-    /// Stores the setting. Returns `false` if it is a channel that already had this value.
-    async fn store(&self, client: &Client, name: &str) -> anyhow::Result<bool> {
-        let stored = match self {
-            Self::Pool(slots) => client.set_pool(name, *slots).await.map(|_| true),
-            Self::Calendar(days) => client.put_calendar(name, days).await.map(|_| true),
-            Self::Variable(value) => client.put_variable(name, value, None).await.map(|_| true),
-            Self::Environment(environment) => {
-                client.put_environment(name, environment, None).await.map(|_| true)
-            }
-            Self::Connection(connection) => client
-                .put_connection(name, connection, &ConnectionAccess::default())
-                .await
-                .map(|_| true),
-            Self::Channel { kind, options, when, every } => {
-                let put = client.put_channel(name, kind, options, Some(when), Some(every)).await;
-                put.map(|put| put.changed)
-            }
+    /// Returns the setting as a deploy holds it.
+    fn declared(&self, name: &Name) -> DeclaredSetting {
+        let value = match self {
+            Self::Pool(slots) => json!({"slots": slots}),
+            Self::Variable(value) => json!({"value": value}),
+            Self::Calendar(_)
+            | Self::Environment(_)
+            | Self::Connection(_)
+            | Self::Channel { .. } => json!(self),
         };
-        stored.with_context(|| format!("could not set {} {name}", self.kind()))
+        DeclaredSetting { kind: self.kind().to_owned(), name: name.clone(), value }
     }
 }
 
@@ -355,27 +347,27 @@ impl Declarations {
         Ok(changes)
     }
 
-    /// Stores the settings that differ from the cluster's, and reports them on stderr.
+    /// Returns the settings that may differ from the cluster's. Each comes with `create` or `update`,
+    /// or with `None` if only the cluster can tell, because a credential is masked.
     ///
     /// # Errors
     ///
-    /// If the cluster rejects a setting.
-    pub(crate) async fn apply(&self, client: &Client, is_dry: bool) -> anyhow::Result<()> {
+    /// If the cluster's settings cannot be read.
+    pub(crate) async fn differing(
+        &self,
+        client: &Client,
+    ) -> anyhow::Result<Vec<(DeclaredSetting, Option<&'static str>)>> {
+        let mut found = Vec::new();
         for Declaration { name, setting, .. } in &self.0 {
             let verb = match setting.stored(client, name.as_str()).await? {
                 Some(stored) if stored == *setting => continue,
-                // Only the cluster can tell whether a masked credential differs.
-                Some(stored) if is_dry && stored == setting.masked() => continue,
-                Some(_) => "update",
-                None => "create",
+                Some(stored) if stored == setting.masked() => None,
+                Some(_) => Some("update"),
+                None => Some("create"),
             };
-            if is_dry {
-                eprint_line(format_args!("would {verb} {} {name}", setting.kind()));
-            } else if setting.store(client, name.as_str()).await? {
-                eprint_line(format_args!("{verb}d {} {name}", setting.kind()));
-            }
+            found.push((setting.declared(name), verb));
         }
-        Ok(())
+        Ok(found)
     }
 
     /// Stores all settings without a message.
@@ -385,7 +377,8 @@ impl Declarations {
     /// If the cluster rejects a setting.
     pub async fn store_all(&self, client: &Client) -> anyhow::Result<()> {
         for Declaration { name, setting, .. } in &self.0 {
-            setting.store(client, name.as_str()).await?;
+            let stored = client.put_declared(&setting.declared(name)).await;
+            stored.with_context(|| format!("could not set {} {name}", setting.kind()))?;
         }
         Ok(())
     }

@@ -52,13 +52,9 @@ impl Switch {
         confirm(global, "continue?")
     }
 
-    pub(super) async fn apply(self, client: &Client, is_dry: bool) -> Result<(), Error> {
-        if !is_dry {
-            client.switch_schedules(client.namespace(), self.turns_on).await?;
-        }
+    pub(super) fn report(self, client: &Client, is_dry: bool) {
         let verb = if is_dry { "would turn" } else { "turned" };
         eprint_line(format_args!("{verb} {}", self.text(client)));
-        Ok(())
     }
 }
 

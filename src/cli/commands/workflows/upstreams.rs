@@ -42,7 +42,13 @@ impl Known<'_> {
             return Ok(());
         }
         let is_own = name.is_in(self.client.namespace());
-        let found = if is_own { workflow::find(self.client, name).await } else { Ok(None) };
+        let mut found = if is_own { workflow::find(self.client, name).await } else { Ok(None) };
+        if is_own
+            && matches!(found, Ok(None))
+            && let Some(renamed) = self.client.deployed_workflows(vec![name.clone()]).await?.pop()
+        {
+            found = workflow::find(self.client, &renamed.name).await;
+        }
         let found = match found {
             Ok(Some(view)) => match view.outline() {
                 Some(mut definition) => {

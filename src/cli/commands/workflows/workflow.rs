@@ -8,17 +8,18 @@ use quorate_client::{Client, Error};
 use quorate_model::Name;
 use quorate_spec::{Parsed, Warning};
 use quorate_wire::page::Page;
+use quorate_wire::request::RestoreRequest;
 use quorate_wire::view::{DeployedWorkflow, WorkflowView};
 
 use super::retention;
 use crate::render::output::{OutputArgs, print_done, print_list};
-use crate::render::stdio::{eprint_line, eprint_note, stdout};
+use crate::render::stdio::{eprint_issue, eprint_line, eprint_note, stdout};
 use crate::session::accepted::refuse;
 use crate::session::confirm::{confirm, confirm_effect};
 use crate::session::connect::{self, now_ms};
 use crate::session::exit::{Exit, Failure};
 use crate::session::namespace;
-use crate::session::options::Global;
+use crate::session::options::{Global, user};
 
 /// Returns the stored workflow, if it exists.
 pub(crate) async fn find(client: &Client, name: &Name) -> Result<Option<WorkflowView>, Error> {
@@ -45,7 +46,10 @@ pub(crate) async fn check_unused(
             dependents => dependents?,
         };
         let stored = stored.iter().map(|it| &it.workflow);
-        let staying = stored.filter(|user| files.iter().all(|file| file.name != **user));
+        let is_replaced = |it: &Parsed, user: &Name| {
+            it.name == *user || it.definition.renamed_from.as_ref() == Some(user)
+        };
+        let staying = stored.filter(|user| !files.iter().any(|file| is_replaced(file, user)));
         let uses = |it: &&&Parsed| it.definition.used_workflows().any(|it| it.1.as_str() == *name);
         let users = staying.chain(files.iter().filter(uses).map(|it| &it.name)).map(Name::as_str);
         let users = BTreeSet::from_iter(users.filter(|it| !names.contains(it)));
@@ -63,6 +67,10 @@ pub(crate) async fn check_unused(
     Ok(())
 }
 
+pub(crate) fn confirm_deletion(global: &Global, names: &[String]) -> anyhow::Result<()> {
+    confirm(global, &format!("delete {}, including all versions and schedules?", names.join(", ")))
+}
+
 /// Deletes workflows. Their runs continue and are kept.
 pub(crate) async fn delete_all(
     global: &Global,
@@ -73,10 +81,7 @@ pub(crate) async fn delete_all(
     let full = |name: &String| namespace::qualified(client, name.trim_start_matches("workflow/"));
     let names: &[String] = &names.iter().map(full).collect::<Vec<_>>();
     check_unused(client, names, &[]).await?;
-    confirm(
-        global,
-        &format!("delete {}, including all versions and schedules?", names.join(", ")),
-    )?;
+    confirm_deletion(global, names)?;
     let mut out = stdout();
     for name in names {
         client.delete_workflow(name, None).await?;
@@ -94,6 +99,9 @@ pub struct RestoreArgs {
     /// Version to restore; it is stored again as the newest version
     #[arg(value_name = "VERSION")]
     version: Option<u32>,
+    /// Keep the results of the later versions, because they are fine
+    #[arg(long)]
+    keep_results: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -121,7 +129,13 @@ pub(crate) async fn restore(global: &Global, args: RestoreArgs) -> anyhow::Resul
     if retention::warn_about_limits(&old.name, old.retention.as_ref(), &latest) {
         confirm_effect(global, "this may delete runs")?;
     }
-    let page = Page::whole(vec![client.restore_workflow(&args.workflow, version).await?]);
+    // The previous release knows no author.
+    let by =
+        if client.version().await?.version.starts_with("0.5.") { String::new() } else { user() };
+    let options = RestoreRequest { by, keep_results: args.keep_results };
+    let put = client.restore_workflow(&args.workflow, version, &options).await?;
+    put.warnings.iter().for_each(eprint_issue);
+    let page = Page::whole(vec![put]);
     let mut out = stdout();
     print_list(&mut out, &args.output, &page.items, &page, now_ms())?;
     out.flush()?;

@@ -38,6 +38,7 @@ impl DeleteWorkflow {
         state.unregister_triggers(&name);
         state.trim_versions(&name, 0);
         state.workflows.remove(&name);
+        state.sync_renames(&name);
         state.sync_freshness(&name);
         state.sync_asset_queues(&name);
         for kind in [AlertKind::Failure, AlertKind::Timeout] {

@@ -28,6 +28,7 @@ pub(super) mod delete_run;
 mod delete_setting;
 mod delete_user;
 mod delete_workflow;
+mod deploy;
 mod drop_message;
 mod end_lease;
 mod exchange_token;
@@ -37,6 +38,7 @@ mod fire_trigger;
 mod forget_namespace;
 mod forget_worker;
 mod import_assets;
+mod keep_results;
 mod mint_node_id;
 mod note_token_use;
 mod pause_run;
@@ -132,6 +134,7 @@ pub use delete_run::DeleteRun;
 pub use delete_setting::DeleteSetting;
 pub use delete_user::DeleteUser;
 pub use delete_workflow::DeleteWorkflow;
+pub use deploy::Deploy;
 pub use drop_message::DropMessage;
 pub use end_lease::EndLease;
 pub use exchange_token::ExchangeToken;
@@ -141,6 +144,7 @@ pub use fire_trigger::FireTrigger;
 pub use forget_namespace::ForgetNamespace;
 pub use forget_worker::ForgetWorker;
 pub use import_assets::ImportAssets;
+pub use keep_results::KeepResults;
 pub use mint_node_id::MintNodeId;
 pub use note_token_use::NoteTokenUse;
 pub use pause_run::PauseRun;
@@ -431,6 +435,12 @@ pub enum Command {
     /// See [`StartStep`].
     #[serde(serialize_with = "crate::format::since::<6, _, _>")]
     StartStep(Box<StartStep>),
+    /// See [`Deploy`].
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    Deploy(Box<Deploy>),
+    /// See [`KeepResults`].
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    KeepResults(KeepResults),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -584,6 +594,8 @@ impl Command {
             Self::DeferTask(c) => c.apply(state, output),
             Self::RecordCalls(c) => c.apply(state, output),
             Self::StartStep(c) => c.apply(state, output),
+            Self::Deploy(c) => c.apply(state, output),
+            Self::KeepResults(c) => c.apply(state, output),
             Self::TakeOverJob(c) => c.apply(state, output),
             Self::AbandonJob(c) => c.apply(state, output),
         }

@@ -2,9 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::import;
 use crate::apply::output::Output;
-use crate::apply::version::{put, record_commit};
+use crate::apply::version::{check, describe, put};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::Name;
@@ -33,16 +32,15 @@ impl PutWorkflow {
         state.check_owner(&name)?;
         definition.place_in(&name.namespace());
         definition.validate().map_err(Rejection::BadDefinition)?;
-        state.check_bundle(&definition)?;
-        state.check_boundary(&definition)?;
-        import::check_origin(state, &name, &definition)?;
+        let definition = state.renames.follow(&name, &definition).unwrap_or(definition);
+        check(state, &name, &definition)?;
         let found = state.workflows.get(&name).map(Workflow::tag);
         if let Some((expected, current)) = VersionTag::mismatch(expected, found) {
             return Err(Rejection::VersionMismatch { workflow: name, expected, current });
         }
 
         let (tag, changed) = put(state, output, &name, definition);
-        record_commit(state, output, &name, commit.0);
+        describe(state, output, &name, commit.0, None);
         Ok(Reply::WorkflowPut { tag, changed })
     }
 }

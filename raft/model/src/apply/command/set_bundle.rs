@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::apply::output::Output;
-use crate::apply::version::{add_version, record_commit};
+use crate::apply::version::{add_version, describe};
 use crate::state::State;
 use crate::types::bundle::BundleId;
 use crate::types::id::Name;
@@ -41,14 +41,14 @@ impl SetBundle {
             return Err(Rejection::NoSuchWorkflow { workflow: name });
         };
         if *state.definition(id).bundle == Some(bundle) {
-            record_commit(state, output, &name, commit);
+            describe(state, output, &name, commit, None);
             return Ok(Reply::WorkflowPut { tag, changed: false });
         }
 
         state.unregister_triggers(&name);
         let definition = state.take_latest_with_bundle(&name, id, bundle);
         let tag = add_version(state, output, &name, definition.id(), definition);
-        record_commit(state, output, &name, commit);
+        describe(state, output, &name, commit, None);
         Ok(Reply::WorkflowPut { tag, changed: true })
     }
 }

@@ -9,6 +9,7 @@ use super::truncate_reason;
 use crate::apply::import;
 use crate::apply::output::Output;
 use crate::apply::propagate;
+use crate::apply::rename;
 use crate::apply::schedule_switch;
 use crate::apply::version::put;
 use crate::format::{Feature, Since};
@@ -350,14 +351,25 @@ fn place(state: &State, source: &mut WorkflowSource) -> Result<(), Rejection> {
     if let WorkflowSource::Inline { name, definition } = source {
         import::check_origin(state, name, definition)?;
     }
+    let is_saved = matches!(source, WorkflowSource::Inline { .. });
     let (name, definition, is_new) = match source {
-        WorkflowSource::Stored { .. } => return Ok(()),
+        WorkflowSource::Stored { name, .. } => {
+            state.renames.update(name);
+            return Ok(());
+        }
         WorkflowSource::Executed { name, definition, .. } => (name, definition, false),
         WorkflowSource::Inline { name, definition }
         | WorkflowSource::Unsaved { name, definition } => (name, definition, true),
     };
     state.check_owner(name)?;
     definition.place_in(&name.namespace());
+    if is_saved {
+        rename::check_name(state, name, definition)?;
+    }
+    state.renames.update(name);
+    if let Some(followed) = state.renames.follow(name, definition) {
+        *definition = followed;
+    }
     // A rerun may keep the results of the tasks that needed a grant.
     if is_new {
         state.check_boundary(definition)?;

@@ -57,7 +57,9 @@ pub(super) fn split<'a>(
                 let Some((calendars, name)) = calendars.zip(spec.calendar.as_ref()) else {
                     return Some((*spec, ticks.clone()));
                 };
-                Some((*spec, Ticks::of(spec, calendar(calendars, name.as_str())).ok()?))
+                let mut then = Ticks::of(spec, calendar(calendars, name.as_str())).ok()?;
+                then.moved.clone_from(&ticks.moved);
+                Some((*spec, then))
             });
             periods.push(Period { range, schedules: schedules.collect() });
         }

@@ -61,7 +61,7 @@ pub(super) fn find<'d>(wanted: &Dependency, date: &'d Date) -> Option<(&'d RunRe
 
 /// Returns a task, unless the run has gone past it without starting it.
 fn reached<'r>(run: &'r RunRecord, id: &Name) -> Option<&'r TaskRecord> {
-    let (_, task) = run.named_tasks().find(|(spec, _)| spec.id == *id)?;
+    let (_, task) = run.named_tasks().find(|(spec, _)| spec.is(id))?;
     let is_passed = matches!(task.end, Some(TaskEnd::Skipped | TaskEnd::UpstreamFailed))
         || (task.end == Some(TaskEnd::Cancelled) && task.ended_after == 0);
     (task.part != Part::LeftOut && !is_passed).then_some(task)

@@ -33,18 +33,20 @@ use crate::state::log_time::Reset;
 use crate::types::date::Date;
 use crate::types::date_parts::originals;
 use crate::types::date_record::RunRecord;
+use crate::types::deploy::Withdrawal;
 use crate::types::id::{Name, RunId, UnixMs};
+use crate::types::renames::Renames;
 use crate::types::run::{ArchivedRun, Run};
 use crate::types::standing::Standing;
 use crate::types::workflow::{Definition, INTERVAL_WINDOWS};
 pub use baseline::Baselines;
 pub use frame::Frame;
 pub use gate::{PlannedDates, Reader};
-pub use moves::MovedDay;
 pub use overdue::{FreshnessCheck, WATCHED_DATES_MAX};
 pub use previous::SKIPPED_DATES_MAX;
 use sequence::ScheduledTime;
 pub(super) use timetable::Timetable;
+pub use timetable::deferred_moves;
 
 /// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
 /// to hold the last date that was due.
@@ -139,6 +141,9 @@ pub struct Dates<'a> {
     source: &'a dyn DateSource,
     live: RefCell<BTreeMap<Name, Rc<Live>>>,
     records_read: Cell<usize>,
+    /// The withdrawals that take the place of a workflow's stored ones.
+    withdrawals: BTreeMap<Name, Vec<Withdrawal>>,
+    ignores_withdrawals: Cell<bool>,
 }
 
 impl fmt::Debug for Dates<'_> {
@@ -157,6 +162,7 @@ struct Live {
     owner: Option<Name>,
     exists: bool,
     resets: Vec<Reset>,
+    withdrawals: Vec<Withdrawal>,
     /// The zones of the old versions that were looked up.
     zones: RefCell<BTreeMap<u32, Option<String>>>,
 }
@@ -165,7 +171,17 @@ impl<'a> Dates<'a> {
     /// Starts a series of queries.
     #[must_use]
     pub fn new(source: &'a dyn DateSource) -> Self {
-        Self { source, live: RefCell::default(), records_read: Cell::new(0) }
+        Self::assuming(source, BTreeMap::new())
+    }
+
+    /// Starts a series of queries in which some workflows have other withdrawals than the stored ones.
+    #[must_use]
+    pub fn assuming(
+        source: &'a dyn DateSource,
+        withdrawals: BTreeMap<Name, Vec<Withdrawal>>,
+    ) -> Self {
+        let (live, records_read, ignores_withdrawals) = Default::default();
+        Self { source, live, records_read, withdrawals, ignores_withdrawals }
     }
 
     /// Returns one date. See [`mark_stale`](Self::mark_stale) for changes in upstream workflows.
@@ -310,6 +326,7 @@ impl<'a> Dates<'a> {
         let dates = dates.rev().filter(|runs| runs.iter().any(|it| is_seen(&it)));
         let newest = dates.take(limit).flatten().filter(is_seen);
         records.extend(newest.filter_map(|it| RunRecord::of(it.id, &it.run, &it.definition)));
+        self.renames().follow_records(workflow, &mut records);
         self.records_read.set(self.records_read.get() + records.len().max(1));
         let mut by_date: BTreeMap<UnixMs, Vec<RunRecord>> = BTreeMap::new();
         for record in records {
@@ -341,7 +358,7 @@ impl<'a> Dates<'a> {
         };
         let mut wanted = limit.max(1);
         loop {
-            let mut records = self.source.archived(workflow, range.clone(), wanted)?;
+            let mut records = self.stored(workflow, range, wanted)?;
             if records.iter().all(&counts) && wanted == limit.max(1) {
                 return Ok(records);
             }
@@ -353,6 +370,24 @@ impl<'a> Dates<'a> {
             }
             wanted = wanted.saturating_mul(2);
         }
+    }
+
+    /// Like [`DateSource::archived`], under every name that the workflow has had.
+    fn stored(
+        &self,
+        workflow: &Name,
+        range: &Range<UnixMs>,
+        dates_max: usize,
+    ) -> Result<Vec<RunRecord>, String> {
+        let mut records = Vec::new();
+        for name in self.renames().names_of(workflow) {
+            records.append(&mut self.source.archived(name, range.clone(), dates_max)?);
+        }
+        Ok(records)
+    }
+
+    pub(super) fn renames(&self) -> Arc<Renames> {
+        self.read(|state| Some(Arc::clone(state.renames()))).unwrap_or_default()
     }
 
     /// Whether a successful run completed its date, or its own part of the date. If several partial
@@ -393,6 +428,7 @@ impl<'a> Dates<'a> {
             return Rc::clone(known);
         }
         let mut live = self.read(|state| {
+            let workflow = state.renames().current(workflow);
             let share = |(id, run): (_, &Arc<Run>)| {
                 let definition = Arc::clone(state.definition(run.definition));
                 ArchivedRun { id, run: Arc::clone(run), definition }
@@ -410,6 +446,7 @@ impl<'a> Dates<'a> {
                 timetable: owner.map(|owner| Timetable::of(state, owner)),
                 owner: owner.cloned(),
                 exists: stored.is_some(),
+                withdrawals: stored.map(|it| it.withdrawals.to_vec()).unwrap_or_default(),
                 zones: RefCell::default(),
             }
         });
@@ -432,7 +469,7 @@ impl<'a> Dates<'a> {
         let is_earlier = |it: &RunRecord| {
             it.standing().counts() && it.created.at < end && it.since < it.logical_time
         };
-        let archived = || self.source.archived(workflow, UnixMs(0)..end, USED_DATES_MAX);
+        let archived = || self.stored(workflow, &(UnixMs(0)..end), USED_DATES_MAX);
         is_live || archived().map_or(true, |records| records.iter().any(is_earlier))
     }
 

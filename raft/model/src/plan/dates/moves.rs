@@ -1,18 +1,20 @@
 //! The effect of a changed schedule on the day of the change.
 //!
-//! A move from 22:00 to 06:00 at noon leaves that day without a run, and the opposite move gives it
-//! two. The same holds for the hour, the week or the month of other schedules.
+//! A move from 22:00 to 06:00 at noon would leave that day without a run, and the opposite move would
+//! give it two. Such a day therefore keeps its old time, and so does the week or the month of a weekly
+//! or monthly schedule.
+//!
+//! Before format 6 a move applied at once. The days that it left out remain as [`Lost`] times.
+
+use std::ops::Range;
 
 use quorate_expression::Zone;
 
 use super::sequence::{Lane, Period, last_of};
-use super::timetable::Timetable;
-use super::{Dates, window_ranges};
-use crate::types::id::{Name, UnixMs};
-use crate::types::workflow::{Definition, ScheduleDefinition};
-
-/// The newest dates among which the last one with a run is sought.
-const RECENT_DATES_MAX: usize = 50;
+use super::{instant, window_ranges};
+use crate::plan::ticks::{Move, Ticks};
+use crate::types::id::UnixMs;
+use crate::types::workflow::{ScheduleDefinition, Timing};
 
 /// A unit of the calendar: its window, the length of the name of its start, and its noun.
 type Unit = (&'static str, usize, &'static str);
@@ -35,20 +37,6 @@ pub(super) struct Lost<'a> {
     /// Whether a still newer version gives that day a time again.
     pub(super) is_filled: bool,
     day: String,
-}
-
-/// The effect of a new version on a day, or on another unit of the calendar.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MovedDay {
-    /// The unit and its name, such as `day 2026-11-20`.
-    pub day: String,
-    /// The time that the day lacks, or the time of its second run.
-    pub at: UnixMs,
-    /// The schedule that has this time.
-    pub schedule: ScheduleDefinition,
-    /// If the day gets a second run: the time of its first, and the schedule's time after `at`.
-    pub doubled: Option<(UnixMs, Option<UnixMs>)>,
 }
 
 impl Lost<'_> {
@@ -81,9 +69,9 @@ fn lanes<'a>(period: &Period<'a>) -> Vec<Lane<'a>> {
     lanes
 }
 
-pub(super) fn lost_times<'a>(periods: &[Period<'a>]) -> Vec<Lost<'a>> {
+pub(super) fn lost_times<'a>(periods: &[Period<'a>], since: UnixMs) -> Vec<Lost<'a>> {
     let mut found: Vec<Lost<'a>> = Vec::new();
-    for new in 1..periods.len() {
+    for new in (1..periods.len()).filter(|&new| periods[new].range.start <= since) {
         for lane in lanes(&periods[new]) {
             let Some(lost) = lost_by(periods, new, lane) else { continue };
             if !found.iter().any(|known| known.day == lost.day && known.is_in(lane)) {
@@ -116,62 +104,67 @@ fn lost_by<'a>(periods: &[Period<'a>], new: usize, lane: Lane<'a>) -> Option<Los
     Some(Lost { at: passed.0, lane, next: next.0, is_filled, day })
 }
 
-impl Dates<'_> {
-    /// Returns the days that would get no run or two if `definition` were stored at `now`.
-    ///
-    /// # Errors
-    ///
-    /// If the history cannot be read.
-    pub fn moved_days(
-        &self,
-        (workflow, definition): (&Name, &Definition),
-        now: UnixMs,
-    ) -> Result<Vec<MovedDay>, String> {
-        let tables =
-            self.read(|state| Timetable::before_and_after(state, workflow, definition, now));
-        let Some((before, after)) = tables else { return Ok(Vec::new()) };
-        let (before, after) = (before.as_stored(), after.as_stored());
-        let is_known =
-            |lost: &Lost<'_>| before.lost.iter().any(|it| it.at == lost.at && !it.is_filled);
-        let mut found = Vec::new();
-        for lost in after.lost.iter().filter(|lost| !lost.is_filled && !is_known(lost)) {
-            if self.get(workflow, lost.at)?.runs.is_empty() {
-                let (day, schedule) = (lost.day.clone(), lost.lane.spec.clone());
-                found.push(MovedDay { day, at: lost.at, schedule, doubled: None });
-            }
+/// Returns the unit that holds a time, in the zone of its schedule.
+fn range_of((window, ..): Unit, (at, spec): (UnixMs, &ScheduleDefinition)) -> Range<UnixMs> {
+    window_ranges(window, at, at, spec.timezone.as_deref()).pop().unwrap_or_else(|| instant(at))
+}
+
+/// Returns the time of a schedule's own pattern in the unit that holds `at`, if it has exactly one.
+/// A daily schedule may leave out days, but a weekly or monthly one must have the next unit too.
+fn only_time(
+    unit: Unit,
+    (spec, ticks): &(&ScheduleDefinition, Ticks<'_>),
+    at: UnixMs,
+) -> Option<UnixMs> {
+    let mut ticks = ticks.clone();
+    ticks.moved = None;
+    let only = |range: &Range<UnixMs>| {
+        let first = ticks.next_included(UnixMs(range.start.0.saturating_sub(1)))?;
+        (first < range.end && ticks.next_included(first).is_none_or(|it| it >= range.end))
+            .then_some(first)
+    };
+    let range = range_of(unit, (at, spec));
+    only(&range)
+        .filter(|_| unit.0 == "same_day" || only(&range_of(unit, (range.end, spec))).is_some())
+}
+
+/// Gives each period from `since` on the times that its schedules keep from the period before it.
+pub(super) fn keep_times(periods: &mut [Period<'_>], since: UnixMs) {
+    for new in 1..periods.len() {
+        for at in 0..periods[new].schedules.len() {
+            let moved =
+                (periods[new].range.start > since).then(|| move_of(periods, new, at)).flatten();
+            periods[new].schedules[at].1.moved = moved;
         }
-        let [.., old, new] = &after.periods[..] else { return Ok(found) };
-        let recent = self.with_runs(workflow, UnixMs(0)..new.range.start, RECENT_DATES_MAX)?;
-        for lane in lanes(new) {
-            let is_separate = definition.has_separate_schedules();
-            let mut ran = recent.iter().filter(|date| {
-                date.runs.iter().any(|run| {
-                    let is_own = !is_separate || run.schedule.as_ref() == Some(&lane.spec.name);
-                    run.since < date.at && run.counts() && is_own
-                })
-            });
-            found.extend(ran.next().and_then(|date| doubled((old, new), lane, date.at)));
-        }
-        Ok(found)
     }
 }
 
-/// Returns the day that has run at `ran`, if the new version runs it again, although neither version
-/// has two times in it.
-fn doubled(
-    (old, new): (&Period<'_>, &Period<'_>),
-    lane: Lane<'_>,
-    ran: UnixMs,
-) -> Option<MovedDay> {
-    let stored = new.range.start;
-    let (next, dropped) = (new.first(lane, stored)?, old.first(lane, stored)?);
-    let after = new.first(lane, UnixMs(next.0.0.saturating_add(1)));
-    let others = [Some(dropped), new.last(lane, stored), after, old.last(lane, ran)];
-    let day = UNITS.into_iter().find_map(|unit| {
-        let day = day_of(unit, next);
-        let is_alone = others.iter().flatten().all(|&it| day_of(unit, it) != day);
-        (day_of(unit, (ran, dropped.1)) == day && is_alone).then_some(day)
-    })?;
-    let doubled = Some((ran, after.map(|(at, _)| at)));
-    Some(MovedDay { day, at: next.0, schedule: next.1.clone(), doubled })
+fn move_of(periods: &[Period<'_>], new: usize, at: usize) -> Option<Move> {
+    let (period, stored) = (&periods[new], periods[new].range.start);
+    let own = &period.schedules[at];
+    let lane = Lane { by_params: true, ..period.lane_of(own.0) };
+    let is_explicit = own.0.catch_up.is_from_start() || matches!(own.0.timing, Timing::At { .. });
+    let ([old], 1, false) =
+        (&periods[new - 1].lane(lane)[..], period.lane(lane).len(), is_explicit)
+    else {
+        return None;
+    };
+    let (last, next) = (last_of(&periods[..new], lane, stored), period.first(lane, stored)?);
+    let dropped = periods[new - 1].first(lane, stored);
+    UNITS[..3].iter().find_map(|&unit| {
+        let ran = last.filter(|&last| day_of(unit, last) >= day_of(unit, next));
+        if let Some(last) = ran {
+            only_time(unit, old, last.0).and(only_time(unit, own, next.0))?;
+            // In a zone further west, the new schedule may be more than a day behind.
+            let times = std::iter::successors(Some(next.0), |&at| own.1.next_included(at));
+            let again =
+                times.take_while(|&at| day_of(unit, (at, own.0)) <= day_of(unit, last)).last()?;
+            return Some(Move { dropped: next.0..instant(again).end, kept: last.0 });
+        }
+        let (kept, day) = dropped.map(|it| (it.0, day_of(unit, it)))?;
+        let is_open =
+            last.is_none_or(|last| day_of(unit, last) != day) && day_of(unit, (kept, own.0)) == day;
+        let passed = only_time(unit, old, kept).and(only_time(unit, own, kept))?;
+        (is_open && passed < stored).then(|| Move { dropped: instant(passed), kept })
+    })
 }

@@ -42,7 +42,7 @@ impl Date {
     pub(super) fn outdated_upstream(&self) -> Option<(&Name, UnixMs)> {
         self.cells.iter().find_map(|cell| match &cell.stale {
             Some(Staleness::Upstream(workflow, at)) => Some((workflow, *at)),
-            Some(Staleness::Task(_)) | None => None,
+            Some(Staleness::Task(_) | Staleness::Withdrawn(_)) | None => None,
         })
     }
 }
@@ -60,6 +60,8 @@ impl Dates<'_> {
         from: UnixMs,
         now: UnixMs,
     ) -> Result<Option<FreshnessCheck>, String> {
+        // A rollback alerts nobody: its author decides what to repair.
+        self.ignores_withdrawals.set(true);
         let watched = self.read(|state| {
             let watch = state.watchlist.workflows.get(name)?.clone();
             let within = (*state.latest_definition(name)?.fresh_within)?;

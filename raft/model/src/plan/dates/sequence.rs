@@ -1,10 +1,4 @@
 //! The scheduled times of a workflow in their order, and the start of each one's data interval.
-//!
-//! ```text
-//!  22:00           noon            06:00
-//! ───●───────○──────┊────────────────●──►   the schedule moves at noon, so this day's 06:00 is lost:
-//!    └───────┴───────────────────────┘      it is a date of its own, and is missing
-//! ```
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -139,8 +133,9 @@ pub(super) fn last_of<'a>(
 }
 
 impl<'a> Sequence<'a> {
-    pub(super) fn new(periods: Vec<Period<'a>>) -> Self {
-        Self { lost: moves::lost_times(&periods), periods }
+    /// The periods from `since` on lose no time.
+    pub(super) fn new(periods: Vec<Period<'a>>, since: UnixMs) -> Self {
+        Self { lost: moves::lost_times(&periods, since), periods }
     }
 
     /// Gives the time before the period at `first` to that period.

@@ -22,7 +22,8 @@ pub(super) fn changed_at(state: &State, workflow: &Name) -> Option<UnixMs> {
     state.latest_definition(workflow).filter(|it| it.conventions.hides_empty_interval)?;
     let mut sources = state.version_outlines(workflow).filter_map(|it| {
         let triggers = it.triggers.iter().filter(|_| it.schedules.is_empty());
-        let upstreams = Vec::from_iter(triggers.flat_map(|spec| spec.source.upstreams()));
+        let upstreams = triggers.flat_map(|spec| spec.source.upstreams());
+        let upstreams = Vec::from_iter(upstreams.map(|name| state.renames().current(name)));
         let has_dates = !it.schedules.is_empty() || !upstreams.is_empty();
         has_dates.then_some((it.version.created_at, upstreams))
     });
@@ -52,7 +53,8 @@ pub(super) fn history<'s>(state: &'s State, workflow: &Name, depth: usize) -> Hi
     let mut all = History::new();
     for (at, version) in versions.iter().enumerate() {
         let start = version.version.created_at;
-        let upstream = followed(version.triggers).filter(|it| is_changed && *it != workflow);
+        let upstream = followed(version.triggers).map(|name| state.renames().current(name));
+        let upstream = upstream.filter(|it| is_changed && *it != workflow);
         if !version.schedules.is_empty() {
             all.push((start, version.schedules));
         } else if let Some(upstream) = upstream.filter(|_| depth < 2) {

@@ -121,7 +121,33 @@ impl Dates<'_> {
             Some((task, Staleness::Upstream(search.reads[read].span.workflow.clone(), at)))
         };
         let outdated = own.into_iter().map(|reads| reads.into_iter().filter_map(stale).collect());
-        Ok((outdated.collect(), next == search.reads.len()))
+        let all = dates.iter().map(|date| self.withdrawn(workflow, date)).zip(outdated);
+        let all = all.map(|(own, read): (_, Outdated)| [own, read].concat());
+        Ok((all.collect(), next == search.reads.len()))
+    }
+
+    fn withdrawn(&self, workflow: &Name, date: &Date) -> Outdated {
+        let live = self.live(workflow);
+        let all = self.withdrawals.get(workflow).unwrap_or(&live.withdrawals);
+        if all.is_empty() || self.ignores_withdrawals.get() {
+            return Vec::new();
+        }
+        let cells = date.outline.tasks.iter().zip(&date.cells).enumerate();
+        let withdrawn = cells.filter_map(|(at, (task, cell))| {
+            let run = date.holder(cell).filter(|_| cell.end.is_some())?;
+            let is_covered = all.iter().any(|it| it.covers(run, task, cell.ended));
+            is_covered.then_some((at, Staleness::Withdrawn(run.version)))
+        });
+        withdrawn.collect()
+    }
+
+    /// Returns the tasks of a date whose results come from withdrawn code or settings.
+    #[must_use]
+    pub fn withdrawn_tasks<'d>(&self, workflow: &Name, date: &'d Date) -> BTreeSet<&'d Name> {
+        self.withdrawn(workflow, date)
+            .into_iter()
+            .map(|(at, _)| &date.outline.tasks[at].id)
+            .collect()
     }
 }
 
@@ -188,6 +214,8 @@ impl Search {
             for view in [Some(&date), as_last_written(&date, task).as_ref()].into_iter().flatten() {
                 let tasks = with_ancestors(view, task);
                 is_stale |= tasks.iter().any(|&task| view.cells[task].stale.is_some());
+                let withdrawn = dates.withdrawn(&span.workflow, view);
+                is_stale |= withdrawn.iter().any(|(task, _)| tasks.binary_search(task).is_ok());
                 match self.add(dates, &span.workflow, view, tasks.into_iter()) {
                     Ok(added) => reads.extend(added.into_iter().map(|(_, read)| read)),
                     Err(error) => failure = Err(error),
@@ -259,7 +287,7 @@ fn reads_of(
 fn as_last_written(date: &Date, task: Option<&Name>) -> Option<Date> {
     let last = date.runs.iter().rposition(|run| {
         run.named_tasks().any(|(spec, it)| {
-            task.map_or(!spec.is_hook, |id| spec.id == *id)
+            task.map_or(!spec.is_hook, |id| spec.is(id))
                 && it.part == Part::Executed
                 && it.end == Some(TaskEnd::Succeeded)
         })
@@ -317,7 +345,7 @@ fn was_rerun_after(date: &Date, until: LogIndex) -> bool {
 fn damaged(date: &Date, task: Option<&Name>) -> Vec<Range<LogIndex>> {
     let runs = date.runs.iter().filter(|run| !run.was_withdrawn && !run.is_idle);
     let periods = runs.filter_map(|run| {
-        let read = run.named_tasks().filter(|(it, _)| task.map_or(!it.is_hook, |id| it.id == *id));
+        let read = run.named_tasks().filter(|(it, _)| task.map_or(!it.is_hook, |id| it.is(id)));
         let ends =
             read.filter(|(_, it)| it.part == Part::Executed).filter_map(|(_, it)| match it.end {
                 None => Some(LogIndex(u64::MAX)),
@@ -332,7 +360,7 @@ fn damaged(date: &Date, task: Option<&Name>) -> Vec<Range<LogIndex>> {
 fn with_ancestors(date: &Date, task: Option<&Name>) -> Vec<usize> {
     let tasks = &date.outline.tasks;
     let Some(id) = task else { return (0..tasks.len()).collect() };
-    let mut open = Vec::from_iter(tasks.iter().position(|task| task.id == *id));
+    let mut open = Vec::from_iter(tasks.iter().position(|task| task.is(id)));
     let mut found = BTreeSet::new();
     while let Some(at) = open.pop() {
         if let Some(task) = tasks.get(at).filter(|_| found.insert(at)) {
@@ -349,7 +377,7 @@ fn results(date: &Date, task: Option<&Name>) -> (Option<LogIndex>, Option<LogInd
     let ends = || {
         runs().flat_map(|run| {
             run.named_tasks()
-                .filter(move |(spec, _)| task.map_or(!spec.is_hook, |id| spec.id == *id))
+                .filter(move |(spec, _)| task.map_or(!spec.is_hook, |id| spec.is(id)))
                 .filter(|(_, found)| found.part == Part::Executed)
                 .filter_map(move |(_, found)| {
                     Some((

@@ -10,8 +10,9 @@ use std::ops::Range;
 
 use super::sequence::{Period, ScheduledTime, Sequence, newest, overlap};
 use super::sources::{self, followed};
-use super::{eras, instant, window_ranges};
-use crate::plan::ticks::Ticks;
+use super::{eras, instant, moves, window_ranges};
+use crate::format::Feature;
+use crate::plan::ticks::{Move, Ticks};
 use crate::state::State;
 use crate::types::calendar::calendar;
 use crate::types::id::{DurationMs, Name, UnixMs};
@@ -30,6 +31,8 @@ pub(in crate::plan) struct Timetable {
     eras: Vec<(Range<UnixMs>, Settings)>,
     /// The number of versions at the start that never led to a run, such as one with a typing error.
     unused: usize,
+    /// The versions from this time on keep the time of the day on which they move a schedule.
+    keeps_since: UnixMs,
 }
 
 /// A set of schedules for a day: periods, each with the range in which it applies.
@@ -54,21 +57,13 @@ impl Timetable {
 
     /// Has one version, which has always applied.
     pub(in crate::plan) fn of_schedules(all: Vec<ScheduleDefinition>, calendars: Settings) -> Self {
-        Self { versions: vec![(UnixMs(0), all)], calendars, eras: Vec::new(), unused: 0 }
-    }
-
-    /// Returns the timetable without and with a next version, if that changes the schedules.
-    pub(super) fn before_and_after(
-        state: &State,
-        workflow: &Name,
-        next: &Definition,
-        now: UnixMs,
-    ) -> Option<(Self, Self)> {
-        let stored = &state.latest_definition(workflow)?.schedules;
-        let is_changed =
-            !stored.is_empty() && !next.schedules.is_empty() && *stored != next.schedules;
-        let next = Some((now, &next.schedules[..]));
-        is_changed.then(|| (Self::of(state, workflow), Self::with_next(state, workflow, next)))
+        Self {
+            versions: vec![(UnixMs(0), all)],
+            calendars,
+            eras: Vec::new(),
+            unused: 0,
+            keeps_since: UnixMs(0),
+        }
     }
 
     fn with_next(
@@ -86,7 +81,8 @@ impl Timetable {
         let begin = all.first().filter(|_| is_shared).map(|(at, _)| *at);
         let eras = begin.map(|begin| eras::of(&calendars, &used.collect(), begin));
         let versions = all.into_iter().map(|(at, schedules)| (at, schedules.to_vec())).collect();
-        Self { versions, calendars, eras: eras.unwrap_or_default(), unused: 0 }
+        let keeps_since = state.deploys.since.unwrap_or(UnixMs(u64::MAX));
+        Self { versions, calendars, eras: eras.unwrap_or_default(), unused: 0, keeps_since }
     }
 
     /// Leaves out the first versions if none of them has reached a scheduled time or had a run.
@@ -179,8 +175,8 @@ impl Timetable {
         }
     }
 
-    pub(super) fn as_stored(&self) -> Sequence<'_> {
-        Sequence::new(self.periods())
+    fn as_stored(&self) -> Sequence<'_> {
+        Sequence::new(self.periods(), self.keeps_since)
     }
 
     fn periods(&self) -> Vec<Period<'_>> {
@@ -196,8 +192,40 @@ impl Timetable {
                 });
                 Period { range: start..end, schedules: schedules.collect() }
             });
-        all.collect()
+        let mut periods: Vec<_> = all.collect();
+        moves::keep_times(&mut periods, self.keeps_since);
+        periods
     }
+
+    /// Returns the day that a schedule of the newest version keeps from the version before it.
+    pub(in crate::plan) fn moved(&self, schedule: &Name) -> Option<Move> {
+        let newest = self.periods().pop()?.schedules;
+        newest.into_iter().find(|(spec, _)| spec.name == *schedule)?.1.moved
+    }
+}
+
+/// Returns the schedules that would not move at once if `next` were stored at `now`, each with the
+/// time that it keeps and its first new time.
+#[must_use]
+pub fn deferred_moves<'a>(
+    state: &State,
+    (workflow, next): (&Name, &'a Definition),
+    now: UnixMs,
+) -> Vec<(&'a ScheduleDefinition, UnixMs, Option<UnixMs>)> {
+    if state.latest_definition(workflow).is_none_or(|it| it.schedules == next.schedules) {
+        return Vec::new();
+    }
+    let mut table = Timetable::with_next(state, workflow, Some((now, &next.schedules)));
+    if state.has(Feature::Deploys) {
+        table.keeps_since = table.keeps_since.min(now);
+    }
+    let newest = table.periods().pop().into_iter().flat_map(|it| it.schedules);
+    let deferred = newest.filter_map(|(own, ticks)| {
+        let kept = ticks.moved.as_ref()?.kept;
+        let spec = next.schedules.iter().find(|it| it.name == own.name)?;
+        Some((spec, kept, ticks.next_included(kept.max(now))))
+    });
+    deferred.collect()
 }
 
 /// Gives each day the times of the version that its runs fit best.

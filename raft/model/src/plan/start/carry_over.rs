@@ -20,10 +20,14 @@ pub fn carry_over(earlier: &ArchivedRun, definition: &Arc<Definition>) -> Archiv
         return ArchivedRun { definition: Arc::clone(definition), ..earlier.clone() };
     }
     let results = old.tasks.iter().zip(&earlier.run.tasks);
-    let results: BTreeMap<_, _> = results.map(|found| (&found.0.id, found)).collect();
+    let results: BTreeMap<_, _> =
+        results.map(|found| (definition.own_id(&found.0.id), found)).collect();
     let (reads, reads_before) = (reads_beyond(definition, old), reads_beyond(old, definition));
     let read_before: BTreeSet<_> = reads_before.outputs().collect();
     let newly_read: Vec<_> = reads.outputs().filter(|it| !read_before.contains(it)).collect();
+    let in_new = |positions: &[u32]| -> BTreeSet<&Name> {
+        ids(old, positions).into_iter().map(|id| definition.own_id(id)).collect()
+    };
     let task = |new: &TaskDefinition| {
         if new.disabled {
             return Task { status: TaskStatus::Ended(TaskEnd::Disabled), ..Task::waiting() };
@@ -32,9 +36,9 @@ pub fn carry_over(earlier: &ArchivedRun, definition: &Arc<Definition>) -> Archiv
             let outputs = || task.outputs.as_ref().map_or(Value::Null, Json::value);
             let mut keys = newly_read.iter().filter(|(id, _)| *id == new.id.as_str());
             keys.all(|(_, key)| outputs().get(*key).is_some())
-                && needs(definition, new).is_subset(&needs(old, spec))
+                && ids(definition, &new.needs).is_subset(&in_new(&spec.needs))
                 && has_same_role(spec, new, task)
-                && ids(old, &spec.rules().may_skip) == ids(definition, &new.rules().may_skip)
+                && in_new(&spec.rules().may_skip) == ids(definition, &new.rules().may_skip)
                 && (task.end() == Some(TaskEnd::Succeeded)
                     || old.named_rules(spec) == definition.named_rules(new))
                 && arms(old, spec) == arms(definition, new)
@@ -77,10 +81,6 @@ fn items(task: &TaskDefinition) -> Option<&Json> {
 
 fn ids<'a>(definition: &'a Definition, positions: &[u32]) -> BTreeSet<&'a Name> {
     positions.iter().filter_map(|&at| Some(&definition.tasks.get(at as usize)?.id)).collect()
-}
-
-fn needs<'a>(definition: &'a Definition, task: &TaskDefinition) -> BTreeSet<&'a Name> {
-    ids(definition, &task.needs)
 }
 
 /// Returns the condition and the targets of each arm of a switch.

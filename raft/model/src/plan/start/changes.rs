@@ -95,7 +95,10 @@ impl<'a> NewValues<'a> {
         let (then, now) =
             (vars(&old.vars, &run.vars), vars(&self.definition.vars, &self.start.vars));
         differences.extend(differing(&then, &now).map(|it| ("vars", it)));
-        let positions = old.tasks.iter().map(|task| task.id.clone()).zip(0..).collect();
+        let aliases =
+            old.task_aliases.keys().filter_map(|id| Some((id.clone(), old.position(id.as_str())?)));
+        let positions =
+            old.tasks.iter().map(|task| task.id.clone()).zip(0..).chain(aliases).collect();
         Changes { new: self, earlier, positions, differences }
     }
 

@@ -35,6 +35,7 @@ use crate::format::{FormatVersion, Since};
 use crate::types::alert::AlertRule;
 use crate::types::bundle::BundleId;
 use crate::types::connection::ConnectionUse;
+use crate::types::deploy::{Fingerprint, Provenance, Withdrawal};
 use crate::types::exit::ExitCodes;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
@@ -93,6 +94,15 @@ pub struct Workflow {
     pub left: LogIndex,
     /// The triggers of the latest version, by name.
     pub triggers: BTreeMap<Name, TriggerState>,
+    /// Set once the workflow has been applied.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub provenance: Since<6, Option<Provenance>>,
+    /// The results that deploys have withdrawn, oldest first.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub withdrawals: Since<6, Vec<Withdrawal>>,
+    /// The name with which it was created, if it has been renamed. The keys of events contain it.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub first_name: Since<6, Option<Name>>,
 }
 
 impl Workflow {
@@ -127,6 +137,9 @@ pub struct Version {
     /// The git commit from which the version was deployed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub commit: Since<3, Option<GitCommit>>,
+    /// Set if a deploy made the version.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub fingerprint: Since<6, Option<Fingerprint>>,
 }
 
 /// A compiled workflow: validated, and with its references resolved.
@@ -209,6 +222,12 @@ pub struct Definition {
     /// Whether the workflow has the defaults of 0.6.0, which it gets at its next `apply`.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub has_safe_defaults: Since<6, bool>,
+    /// The workflow that a deploy renames to this one, if it still exists.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub renamed_from: Since<6, Option<Name>>,
+    /// The ids that its tasks have in other versions, each with the id in this one.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub task_aliases: Since<6, BTreeMap<Name, Name>>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
@@ -256,9 +275,16 @@ impl Definition {
         explicit.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the position of the task with this id.
+    /// Returns the id that a task of another version has in this one.
+    #[must_use]
+    pub fn own_id<'a>(&'a self, id: &'a Name) -> &'a Name {
+        self.task_aliases.get(id).unwrap_or(id)
+    }
+
+    /// Returns the position of the task with this id or alias.
     #[must_use]
     pub fn position(&self, id: &str) -> Option<usize> {
+        let id = self.task_aliases.get(id).map_or(id, Name::as_str);
         self.tasks.iter().position(|task| task.id.as_str() == id)
     }
 }

@@ -12,17 +12,28 @@ impl Definition {
     /// Makes this the definition of a workflow in `namespace`. Repeating it changes nothing.
     pub fn place_in(&mut self, namespace: &Namespace) {
         let before = std::mem::replace(&mut self.namespace.0, namespace.clone());
-        self.visit_references(|name| {
+        let place = |name: &mut Name| {
             if !before.is_default() {
                 *name = before.relative(name);
             }
             if name.is_full() || !namespace.is_default() {
                 *name = namespace.resolve(name);
             }
-        });
+        };
+        let pools = self.tasks.iter_mut().flat_map(|task| &mut task.demand.pool);
+        pools.for_each(|pool| place(&mut pool.name));
+        self.renamed_from.0.iter_mut().for_each(place);
+        self.visit_workflows(place);
     }
 
-    fn visit_references(&mut self, visit: impl Fn(&mut Name)) {
+    /// Returns the [used](Self::used_workflows) workflows, and those that the code of tasks names.
+    pub fn named_workflows(&self) -> impl Iterator<Item = &Name> {
+        let linked = self.tasks.iter().flat_map(|task| &task.links.0).flat_map(|it| &it.workflow);
+        self.used_workflows().map(|(_, name)| name).chain(linked)
+    }
+
+    /// Visits the [named](Self::named_workflows) workflows.
+    pub(crate) fn visit_workflows(&mut self, visit: impl Fn(&mut Name)) {
         let visit_wait = |wait: &mut Wait| {
             for node in &mut wait.condition {
                 if let Node::Term(Term::Runs(dependency)) = node {
@@ -38,7 +49,6 @@ impl Definition {
             }
             task.past.0.iter_mut().for_each(|wait| visit_wait(wait));
             task.links.0.iter_mut().flat_map(|link| &mut link.workflow).for_each(&visit);
-            task.demand.pool.iter_mut().for_each(|pool| visit(&mut pool.name));
         }
         for trigger in &mut self.triggers {
             match &mut trigger.source {

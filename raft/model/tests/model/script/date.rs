@@ -95,6 +95,7 @@ fn line(name: &Name, date: &Date) -> String {
             None => String::new(),
             Some(Staleness::Task(task)) => format!(" STALE by {task}"),
             Some(Staleness::Upstream(workflow, at)) => format!(" STALE by {workflow} {at}"),
+            Some(Staleness::Withdrawn(version)) => format!(" STALE by version {version}"),
         };
         format!("; {id} {}{run}{stale}", task.state)
     };

@@ -316,6 +316,8 @@ pub(super) fn plan_line(command: &Command) -> String {
         }
         Command::PutWorkflow(_)
         | Command::DeleteWorkflow(_)
+        | Command::Deploy(_)
+        | Command::KeepResults(_)
         | Command::StartRun(_)
         | Command::CancelRun(_)
         | Command::ReportTask(_)

@@ -1,0 +1,152 @@
+//! The parts of a repair that concern withdrawn results: `made_by` and `keep_results`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use quorate_model::command::KeepResults;
+use quorate_model::plan::Dates;
+use quorate_model::plan::withdrawal::{made_by, withdrawn_with};
+use quorate_model::{
+    Command, Date, DeployId, DeployRecord, LogIndex, Name, Namespace, SettingKey, State, UnixMs,
+    Withdrawal,
+};
+use quorate_wire::request::RepairRequest;
+
+use super::unreadable;
+use crate::resource::deploy;
+use crate::server::body::invalid;
+use crate::server::context::AppState;
+use crate::server::error::ApiError;
+use crate::server::request::RequestContext;
+
+/// How many dates are read at a time.
+const PAGE_DATES: usize = 1_000;
+
+/// The withdrawals with which a repair plans, where they differ from the stored ones.
+pub(super) struct Assumed {
+    pub(super) namespace: Namespace,
+    pub(super) withdrawals: BTreeMap<Name, Vec<Withdrawal>>,
+    /// The entry of the deploy whose results the request selects.
+    pub(super) since: Option<LogIndex>,
+}
+
+fn stored(state: &State, name: &Name) -> Vec<Withdrawal> {
+    state.workflows().get(name).map(|it| it.withdrawals.to_vec()).unwrap_or_default()
+}
+
+impl Assumed {
+    pub(super) fn of(
+        context: &RequestContext,
+        name: Option<&Name>,
+        request: &RepairRequest,
+    ) -> Result<Self, ApiError> {
+        let Some(id) = request.made_by else {
+            let name = name.ok_or_else(|| invalid("made_by", "name a deploy"))?;
+            return Ok(Self {
+                namespace: name.namespace(),
+                withdrawals: BTreeMap::new(),
+                since: None,
+            });
+        };
+        if !request.cells.is_empty() || !request.tasks.is_empty() {
+            return Err(invalid(
+                "made_by",
+                "a deploy selects its own tasks; leave out tasks and cells",
+            ));
+        }
+        let (app, record) = (&context.app, deploy::find(context, DeployId(id))?);
+        let code = record
+            .workflows
+            .iter()
+            .filter_map(|it| app.with_state(|state| made_by(state, &record, it)));
+        let values = record
+            .settings
+            .iter()
+            .flat_map(|it| app.with_state(|state| with_setting(state, &record, &it.key)));
+        let mut withdrawals = BTreeMap::<_, Vec<Withdrawal>>::new();
+        for (workflow, mut made) in code.chain(values) {
+            let all = withdrawals
+                .entry(workflow)
+                .or_insert_with_key(|it| app.with_state(|state| stored(state, it)));
+            made.kept
+                .extend(all.iter().filter(|it| it.since == made.since).flat_map(|it| &it.kept));
+            all.push(made);
+        }
+        let namespace = name.map_or_else(|| record.namespace.clone(), Name::namespace);
+        Ok(Self { namespace, withdrawals, since: Some(record.created.index) })
+    }
+
+    /// Assumes that the results of some dates are fine. Returns the commands that say so.
+    pub(super) fn keep(
+        &mut self,
+        app: &AppState,
+        dates: BTreeMap<Name, Vec<UnixMs>>,
+    ) -> Vec<Command> {
+        let keep = |(workflow, dates): (Name, Vec<UnixMs>)| {
+            let dates = Vec::from_iter(dates.into_iter().map(|at| (at, at)));
+            let all = self.withdrawals.entry(workflow.clone());
+            let all = all.or_insert_with_key(|it| app.with_state(|state| stored(state, it)));
+            all.iter_mut().for_each(|it| it.kept.extend(&dates));
+            Command::KeepResults(KeepResults { workflow, dates })
+        };
+        dates.into_iter().map(keep).collect()
+    }
+}
+
+/// Returns the results that were made with the value which a deploy gave to a setting.
+fn with_setting(state: &State, record: &DeployRecord, key: &SettingKey) -> Vec<(Name, Withdrawal)> {
+    let (SettingKey::Setting(kind, name), since) = (key, record.created.index) else {
+        return Vec::new();
+    };
+    let later = state.deploys().values().filter(|it| it.settings.iter().any(|it| it.key == *key));
+    let changes = later
+        .map(|it| it.created.index)
+        .chain(state.settings(*kind).get(name).map(|it| it.changed.index));
+    let until = changes.filter(|&index| index > since).min().unwrap_or(LogIndex(u64::MAX));
+    let all = withdrawn_with(state, key, since).into_iter();
+    all.map(|(name, it)| (name, Withdrawal { until, ..it })).collect()
+}
+
+/// Returns the dates in a range that have run since an entry, and that are withdrawn or stale.
+pub(super) fn affected(
+    app: &AppState,
+    dates: &Dates<'_>,
+    (name, since): (&Name, LogIndex),
+    mut range: Range<UnixMs>,
+) -> Result<Vec<Date>, ApiError> {
+    let mut found = Vec::new();
+    loop {
+        let mut page = dates.with_runs(name, range.clone(), PAGE_DATES).map_err(unreadable)?;
+        let next = page.get(PAGE_DATES - 1).map(|last| last.at);
+        page.retain(|date| {
+            date.runs.iter().any(|run| run.ended.is_none_or(|it| it.1.index > since))
+        });
+        for date in super::scope::with_staleness(dates, name, page)? {
+            if !date.is_stale() && dates.withdrawn_tasks(name, &date).is_empty() {
+                continue;
+            }
+            // The date of a sub-workflow is repaired through its caller.
+            let newest = date.newest().map(|it| app.run(it.run)).transpose()?.flatten();
+            found.extend(newest.is_none_or(|it| it.run.owning_parent().is_none()).then_some(date));
+        }
+        super::scope::check_count(found.len())?;
+        let Some(end) = next else { return Ok(found) };
+        range.end = end;
+    }
+}
+
+/// Adds the workflows that use one of `names`, directly or not. `uses` has each user and what it uses.
+pub(super) fn with_users<'a>(
+    mut names: BTreeSet<&'a Name>,
+    uses: &[(&'a Name, &'a Name)],
+) -> BTreeSet<&'a Name> {
+    loop {
+        let users =
+            uses.iter().filter(|(user, used)| names.contains(used) && !names.contains(user));
+        let users = Vec::from_iter(users.map(|(user, _)| *user));
+        if users.is_empty() {
+            return names;
+        }
+        names.extend(users);
+    }
+}

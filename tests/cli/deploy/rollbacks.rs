@@ -1,0 +1,160 @@
+//! Deploys as one change, their rollbacks, and the results that those withdraw.
+
+use super::Repo;
+
+const SALES: &str = "\
+schedule: [{cron: 0 2 * * *, end: 2024-01-09T12:00}]
+files: [money.sh]
+tasks:
+  - id: convert
+    run: . ./money.sh; echo n=$(net ${{ vars.price | int }}) >> $QUORATE_OUTPUT
+  - id: load
+    needs: convert
+    env: {N: '${{ tasks.convert.outputs.n }}'}
+    run: test ! -e $LEDGER.down && echo ${{ ds }} $N >> $LEDGER
+";
+
+const REPORT: &str = "\
+schedule: [{cron: 0 2 * * *, end: 2024-01-09T12:00}]
+tasks:
+  - {id: ready, wait: {workflow: sales, timeout: 1m}}
+  - {id: sum, needs: ready, run: 'echo ${{ ds }} report >> $LEDGER'}
+";
+
+const PROJECT: &str = "quorate.project.yaml";
+
+/// Has deploy 1, and one date of `sales`.
+fn shop() -> Repo {
+    let project = (PROJECT, "name: shop\nvariables: {price: '100'}\n");
+    let repo = Repo::with_server(&[project, ("money.sh", "net() { echo $1; }\n")]);
+    repo.write_with_ledger("sales.quorate.yaml", SALES);
+    repo.write_with_ledger("report.quorate.yaml", REPORT);
+    repo.apply().exits(0).prints_stderr("deploy 1 is in effect");
+    repo.run_days("sales", 1, 1).exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-01 100"]);
+    repo
+}
+
+/// Also has the faulty deploy 2, which has made the second date.
+fn faulty_shop() -> Repo {
+    let repo = shop();
+    repo.edit("money.sh", "$1", "${1}00");
+    repo.apply().exits(0);
+    repo.run_days("sales", 2, 2).exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-02 10000"]);
+    repo
+}
+
+#[test]
+fn rollback_of_the_guide_recomputes_only_what_the_faulty_code_made() {
+    let repo = faulty_shop();
+    repo.run_days("report", 1, 2).exits(0);
+    assert_eq!(repo.ledger().len(), 2);
+    assert_eq!(repo.states("sales", 2), ["succeeded"; 2]);
+    repo.run("quorate rollback").exits(2).prints("${1}00").prints_stderr("--yes");
+    repo.follow("## Roll back");
+    assert_eq!(repo.ledger(), ["2024-01-02 100", "2024-01-02 report"]);
+    assert_eq!(repo.states("report", 2), ["succeeded"; 2]);
+    repo.run("quorate ls deploys").exits(0).prints("rollback of 2").prints("shop");
+    repo.apply().exits(0).prints_stderr("brings back a change that was withdrawn");
+}
+
+#[test]
+fn every_way_back_withdraws_the_results_and_starts_nothing() {
+    for way in ["quorate rollback --yes", "quorate restore sales 1", "quorate apply -R ."] {
+        let repo = faulty_shop();
+        repo.run_days("report", 1, 2).exits(0);
+        let down = repo.user.file("ledger.down", "");
+        repo.run_days("sales", 3, 3).exits(3);
+        std::fs::remove_file(down).unwrap();
+        assert_eq!(repo.ledger().len(), 2);
+
+        repo.edit("money.sh", "${1}00", "$1");
+        repo.run(way).exits(0).prints_stderr("repair --made-by 2");
+        assert_eq!(repo.states("sales", 3), ["succeeded", "stale", "failed"], "{way}");
+        assert_eq!(repo.states("report", 2), ["succeeded", "stale"], "{way}");
+        repo.run("quorate retry @last").exits(1).prints_stderr("was withdrawn");
+        let repair = "quorate repair sales --from 2024-01-01 --to 2024-01-03 --wait";
+        repo.run(repair).exits(2).prints("convert (withdrawn)");
+        assert_eq!(repo.ledger(), [""; 0]);
+        repo.run(&format!("{repair} --yes")).exits(0);
+        assert_eq!(repo.ledger(), ["2024-01-02 100", "2024-01-03 100"], "{way}");
+    }
+}
+
+#[test]
+fn fix_that_goes_forward_makes_nothing_stale_and_is_repaired_by_its_deploy() {
+    let repo = faulty_shop();
+    repo.edit("money.sh", "${1}00", "$(($1 * 1))");
+    repo.apply().exits(0);
+    repo.run_days("sales", 3, 3).exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-03 100"]);
+    assert_eq!(repo.states("sales", 3), ["succeeded"; 3]);
+    repo.run("quorate rollback 2 --yes").exits(1).prints_stderr("deploy 3 has changed workflow sales");
+    repo.run("quorate repair --made-by 2 --wait --yes").exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-02 100"]);
+}
+
+#[test]
+fn kept_results_are_not_stale() {
+    for lines in [&["rollback --keep-results"][..], &["rollback", "repair --made-by 2 --keep-results"]] {
+        let repo = faulty_shop();
+        for line in lines {
+            repo.run(&format!("quorate {line} --yes")).exits(0);
+        }
+        assert_eq!(repo.states("sales", 2), ["succeeded"; 2], "{lines:?}");
+        assert_eq!(repo.ledger(), [""; 0]);
+    }
+}
+
+#[test]
+fn plan_names_the_version_of_a_reused_result_and_the_changed_files() {
+    let repo = shop();
+    repo.user.file("ledger.down", "");
+    repo.run_days("sales", 2, 2).exits(3);
+    repo.edit("money.sh", "net", "# Net of tax.\nnet");
+    repo.apply().exits(0);
+    let plan = repo.run("quorate repair sales --from 2024-01-02 --to 2024-01-02 --dry-run");
+    plan.exits(0).prints("convert of version 1 (changed since: money.sh)");
+}
+
+#[test]
+fn rollback_restores_variables_and_pruned_workflows_and_removes_new_ones() {
+    let repo = shop();
+    repo.edit(PROJECT, "'100'", "'7'");
+    std::fs::remove_file(repo.dir.join("report.quorate.yaml")).unwrap();
+    repo.write("extra.quorate.yaml", "run: 'true'");
+    repo.run("quorate apply -R . --prune --yes").exits(0);
+    repo.run_days("sales", 2, 2).exits(0);
+    assert_eq!((repo.stored(), repo.ledger()), ("extra sales".into(), vec!["2024-01-02 7".into()]));
+    repo.run("quorate describe deploy/2").exits(0).prints("variables.price").prints("report: deleted");
+
+    repo.follow("## Roll back");
+    assert_eq!((repo.stored(), repo.ledger()), ("report sales".into(), vec!["2024-01-02 100".into()]));
+}
+
+#[test]
+fn refused_workflow_leaves_the_settings_and_the_other_workflows_unchanged() {
+    let repo = shop();
+    repo.edit(PROJECT, "'100'", "'7'");
+    repo.edit("money.sh", "$1", "0");
+    repo.write("zoo.quorate.yaml", "schedule: {cron: 0 2 * * *, calendar: unknown}\nrun: 'true'");
+    assert_ne!(repo.apply().code, Some(0));
+    repo.run_days("sales", 2, 2).exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-02 100"]);
+    assert_eq!(repo.run("quorate ls deploys -q").exits(0).word(), "1");
+}
+
+#[test]
+fn prune_spares_other_projects_and_what_a_remaining_workflow_needs() {
+    let repo = shop();
+    repo.write("../other/quorate.project.yaml", "name: other");
+    repo.write("../other/mail.quorate.yaml", "triggers: {workflow: report}\nrun: 'true'");
+    repo.run("quorate apply -R ../other --prune --yes").exits(0);
+    std::fs::remove_file(repo.dir.join("report.quorate.yaml")).unwrap();
+    repo.run("quorate apply -R . --prune --yes").exits(1).prints_stderr("mail");
+    assert_eq!(repo.stored(), "mail report sales");
+
+    repo.write("../other/sales.quorate.yaml", "run: 'true'");
+    repo.run("quorate apply -R ../other").exits(2).prints_stderr("shop");
+}
