@@ -89,8 +89,10 @@ impl Model {
         let Files { fault, comments: [first, second], names, hour } = &self.files;
         let [script, library, variable, report] =
             PLACES.map(|place| fault.filter(|it| it.0 == place).map_or(0, |it| it.1));
-        let [workflow, task] = [("sales", names[0].1), ("load", names[1].1)]
-            .map(|(name, former)| former.map(|it| format!("renamed_from: {name}{it}")).unwrap_or_default());
+        let [workflow, task] =
+            [("sales", names[0].1), ("load", names[1].1)].map(|(name, former)| {
+                former.map(|it| format!("renamed_from: {name}{it}")).unwrap_or_default()
+            });
         let (out, zone, sales) = (self.cluster.folder().display(), &self.zone, self.sales());
         let note = |task: &str| format!("echo {task} $DS >> {out}/executions");
         let sales = format!(
@@ -115,7 +117,8 @@ impl Model {
         );
         let project = format!("name: shop\ntimezone: {zone}\nvariables: {{fee: '{variable}'}}\n");
         let library = format!("LIBRARY={library}\n");
-        let names = ["sales.quorate.yaml", "report.quorate.yaml", "quorate.project.yaml", "library.sh"];
+        let names =
+            ["sales.quorate.yaml", "report.quorate.yaml", "quorate.project.yaml", "library.sh"];
         fs::create_dir_all(self.project()).unwrap();
         for (name, text) in names.into_iter().zip([sales, report, project, library]) {
             fs::write(self.project().join(name), text).unwrap();
@@ -148,7 +151,10 @@ impl Model {
         match kind {
             0 => self.files.comments[which] = number,
             1 => self.files.names[which] = (number, Some(before.names[which].0)),
-            _ => self.files.hour = self.seed.shuffled(&HOURS).into_iter().find(|it| *it != before.hour).unwrap(),
+            _ => {
+                self.files.hour =
+                    self.seed.shuffled(&HOURS).into_iter().find(|it| *it != before.hour).unwrap()
+            }
         }
         let id = self.deploy();
         if self.seed.below(3) == 0 {
@@ -188,12 +194,20 @@ impl Model {
     fn check_one_time_today(&self) {
         let today = jiff::Timestamp::now().in_tz(&self.zone).unwrap().date();
         let is_today = |at: &Value| {
-            at.as_str().unwrap().parse::<jiff::Timestamp>().unwrap().in_tz(&self.zone).unwrap().date() == today
+            at.as_str()
+                .unwrap()
+                .parse::<jiff::Timestamp>()
+                .unwrap()
+                .in_tz(&self.zone)
+                .unwrap()
+                .date()
+                == today
         };
-        let past = self.cluster.client.list(&format!("/v1/workflows/{}/dates?from={today}", self.sales()));
+        let past =
+            self.cluster.client.list(&format!("/v1/workflows/{}/dates?from={today}", self.sales()));
         let schedules = self.cluster.client.list("/v1/schedules");
         let schedule = schedules.iter().find(|it| it["workflow"] == self.sales()).unwrap();
-        let count = past.len() + usize::from(is_today(&schedule["next"]));
+        let count = past.len() + usize::from(is_today(&schedule["next"]["at"]));
         assert_eq!(count, 1, "{past:?} {schedule}{}", self.explain());
     }
 
@@ -213,7 +227,12 @@ impl Model {
 
 /// Returns a day of 2024 by its number, from 1.
 fn day(number: usize) -> String {
-    jiff::civil::date(2024, 1, 1).with().day_of_year(number.try_into().unwrap()).build().unwrap().to_string()
+    jiff::civil::date(2024, 1, 1)
+        .with()
+        .day_of_year(number.try_into().unwrap())
+        .build()
+        .unwrap()
+        .to_string()
 }
 
 #[test]
@@ -246,11 +265,17 @@ fn large_deploy_is_whole_after_a_failover() {
     fs::create_dir(&folder).unwrap();
     let (mut seed, mut took) = (Seed::choose(), Duration::ZERO);
     for version in 1..=short_or_long(3, 6) {
-        fs::write(folder.join("quorate.project.yaml"), format!("pools: {{shared: {version}}}")).unwrap();
+        fs::write(folder.join("quorate.project.yaml"), format!("pools: {{shared: {version}}}"))
+            .unwrap();
         for number in 0..count {
-            fs::write(folder.join(format!("w{number}.quorate.yaml")), format!("run: echo {version}")).unwrap();
+            fs::write(
+                folder.join(format!("w{number}.quorate.yaml")),
+                format!("run: echo {version}"),
+            )
+            .unwrap();
         }
-        let (begun, apply) = (std::time::Instant::now(), format!("quorate apply -R {}", folder.display()));
+        let (begun, apply) =
+            (std::time::Instant::now(), format!("quorate apply -R {}", folder.display()));
         if version == 1 {
             cluster.run_cli(&apply);
             took = begun.elapsed();
@@ -262,10 +287,15 @@ fn large_deploy_is_whole_after_a_failover() {
             let workflows = cluster.client.list("/v1/workflows");
             assert_eq!(workflows.len(), count);
             let slots = cluster.client.get("/v1/pools/shared")["slots"].as_u64();
-            BTreeSet::from_iter(workflows.iter().map(|it| it["version"].as_u64()).chain([slots]).flatten())
+            BTreeSet::from_iter(
+                workflows.iter().map(|it| it["version"].as_u64()).chain([slots]).flatten(),
+            )
         };
         let found = stored(&cluster);
-        assert!(found == [version].into() || !has_succeeded && found == [version - 1].into(), "{found:?}");
+        assert!(
+            found == [version].into() || !has_succeeded && found == [version - 1].into(),
+            "{found:?}"
+        );
         cluster.run_cli(&apply);
         assert_eq!(stored(&cluster), [version].into());
         assert_eq!(cluster.client.list("/v1/deploys").len() as u64, version);

@@ -160,6 +160,25 @@ fn compile(
     Ok(Compiled { document, renamed_from, latest, commit, fingerprint })
 }
 
+pub(crate) fn check_names(
+    write: &WriteRequest,
+    field: &str,
+    names: &[Name],
+    count_max: usize,
+) -> Result<(), ApiError> {
+    if names.len() > count_max {
+        return Err(invalid(field, format!("send at most {count_max} workflows at a time")));
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
+        return Err(invalid(field, format!("{name} appears twice; list each workflow once")));
+    }
+    names.iter().try_for_each(|name| {
+        write.context.caller.check_role(name.namespace_str())?;
+        write.context.caller.check_readable(name)
+    })
+}
+
 /// Checks that the caller may change a workflow.
 pub(crate) async fn check_access(context: &RequestContext, name: &Name) -> Result<(), ApiError> {
     let command = Command::DeleteWorkflow(DeleteWorkflow { name: name.clone(), expected: None });
@@ -181,7 +200,7 @@ impl Compiled {
     ) -> Result<(), ApiError> {
         let (RequestContext { app, caller, .. }, stored) = (context, self.stored_name().clone());
         let Document { name, definition, warnings } = &mut self.document;
-        warnings.extend(timeline::moved_days(app, &stored, definition));
+        warnings.extend(timeline::moved_days(app, &stored, definition).await);
         timeline::check_triggers(app, (&stored, definition), |it| together.workflows.contains(it))?;
         references::check(app, definition, &together.settings).await?;
         if stored != *name {

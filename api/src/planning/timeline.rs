@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::command::StartRun;
-use quorate_model::plan::{Ticks, deferred_moves, interval_reader, needs_interval, window_ranges};
+use quorate_model::plan::{Ticks, interval_reader, needs_interval, window_ranges};
 use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{DateState, DurationMs, Name, ScheduleId, UnixMs, calendar};
 use quorate_spec::Warning;
@@ -163,18 +163,25 @@ pub(crate) async fn check_interval(
 }
 
 /// Says which schedules keep their old time for now. Call this before the version is stored.
-pub(crate) fn moved_days(
-    app: &AppState,
+pub(crate) async fn moved_days(
+    app: &Arc<AppState>,
     name: &Name,
     definition: &Definition,
 ) -> Vec<ValidationIssue> {
-    let moves = app.with_state(|state| deferred_moves(state, (name, definition), now()));
-    let describe = |(spec, kept, first): (&ScheduleDefinition, UnixMs, Option<UnixMs>)| {
+    if app.with_state(|state| {
+        state.latest_definition(name).is_none_or(|it| it.schedules == definition.schedules)
+    }) {
+        return Vec::new();
+    }
+    let (of, next) = (name.clone(), definition.schedules.clone());
+    let moves = date::read(app, move |dates| Ok(dates.deferred_moves((&of, &next), now())));
+    let moves = moves.await.unwrap_or_default();
+    let describe = |(spec, kept, first): (ScheduleDefinition, UnixMs, Option<UnixMs>)| {
         let zone = zone_named(spec.timezone.as_deref());
-        let id = ScheduleId { workflow: name.clone(), name: spec.name.clone() };
-        let first = first.map(|at| format!(", and its next run is at {}", zone.date_time(at.0)));
+        let id = ScheduleId { workflow: name.clone(), name: spec.name };
+        let first = first.map(|at| format!(", and has its new time from {}", zone.date_time(at.0)));
         let message = format!(
-            "schedule {id} keeps its date {}{}",
+            "schedule {id} keeps the time {}{}",
             zone.date_time(kept.0),
             first.unwrap_or_default()
         );

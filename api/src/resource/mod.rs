@@ -1,7 +1,9 @@
 //! The lookups and writes that several handlers, or a handler and the planning, share.
 
 pub(crate) mod account;
+pub(crate) mod channel;
 pub(crate) mod cluster;
+pub(crate) mod connection;
 pub(crate) mod date;
 pub(crate) mod deploy;
 pub(crate) mod file;

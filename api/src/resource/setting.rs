@@ -4,13 +4,18 @@ use std::str;
 
 use axum::Json as Body;
 use axum::http::{StatusCode, header};
+use quorate_expression::DaySet;
 use quorate_model::command::PutSetting;
 use quorate_model::format::Since;
-use quorate_model::{Command, Name, Reply, SettingKind, SettingValue, VersionTag, WorkflowPattern};
+use quorate_model::{
+    Command, Json, Name, Reply, SettingKind, SettingValue, VersionTag, WorkflowPattern,
+};
+use quorate_spec::{check_identifier, check_variable};
 use quorate_wire::error::Code;
-use quorate_wire::view::{Put, SearchKind};
+use quorate_wire::view::{Calendar, EnvironmentDefinition, Put, SearchKind, Variable};
 
 use super::precondition::{Precondition, etag};
+use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::WriteRequest;
 use crate::server::response::ApiResult;
@@ -72,4 +77,36 @@ pub(crate) async fn put_limited(
     let status = if changed && version == 1 { StatusCode::CREATED } else { StatusCode::OK };
     let view = Put { name, version, changed, warnings: Vec::new() };
     Ok(done.on((status, [(header::ETAG, etag(tag))], Body(&view))))
+}
+
+pub(crate) fn variable(
+    name: &Name,
+    Variable { value }: &Variable,
+) -> Result<SettingValue, ApiError> {
+    check_identifier(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
+    Ok(SettingValue::Variable(Json::new(value)))
+}
+
+pub(crate) fn environment(
+    EnvironmentDefinition { env, setup }: EnvironmentDefinition,
+) -> Result<SettingValue, ApiError> {
+    if setup.as_ref().is_some_and(|setup| setup.contains('\0')) {
+        return Err(invalid("setup", "a script cannot contain a NUL character"));
+    }
+    for (name, text) in &env {
+        check_variable(name).map_err(|reason| invalid("env", reason))?;
+        quorate_expression::references(text)
+            .map_err(|error| invalid("env", format!("{name} is not a valid template: {error}")))?;
+    }
+    Ok(SettingValue::environment(env, setup))
+}
+
+pub(crate) fn calendar(
+    Calendar { include, exclude, shift }: Calendar,
+) -> Result<SettingValue, ApiError> {
+    for (field, days) in [("include", &include), ("exclude", &exclude)] {
+        let read = DaySet::read(days.iter().map(String::as_str));
+        read.map_err(|error| invalid(field, error.to_string()))?;
+    }
+    Ok(SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift }))
 }

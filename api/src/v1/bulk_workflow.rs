@@ -3,7 +3,7 @@
 //! Each workflow gets its own command, so authorization and audit records work as for a single
 //! workflow. The commands are proposed together, and share log entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -19,9 +19,8 @@ use quorate_wire::request::{
 };
 use quorate_wire::view::{DeployedWorkflow, Put};
 
-use crate::planning::deploy::{Compiled, Together, about, compile_all};
+use crate::planning::deploy::{Compiled, Together, about, check_names, compile_all};
 use crate::planning::document::blocking;
-use crate::server::body::invalid;
 use crate::server::commit::Applied;
 use crate::server::error::{ApiError, mark_replayed};
 use crate::server::request::{WriteRequest, bulk_key};
@@ -87,25 +86,6 @@ async fn store(write: &WriteRequest, workflows: &[NextVersion]) -> Result<Vec<Pu
     let commits: Vec<_> = compiled.into_iter().map(|one| commit(write, one)).collect();
     let results = stream::iter(commits).buffered(if has_room { BULK_WORKFLOWS_MAX } else { 1 });
     results.try_collect().await
-}
-
-pub(super) fn check_names(
-    write: &WriteRequest,
-    field: &str,
-    names: &[Name],
-    count_max: usize,
-) -> Result<(), ApiError> {
-    if names.len() > count_max {
-        return Err(invalid(field, format!("send at most {count_max} workflows at a time")));
-    }
-    let mut seen = BTreeSet::new();
-    if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
-        return Err(invalid(field, format!("{name} appears twice; list each workflow once")));
-    }
-    names.iter().try_for_each(|name| {
-        write.context.caller.check_role(name.namespace_str())?;
-        write.context.caller.check_readable(name)
-    })
 }
 
 async fn commit(write: &WriteRequest, compiled: Compiled) -> Result<Put, ApiError> {

@@ -17,15 +17,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::bulk_workflow::check_names;
-use super::{channel, connection, setting};
 use crate::planning::deploy::{
-    Together, about, authored, check_access, check_supported, compile_all, made_from, parse_commit,
-    send,
+    Together, about, authored, check_access, check_names, check_supported, compile_all, made_from,
+    parse_commit, send,
 };
 use crate::planning::document::blocking;
 use crate::planning::rollback;
 use crate::resource::deploy::{find, view};
+use crate::resource::{channel, connection, setting};
 use crate::server::body::invalid;
 use crate::server::error::{ApiError, no_such_workflow};
 use crate::server::feed::Topic;

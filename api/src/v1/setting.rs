@@ -5,23 +5,20 @@ use std::str;
 
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
-use quorate_expression::DaySet;
 use quorate_model::command::DeleteSetting;
 use quorate_model::{
-    Command, Json, LogIndex, Name, PATTERNS_MAX, Sealed, Setting, SettingKind, SettingValue,
-    VersionTag, WorkflowPattern, check_secret_length,
+    Command, LogIndex, Name, PATTERNS_MAX, Sealed, Setting, SettingKind, SettingValue, VersionTag,
+    WorkflowPattern, check_secret_length,
 };
-use quorate_spec::{check_identifier, check_variable};
+use quorate_spec::check_variable;
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, SecretReference, SecretScope, SecretValue};
-use quorate_wire::view::{
-    Calendar, Content, EnvironmentDefinition, Secret, SecretTested, SettingView, Variable,
-};
+use quorate_wire::view::{Content, Secret, SecretTested, SettingView};
 
 use crate::resource::precondition::{Precondition, etag};
 use crate::resource::reveal;
-use crate::resource::setting::{put, put_limited};
+use crate::resource::setting::{calendar, environment, put, put_limited, variable};
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -78,30 +75,8 @@ pub(super) async fn put_variable(Path(name): Path<Name>, write: WriteRequest) ->
     put(&write, name, Ok(value)).await
 }
 
-pub(super) fn variable(
-    name: &Name,
-    Variable { value }: &Variable,
-) -> Result<SettingValue, ApiError> {
-    check_identifier(name.local_str()).map_err(|reason| ApiError::new(Code::Validation, reason))?;
-    Ok(SettingValue::Variable(Json::new(value)))
-}
-
 pub(super) async fn put_environment(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     put(&write, name, Ok(environment(write.read()?)?)).await
-}
-
-pub(super) fn environment(
-    EnvironmentDefinition { env, setup }: EnvironmentDefinition,
-) -> Result<SettingValue, ApiError> {
-    if setup.as_ref().is_some_and(|setup| setup.contains('\0')) {
-        return Err(invalid("setup", "a script cannot contain a NUL character"));
-    }
-    for (name, text) in &env {
-        check_variable(name).map_err(|reason| invalid("env", reason))?;
-        quorate_expression::references(text)
-            .map_err(|error| invalid("env", format!("{name} is not a valid template: {error}")))?;
-    }
-    Ok(SettingValue::environment(env, setup))
 }
 
 pub(super) async fn put_secret(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
@@ -149,16 +124,6 @@ pub(super) async fn test_secret(Path(name): Path<Name>, write: WriteRequest) -> 
 
 pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     put(&write, name, Ok(calendar(write.read()?)?)).await
-}
-
-pub(super) fn calendar(
-    Calendar { include, exclude, shift }: Calendar,
-) -> Result<SettingValue, ApiError> {
-    for (field, days) in [("include", &include), ("exclude", &exclude)] {
-        let read = DaySet::read(days.iter().map(String::as_str));
-        read.map_err(|error| invalid(field, error.to_string()))?;
-    }
-    Ok(SettingValue::Calendar(quorate_model::Calendar { include, exclude, shift }))
 }
 
 pub(super) async fn delete<T: Content>(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {

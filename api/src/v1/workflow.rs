@@ -170,7 +170,7 @@ async fn commit(
     expected: Result<Option<VersionTag>, ApiError>,
 ) -> ApiResult {
     let Document { name, definition, mut warnings } = document;
-    warnings.extend(moved_days(&write.context.app, &name, &definition));
+    warnings.extend(moved_days(&write.context.app, &name, &definition).await);
     let command = check(&write.context.app, &definition, &BTreeSet::new()).await.and(expected).map(
         |expected| {
             let name = name.clone();
@@ -231,7 +231,7 @@ pub(super) async fn validate(write: WriteRequest) -> ApiResult {
     if let Ok(Document { name, definition, warnings }) = &mut read
         && write.context.caller.may_read(name)
     {
-        warnings.extend(moved_days(&write.context.app, name, definition));
+        warnings.extend(moved_days(&write.context.app, name, definition).await);
     }
     let graph = match &read {
         Ok(Document { name, definition, .. }) if is_drawn => {

@@ -46,6 +46,7 @@ struct Team {
     run: String,
     archived: String,
     backfill: String,
+    deploy: String,
 }
 
 async fn send(site: &Site, token: &str, method: Method, path: &str, body: &Value) -> Answer {
@@ -97,7 +98,12 @@ impl Team {
         let days =
             json!({"schedule": format!("{name}-etl"), "from": "2024-01-01", "to": "2024-01-02"});
         let backfill = post("/v1/backfills", days).await;
-        Self { name, bundle, run, archived, backfill }
+        let new =
+            json!({"name": format!("{name}-new"), "expected_version": 0, "source": "run: date"});
+        let made = send(site, OWN, Method::POST, "/v1/deploys", &json!({"workflows": [new]}))
+            .await
+            .is(200);
+        Self { name, bundle, run, archived, backfill, deploy: made["deploys"][0]["id"].to_string() }
     }
 }
 
@@ -158,6 +164,7 @@ impl Teams {
             ("{task}", &format!("{}_done", team.name)),
             ("{bundle}", &team.bundle),
             ("{backfill}", &team.backfill),
+            ("{deploy}", &team.deploy),
             ("{*path}", &format!("{}.txt", team.name)),
             ("{worker}", &self.worker),
             ("{instant}", "2024-01-01T00:00:00Z"),

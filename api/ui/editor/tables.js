@@ -36,6 +36,7 @@ export const TASK_KEYS = [
   "outlets",
   "when",
   "depends_on_past",
+  "renamed_from",
   "disabled",
   "inputs",
   "run",

@@ -76,15 +76,27 @@ impl Repo {
 
     /// Runs the dates of some days in January 2024.
     fn run_days(&self, workflow: &str, first: u8, last: u8) -> Ran {
-        self.run(&format!("quorate backfill {workflow} --from 2024-01-0{first} --to 2024-01-0{last} --wait"))
+        self.run(&format!(
+            "quorate backfill {workflow} --from 2024-01-0{first} --to 2024-01-0{last} --wait"
+        ))
     }
 
     /// Returns the state of the first dates of 2024, oldest first.
     fn states(&self, workflow: &str, days: u8) -> Vec<String> {
-        let line = format!("quorate dates {workflow} --from 2024-01-01 --to 2024-01-0{days} -o json");
+        let line =
+            format!("quorate dates {workflow} --from 2024-01-01 --to 2024-01-0{days} -o json");
         let page: serde_json::Value = serde_json::from_str(&self.run(&line).exits(0).out).unwrap();
         let dates = page["items"].as_array().unwrap().iter().rev();
-        dates.map(|it| if it["stale"] == true { "stale" } else { it["state"].as_str().unwrap() }.to_owned()).collect()
+        dates
+            .map(|it| {
+                if it["stale"] == true && it["state"] == "succeeded" {
+                    "stale"
+                } else {
+                    it["state"].as_str().unwrap()
+                }
+                .to_owned()
+            })
+            .collect()
     }
 
     /// Writes a file whose scripts can append to `$LEDGER`.

@@ -51,7 +51,7 @@ fn rollback_of_the_guide_recomputes_only_what_the_faulty_code_made() {
     repo.run_days("report", 1, 2).exits(0);
     assert_eq!(repo.ledger().len(), 2);
     assert_eq!(repo.states("sales", 2), ["succeeded"; 2]);
-    repo.run("quorate rollback").exits(2).prints("${1}00").prints_stderr("--yes");
+    repo.run("quorate rollback").exits(2).prints("files.money.sh").prints_stderr("--yes");
     repo.follow("## Roll back");
     assert_eq!(repo.ledger(), ["2024-01-02 100", "2024-01-02 report"]);
     assert_eq!(repo.states("report", 2), ["succeeded"; 2]);
@@ -73,7 +73,8 @@ fn every_way_back_withdraws_the_results_and_starts_nothing() {
         repo.run(way).exits(0).prints_stderr("repair --made-by 2");
         assert_eq!(repo.states("sales", 3), ["succeeded", "stale", "failed"], "{way}");
         assert_eq!(repo.states("report", 2), ["succeeded", "stale"], "{way}");
-        repo.run("quorate retry @last").exits(1).prints_stderr("was withdrawn");
+        let failed = repo.run("quorate ls -q --state failed").exits(0).word();
+        repo.run(&format!("quorate retry {failed}")).exits(7).prints_stderr("was withdrawn");
         let repair = "quorate repair sales --from 2024-01-01 --to 2024-01-03 --wait";
         repo.run(repair).exits(2).prints("convert (withdrawn)");
         assert_eq!(repo.ledger(), [""; 0]);
@@ -90,14 +91,18 @@ fn fix_that_goes_forward_makes_nothing_stale_and_is_repaired_by_its_deploy() {
     repo.run_days("sales", 3, 3).exits(0);
     assert_eq!(repo.ledger(), ["2024-01-03 100"]);
     assert_eq!(repo.states("sales", 3), ["succeeded"; 3]);
-    repo.run("quorate rollback 2 --yes").exits(1).prints_stderr("deploy 3 has changed workflow sales");
+    repo.run("quorate rollback 2 --yes")
+        .exits(7)
+        .prints_stderr("deploy 3 has changed workflow sales");
     repo.run("quorate repair --made-by 2 --wait --yes").exits(0);
     assert_eq!(repo.ledger(), ["2024-01-02 100"]);
 }
 
 #[test]
 fn kept_results_are_not_stale() {
-    for lines in [&["rollback --keep-results"][..], &["rollback", "repair --made-by 2 --keep-results"]] {
+    for lines in
+        [&["rollback --keep-results"][..], &["rollback", "repair --made-by 2 --keep-results"]]
+    {
         let repo = faulty_shop();
         for line in lines {
             repo.run(&format!("quorate {line} --yes")).exits(0);
@@ -127,10 +132,16 @@ fn rollback_restores_variables_and_pruned_workflows_and_removes_new_ones() {
     repo.run("quorate apply -R . --prune --yes").exits(0);
     repo.run_days("sales", 2, 2).exits(0);
     assert_eq!((repo.stored(), repo.ledger()), ("extra sales".into(), vec!["2024-01-02 7".into()]));
-    repo.run("quorate describe deploy/2").exits(0).prints("variables.price").prints("report: deleted");
+    repo.run("quorate describe deploy/2")
+        .exits(0)
+        .prints("variables.price")
+        .prints("report: deleted");
 
     repo.follow("## Roll back");
-    assert_eq!((repo.stored(), repo.ledger()), ("report sales".into(), vec!["2024-01-02 100".into()]));
+    assert_eq!(
+        (repo.stored(), repo.ledger()),
+        ("report sales".into(), vec!["2024-01-02 100".into()])
+    );
 }
 
 #[test]

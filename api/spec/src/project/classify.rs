@@ -81,7 +81,8 @@ fn by_keys(keys: &[&str], is_marked: bool) -> FileKind {
     // Task keys such as `resources` are common in other files, and mean nothing without `run`.
     let is_own = |word: &&str| FILE.names().take_while(|key| *key != "run").any(|k| k == *word);
     let words = keys.iter().filter_map(|key| FILE.word(key)).filter(is_own);
-    let known = words.filter(|word| PROJECT.names().all(|key| key != *word)).count();
+    let known =
+        words.filter(|word| *word == "name" || PROJECT.names().all(|key| key != *word)).count();
     if keys.contains(&"apiVersion") {
         FileKind::Unrelated
     } else if is_marked {

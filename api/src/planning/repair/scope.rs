@@ -177,7 +177,7 @@ impl Scope {
         }
         let mut scope = Self { workflows, targets };
         if follows_readers {
-            scope.add_readers(dates)?;
+            scope.add_readers(dates, request.downstream)?;
         }
         if !scope.targets.keys().all(|reader| caller.may_read(reader)) {
             return Err(caller.read_refusal(&format!(
@@ -199,8 +199,9 @@ impl Scope {
         all.collect()
     }
 
-    /// Adds the dates that read the selected ones, directly or indirectly.
-    fn add_readers(&mut self, dates: &Dates<'_>) -> Result<(), ApiError> {
+    /// Adds the dates that read the selected ones, directly or indirectly. A date without a run has
+    /// read nothing yet, so it needs `with_missing`.
+    fn add_readers(&mut self, dates: &Dates<'_>, with_missing: bool) -> Result<(), ApiError> {
         let times =
             self.targets.iter().map(|(name, it)| (name.clone(), it.keys().copied().collect()));
         let mut open: BTreeMap<Name, BTreeSet<UnixMs>> = times.collect();
@@ -210,7 +211,9 @@ impl Scope {
             for (reader, link) in links.filter(|(_, link)| link.upstream == upstream) {
                 let known = self.targets.entry(reader.name.clone()).or_default();
                 let mut found = readers(dates, reader, link, times.clone())?;
-                found.retain(|date| !known.contains_key(&date.at));
+                found.retain(|date| {
+                    !known.contains_key(&date.at) && (with_missing || !date.runs.is_empty())
+                });
                 for date in with_staleness(dates, &reader.name, found)? {
                     open.entry(reader.name.clone()).or_default().insert(date.at);
                     known.insert(date.at, Target::whole(date));

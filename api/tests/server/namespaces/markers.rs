@@ -100,7 +100,9 @@ impl Planted {
             json!({"schedule": "etl", "from": "2024-01-01", "to": "2024-01-02", "reason": MARKER});
         let backfill = plant(&cluster, "POST /v1/backfills", days).await;
         let waits = json!({"tasks": [{"id": "a", "wait": {"workflow": "etl"}}]});
-        plant(&cluster, "PUT /v1/workflows/zebra-after", waits).await;
+        let after =
+            json!({"name": "zebra-after", "expected_version": 0, "source": waits.to_string()});
+        plant(&cluster, "POST /v1/deploys", json!({"project": MARKER, "workflows": [after]})).await;
         let (outsiders, worker) = (cluster.outsiders().await, holder.0.0.to_string());
         Self { cluster, outsiders, bundle: bundle.to_string(), run, failed, backfill, worker }
     }
@@ -115,6 +117,7 @@ impl Planted {
             ("{task}", "done"),
             ("{bundle}", self.bundle.as_str()),
             ("{backfill}", self.backfill.as_str()),
+            ("{deploy}", "1"),
             ("{*path}", "notes.txt"),
             ("{worker}", self.worker.as_str()),
             ("{instant}", "2024-01-01T00:00:00Z"),

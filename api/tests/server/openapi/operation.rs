@@ -33,7 +33,7 @@ except for objects of `default`. A route's role is required in the namespace of 
 fn path_type(name: &str) -> &'static str {
     match name {
         "attempt" => "AttemptSelector",
-        "backfill" | "member" | "worker" => "u64",
+        "backfill" | "deploy" | "member" | "worker" => "u64",
         "bundle" => "BundleId",
         "instant" | "kind" | "namespace" | "path" | "schedule" | "session" | "task" | "who" => {
             "String"
@@ -255,7 +255,10 @@ fn failures(route: &Route) -> BTreeSet<u16> {
     if route.method != "get" {
         all.extend([408, 409, 413, 415, 422]);
         all.extend(
-            (is_versioned(route) || route.operation_id == "put_bulk_workflow").then_some(412),
+            (is_versioned(route)
+                || ["put_bulk_workflow", "create_deploy", "rollback_deploy"]
+                    .contains(&route.operation_id))
+            .then_some(412),
         );
         all.extend((route.path.ends_with("/test") || route.path == "/v1/sessions").then_some(502));
     }

@@ -67,6 +67,7 @@ impl DueSchedule {
     pub fn follow_change(&mut self, dates: &Dates<'_>) -> Result<(), String> {
         let (workflow, name) = (&self.id.workflow, &self.id.name);
         self.change.timetable = dates.timetable(workflow);
+        self.change.moved = self.change.timetable.as_ref().and_then(|it| it.moved(name));
         // The timetable depends on the history too, but cannot report that a read has failed.
         dates.get(workflow, self.schedule.cursor)?;
         for at in self.change.timetable.iter().flat_map(|it| it.lost_times(name)) {

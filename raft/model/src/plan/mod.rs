@@ -56,7 +56,7 @@ pub use connection::{
 pub use dates::Baselines;
 pub use dates::{
     DateSource, Dates, Frame, FreshnessCheck, MemoryDates, PREVIOUS, PREVIOUS_RUN, PlannedDates,
-    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, deferred_moves, is_previous, window_ranges,
+    Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, is_previous, window_ranges,
 };
 #[doc(hidden)]
 pub use dates::{HISTORY_REPAIRING, is_history_repairing};

@@ -25,7 +25,7 @@ fn change(rng: &mut Rng, commands: &mut RandomCommands, state: &State) -> Workfl
     let expected = stored.filter(|_| rng.percent(95)).map(|it| it.tag()).unwrap_or_default();
     let content = match rng.below(10) {
         0 => Content::Deleted,
-        1..=4 => Content::Same,
+        1..=4 if stored.is_some() => Content::Same,
         _ => Content::Whole(Arc::new(commands.definition())),
     };
     WorkflowChange { renamed_from, ..WorkflowChange::new(name, expected, content) }
@@ -44,7 +44,9 @@ fn deploy(rng: &mut Rng, commands: &mut RandomCommands, state: &State) -> Deploy
     deploy.settings.push((pool, Some(Declared::Pool(slots))));
     if let Some((&id, last)) = state.deploys().last_key_value().filter(|_| rng.percent(30)) {
         let deleted = last.workflows.iter().filter(|it| it.deleted_definition().is_some());
-        let back = |name: &Name| WorkflowChange::new(name.clone(), Default::default(), Content::Reinstated);
+        let back = |name: &Name| {
+            WorkflowChange::new(name.clone(), Default::default(), Content::Reinstated)
+        };
         deploy.workflows = deleted.map(|it| back(&it.name)).collect();
         deploy.head.cause = DeployCause::Rollback(id);
     }
@@ -70,7 +72,8 @@ fn deploy_takes_effect_whole_or_not_at_all_and_keeps_the_invariants() {
             if rng.percent(85) {
                 continue;
             }
-            let (before, sent) = (replicas.state.clone(), deploy(&mut rng, &mut commands, &replicas.state));
+            let (before, sent) =
+                (replicas.state.clone(), deploy(&mut rng, &mut commands, &replicas.state));
             let request = Command::Deploy(Box::new(sent.clone())).into();
             let applied = replicas.propose(before.now(), vec![request]);
             let (is_refused, after) = (applied.answers[0].reply.is_err(), &replicas.state);
@@ -79,7 +82,10 @@ fn deploy_takes_effect_whole_or_not_at_all_and_keeps_the_invariants() {
             if is_refused || !sent.is_last {
                 assert_eq!(deployed(after), deployed(&before), "{sent:?}");
             } else if let [only] = &sent.workflows[..] {
-                assert_eq!(after.workflows().contains_key(&only.name), only.content != Content::Deleted);
+                assert_eq!(
+                    after.workflows().contains_key(&only.name),
+                    only.content != Content::Deleted
+                );
                 seen.extend((only.content == Content::Reinstated).then_some("Reinstated"));
                 if let Some(former) = &only.renamed_from {
                     assert_eq!(after.runs_of(former.as_str()).count(), 0);

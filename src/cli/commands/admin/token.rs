@@ -44,7 +44,7 @@ pub enum TokenVerb {
 /// Arguments of `quorate token create`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Roles (each includes the permissions of those above it):\n  \
-                        viewer    read everything except tokens and the audit trail\n  \
+                        viewer    read workflows, runs, logs and settings\n  \
                         operator  start, stop and manage runs; drain workers; resize pools\n  \
                         author    edit workflows, variables and secrets (can run any code)\n  \
                         admin     manage tokens and the cluster\n\n\

@@ -66,7 +66,7 @@ pub(crate) async fn rollback(global: &Global, args: RollbackArgs) -> anyhow::Res
     deploy.settings.iter_mut().for_each(|it| swap(&mut it.before, &mut it.after));
     let mut out = stdout();
     if args.output.is_human_readable() {
-        eprint_line(escape::line(&format!("undoing deploy {id} by {} changes this:", deploy.by)));
+        eprint_line(format_args!("undoing deploy {id} changes this:"));
         print_changes(&mut out, &client, &deploy, true).await?;
         out.flush()?;
     }

@@ -46,7 +46,6 @@ pub use overdue::{FreshnessCheck, WATCHED_DATES_MAX};
 pub use previous::SKIPPED_DATES_MAX;
 use sequence::ScheduledTime;
 pub(super) use timetable::Timetable;
-pub use timetable::deferred_moves;
 
 /// The window of `depends_on_past`. It begins as the start of the run's data interval, and grows
 /// to hold the last date that was due.

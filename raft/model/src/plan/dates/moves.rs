@@ -129,13 +129,21 @@ fn only_time(
 }
 
 /// Gives each period from `since` on the times that its schedules keep from the period before it.
-pub(super) fn keep_times(periods: &mut [Period<'_>], since: UnixMs) {
+/// The period `first`, if given, also has the times before it, which a backfill may have run.
+pub(super) fn keep_times(periods: &mut [Period<'_>], since: UnixMs, first: Option<usize>) {
+    let mut stored = None;
     for new in 1..periods.len() {
+        if first == Some(new - 1) {
+            stored = Some((new - 1, std::mem::take(&mut periods[new - 1].range.start)));
+        }
         for at in 0..periods[new].schedules.len() {
             let moved =
                 (periods[new].range.start > since).then(|| move_of(periods, new, at)).flatten();
             periods[new].schedules[at].1.moved = moved;
         }
+    }
+    if let Some((first, start)) = stored {
+        periods[first].range.start = start;
     }
 }
 

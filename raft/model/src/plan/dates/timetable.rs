@@ -10,14 +10,14 @@ use std::ops::Range;
 
 use super::sequence::{Period, ScheduledTime, Sequence, newest, overlap};
 use super::sources::{self, followed};
-use super::{eras, instant, moves, window_ranges};
+use super::{Dates, eras, instant, moves, window_ranges};
 use crate::format::Feature;
 use crate::plan::ticks::{Move, Ticks};
 use crate::state::State;
 use crate::types::calendar::calendar;
 use crate::types::id::{DurationMs, Name, UnixMs};
 use crate::types::setting::Settings;
-use crate::types::workflow::{Definition, ScheduleDefinition};
+use crate::types::workflow::ScheduleDefinition;
 
 /// The longest chain of triggers through which a workflow inherits scheduled times.
 pub(super) const INHERITED_DEPTH_MAX: usize = 16;
@@ -31,6 +31,8 @@ pub(in crate::plan) struct Timetable {
     eras: Vec<(Range<UnixMs>, Settings)>,
     /// The number of versions at the start that never led to a run, such as one with a typing error.
     unused: usize,
+    /// Whether `unused` was checked against the history.
+    knows_use: bool,
     /// The versions from this time on keep the time of the day on which they move a schedule.
     keeps_since: UnixMs,
 }
@@ -62,6 +64,7 @@ impl Timetable {
             calendars,
             eras: Vec::new(),
             unused: 0,
+            knows_use: false,
             keeps_since: UnixMs(0),
         }
     }
@@ -82,7 +85,14 @@ impl Timetable {
         let eras = begin.map(|begin| eras::of(&calendars, &used.collect(), begin));
         let versions = all.into_iter().map(|(at, schedules)| (at, schedules.to_vec())).collect();
         let keeps_since = state.deploys.since.unwrap_or(UnixMs(u64::MAX));
-        Self { versions, calendars, eras: eras.unwrap_or_default(), unused: 0, keeps_since }
+        Self {
+            versions,
+            calendars,
+            eras: eras.unwrap_or_default(),
+            unused: 0,
+            knows_use: false,
+            keeps_since,
+        }
     }
 
     /// Leaves out the first versions if none of them has reached a scheduled time or had a run.
@@ -93,7 +103,7 @@ impl Timetable {
             let is_unused =
                 |it: &&Period<'_>| it.times(&it.range, 1).is_empty() && !has_run(it.range.end);
             let unused = periods[..periods.len() - 1].iter().take_while(is_unused).count();
-            self.unused = unused;
+            (self.unused, self.knows_use) = (unused, true);
         }
         self
     }
@@ -193,7 +203,7 @@ impl Timetable {
                 Period { range: start..end, schedules: schedules.collect() }
             });
         let mut periods: Vec<_> = all.collect();
-        moves::keep_times(&mut periods, self.keeps_since);
+        moves::keep_times(&mut periods, self.keeps_since, self.knows_use.then_some(self.unused));
         periods
     }
 
@@ -204,28 +214,31 @@ impl Timetable {
     }
 }
 
-/// Returns the schedules that would not move at once if `next` were stored at `now`, each with the
-/// time that it keeps and its first new time.
-#[must_use]
-pub fn deferred_moves<'a>(
-    state: &State,
-    (workflow, next): (&Name, &'a Definition),
-    now: UnixMs,
-) -> Vec<(&'a ScheduleDefinition, UnixMs, Option<UnixMs>)> {
-    if state.latest_definition(workflow).is_none_or(|it| it.schedules == next.schedules) {
-        return Vec::new();
+impl Dates<'_> {
+    /// Returns the schedules that would not move at once if `next` were stored at `now`, each with
+    /// the time that it keeps and its first new time.
+    #[must_use]
+    pub fn deferred_moves(
+        &self,
+        (workflow, next): (&Name, &[ScheduleDefinition]),
+        now: UnixMs,
+    ) -> Vec<(ScheduleDefinition, UnixMs, Option<UnixMs>)> {
+        let table = self.read(|state| {
+            let mut table = Timetable::with_next(state, workflow, Some((now, next)));
+            if state.has(Feature::Deploys) {
+                table.keeps_since = table.keeps_since.min(now);
+            }
+            Some(table)
+        });
+        let Some(table) = table else { return Vec::new() };
+        let table = table.without_unused(|end| self.had_run(workflow, end));
+        let newest = table.periods().pop().into_iter().flat_map(|it| it.schedules);
+        let deferred = newest.filter_map(|(spec, ticks)| {
+            let kept = ticks.moved.as_ref()?.kept;
+            Some((spec.clone(), kept, ticks.next_included(kept.max(now))))
+        });
+        deferred.collect()
     }
-    let mut table = Timetable::with_next(state, workflow, Some((now, &next.schedules)));
-    if state.has(Feature::Deploys) {
-        table.keeps_since = table.keeps_since.min(now);
-    }
-    let newest = table.periods().pop().into_iter().flat_map(|it| it.schedules);
-    let deferred = newest.filter_map(|(own, ticks)| {
-        let kept = ticks.moved.as_ref()?.kept;
-        let spec = next.schedules.iter().find(|it| it.name == own.name)?;
-        Some((spec, kept, ticks.next_included(kept.max(now))))
-    });
-    deferred.collect()
 }
 
 /// Gives each day the times of the version that its runs fit best.

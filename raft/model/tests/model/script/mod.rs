@@ -100,6 +100,7 @@ mod asset;
 mod attempt;
 mod credential;
 mod date;
+mod deploy;
 mod job;
 mod matrix;
 mod names;

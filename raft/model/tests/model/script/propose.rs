@@ -95,6 +95,8 @@ impl Script {
                 let (name, expected) = (super::tenancy::stored(args)?, expected(args)?);
                 Command::DeleteWorkflow(DeleteWorkflow { name, expected })
             }
+            "deploy" => Command::Deploy(Box::new(self.deploy(args)?)),
+            "keep" => Command::KeepResults(super::deploy::keep(args)?),
             "start" => Command::StartRun(Box::new(self.start(args)?)),
             "again" => Command::StartRun(Box::new(self.again(args)?)),
             "cancel" => {
@@ -413,7 +415,7 @@ fn intervene(verb: &str, args: &mut Args<'_>) -> Outcome<Command> {
     })
 }
 
-fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
+pub(super) fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
     let name = super::tenancy::stored(args)?;
     let mut definition = notation::workflow(required(args, "tasks")?)?;
     definition.timeout = take(args, "timeout")?.map(DurationMs);
