@@ -127,7 +127,7 @@ fn noon() -> (String, String) {
 }
 
 #[test]
-fn moved_schedule_names_the_day_without_a_run_or_with_two() {
+fn moved_schedule_gives_the_day_one_run() {
     let mut user = User::new();
     let _server = Server::start(&mut user);
     let (zone, today) = noon();
@@ -137,31 +137,27 @@ fn moved_schedule_names_the_day_without_a_run_or_with_two() {
         )
     };
     for (name, keys) in [("own", "share_intervals: false\n"), ("shared", "")] {
-        let (at, reader) = (|hour| format!("{keys}{}", at(hour)), format!("{name}-reader"));
+        let at = |hour| format!("{keys}{}", at(hour));
+        let next =
+            |name: &str| json(&user, &format!("get schedule/{name}"))["next"]["local"].take();
         apply(&user, name, &at(22));
-        assert!(!apply(&user, name, &at(21)).err.contains("[day-"));
-        let lost = format!("the day {today} gets no run");
-        let path = file(&user, name, &at(6));
-        user.run(&format!("quorate apply {path} --dry-run")).prints_stderr(&lost);
-        let applied = apply(&user, name, &at(6)).prints_stderr(&lost);
-        assert_eq!(json(&user, &format!("dates {name}"))["items"][0]["state"], "missing");
-
-        let wait = format!("{{id: w, wait: {{workflow: {name}, logical_time: same_day}}}}");
-        let read = "{id: r, needs: w, run: echo read >> $DIR/ledger}";
-        apply(&user, &reader, &format!("timezone: {zone}\ntasks: [{wait}, {read}]"));
-        let run = user.run(&format!("quorate submit {reader}")).exits(0).word();
-        until("the wait names the missing date", || {
-            user.run(&format!("quorate why {run}/w"))
-                .out
-                .contains("has not completed")
-                .then_some(())
+        assert!(!apply(&user, name, &at(21)).err.contains("[moved-schedule]"));
+        let (kept, path) = (format!("keeps the time {today}T21:00"), file(&user, name, &at(6)));
+        user.run(&format!("quorate apply {path} --dry-run")).prints_stderr(&kept);
+        apply(&user, name, &at(6)).prints_stderr(&kept);
+        until("the schedule is planned", || {
+            next(name).as_str()?.contains(&format!("{today}T21")).then_some(())
         });
-        let mend = applied.err.split('`').find(|part| part.starts_with("quorate repair")).unwrap();
-        user.run(&format!("{mend} --yes --wait")).exits(0);
-        assert_eq!(take(&user, 2), [&*today, "read"]);
-        let doubled = apply(&user, name, &at(22));
-        doubled.prints_stderr(&format!("the day {today} gets two runs"));
     }
+    let tomorrow = today.parse::<jiff::civil::Date>().unwrap().tomorrow().unwrap();
+    apply(&user, "early", &at(6));
+    user.run(&format!("quorate backfill early --from {today} --wait")).exits(0);
+    assert_eq!(take(&user, 1), [&*today]);
+    apply(&user, "early", &at(22)).prints_stderr(&format!("new time from {tomorrow}T22:00"));
+    until("the schedule leaves out today", || {
+        let next = json(&user, "get schedule/early")["next"]["local"].take();
+        next.as_str()?.starts_with(&format!("{tomorrow}T22")).then_some(())
+    });
 }
 
 #[test]

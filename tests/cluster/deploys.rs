@@ -208,6 +208,8 @@ impl Model {
         let schedules = self.cluster.client.list("/v1/schedules");
         let schedule = schedules.iter().find(|it| it["workflow"] == self.sales()).unwrap();
         let count = past.len() + usize::from(is_today(&schedule["next"]["at"]));
+        let next: jiff::Timestamp = schedule["next"]["at"].as_str().unwrap().parse().unwrap();
+        assert!(next.in_tz(&self.zone).unwrap().date() <= today.tomorrow().unwrap(), "{schedule}");
         assert_eq!(count, 1, "{past:?} {schedule}{}", self.explain());
     }
 

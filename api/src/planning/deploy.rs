@@ -6,15 +6,16 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_model::command::{DeleteWorkflow, Deploy, PutWorkflow};
 use quorate_model::format::Since;
-use quorate_model::plan::withdrawal::line_sum;
+use quorate_model::plan::withdrawal::edits;
 use quorate_model::workflow::{Definition, GitCommit};
 use quorate_model::{
-    Command, Content, DeployHead, Feature, Fingerprint, Name, Rejection, SettingKey, State,
-    VersionTag, WorkflowChange,
+    Command, Content, DeployHead, Edit, Feature, Name, Rejection, SettingKey, State, VersionTag,
+    WorkflowChange,
 };
 use quorate_wire::error::Code;
 use quorate_wire::request::NextVersion;
 use quorate_wire::view::{DeployView, Put};
+use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use super::document::{Document, blocking, open_bundle};
@@ -60,7 +61,7 @@ pub(crate) struct Compiled {
     pub(crate) renamed_from: Option<Name>,
     pub(crate) latest: Option<Latest>,
     pub(crate) commit: Option<GitCommit>,
-    pub(crate) fingerprint: Option<Fingerprint>,
+    pub(crate) edits: Vec<Edit>,
 }
 
 /// The other changes that take effect together with a workflow.
@@ -89,12 +90,25 @@ pub(crate) async fn compile_all(
         let bundle = open_bundle(write, changes.first().and_then(|first| first.bundle)).await?;
         let app = Arc::clone(&write.context.app);
         let work = move || {
-            let files = bundle.as_ref().filter(|_| is_deploy).map(OpenBundle::line_sum).transpose();
-            let files =
-                files.map_err(|it| ApiError::new(Code::BundleUnavailable, it.to_string()))?;
-            let files = is_deploy.then(|| files.unwrap_or(0));
-            let each =
-                changes.iter().map(|it| about(&it.name, compile(&app, it, bundle.as_ref(), files)));
+            let mut of_files = BTreeMap::new();
+            let each = changes.iter().map(|change| {
+                let mut compiled =
+                    about(&change.name, compile(&app, change, bundle.as_ref(), is_deploy))?;
+                let Some(Latest { definition: old, .. }) =
+                    compiled.latest.as_ref().filter(|_| is_deploy)
+                else {
+                    return Ok(compiled);
+                };
+                let files = of_files.entry(*old.bundle).or_insert_with(|| {
+                    let id = old.bundle.filter(|&id| Some(id) != change.bundle)?;
+                    let old =
+                        Handle::current().block_on(app.bundles.open(&*app.backend, id)).ok()?;
+                    bundle.as_ref()?.edits(&old).ok()
+                });
+                compiled.edits = edits(old, &compiled.document.definition);
+                compiled.edits.extend(files.iter().flatten().cloned());
+                Ok::<_, ApiError>(compiled)
+            });
             each.collect::<Result<Vec<_>, _>>()
         };
         blocking(work).await?
@@ -106,12 +120,11 @@ pub(crate) async fn compile_all(
     stream::iter(groups).buffered(COMPILERS).try_concat().await
 }
 
-/// `files` is the sum of the bundle's lines, in a deploy.
 fn compile(
     app: &AppState,
     change: &NextVersion,
     bundle: Option<&OpenBundle>,
-    files: Option<u64>,
+    is_deploy: bool,
 ) -> Result<Compiled, ApiError> {
     let (name, namespace) = (change.name.clone(), change.name.namespace());
     let read = change.source.as_ref().filter(|_| !change.keep_definition).map(|source| {
@@ -123,8 +136,7 @@ fn compile(
     let former = change.renamed_from.as_ref().map(|it| namespace.resolve(it)).or(declared);
     let (renamed_from, latest) = app.with_state(|state| {
         let exists = |name: &Name| state.workflows().contains_key(name);
-        let former = former.map(|it| state.renames().current(&it).clone());
-        let former = former.filter(|it| files.is_some() && exists(it) && !exists(&name));
+        let former = former.filter(|it| is_deploy && exists(it) && !exists(&name));
         let latest = Latest::of(state, former.as_ref().unwrap_or(&name));
         (former, latest)
     });
@@ -156,8 +168,7 @@ fn compile(
     }
     let commit = change.commit.as_deref().map(str::parse::<GitCommit>).transpose();
     let commit = commit.map_err(|advice| invalid("workflows", advice))?;
-    let fingerprint = files.map(|it| [line_sum("", document.definition.source.as_bytes()), it]);
-    Ok(Compiled { document, renamed_from, latest, commit, fingerprint })
+    Ok(Compiled { document, renamed_from, latest, commit, edits: Vec::new() })
 }
 
 pub(crate) fn check_names(
@@ -225,7 +236,7 @@ impl Compiled {
 
     /// Returns the shortest form of the change, and its result.
     pub(crate) fn into_change(self) -> (WorkflowChange, Put) {
-        let Self { document, renamed_from, latest, commit, fingerprint } = self;
+        let Self { document, renamed_from, latest, commit, edits } = self;
         let Document { name, mut definition, warnings } = document;
         let (bundle, stored) = (definition.bundle, latest.as_ref().map(|it| &*it.definition));
         definition.bundle = stored.map_or(bundle, |it| it.bundle);
@@ -239,7 +250,7 @@ impl Compiled {
         let version = expected.version.saturating_add(changed.into());
         let change = WorkflowChange::new(name.clone(), expected, content);
         (
-            WorkflowChange { renamed_from, commit, fingerprint, ..change },
+            WorkflowChange { renamed_from, commit, edits, ..change },
             Put { name, version, changed, warnings },
         )
     }

@@ -1,10 +1,12 @@
 //! Plans what takes a change back: a rollback, and the results that a deploy withdraws.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::command::{ChangeNamespace, DeletePool, DeleteSetting, Deploy, NamespaceChange};
-use quorate_model::plan::withdrawal::{readers, reverted_to, withdrawn_after, withdrawn_with};
+use quorate_model::plan::withdrawal::{
+    edits_back, readers, recreated, reverted, withdrawn_after, withdrawn_with,
+};
 use quorate_model::workflow::Definition;
 use quorate_model::{
     ChangedWorkflow, Command, Content, Declared, DeployId, DeployRecord, Name, Namespace, Run,
@@ -66,8 +68,9 @@ pub(crate) fn restored(
         (Latest::of(state, name), withdrawn_after(state, name, number, &definition))
     });
     let document = Document { name: name.clone(), definition, warnings: Vec::new() };
-    let (commit, fingerprint) = (version.commit.0, version.fingerprint.0);
-    Ok((Compiled { document, renamed_from: None, latest, commit, fingerprint }, withdrawal))
+    let (commit, edits) =
+        (version.commit.0, app.with_state(|state| edits_back(state, name, number)));
+    Ok((Compiled { document, renamed_from: None, latest, commit, edits }, withdrawal))
 }
 
 /// Returns the changes that undo a deploy, and the warnings about its workflows.
@@ -91,7 +94,8 @@ pub(crate) async fn plan(
         workflows: record.workflows.iter().map(|it| it.name.clone()).collect(),
         settings: record.settings.iter().map(|it| it.key.clone()).collect(),
     };
-    let mut warnings = Vec::new();
+    let taken = record.workflows.iter().filter_map(|it| Some((&it.name, it.taken_from.as_ref()?)));
+    let (taken, mut warnings) = (BTreeMap::from_iter(taken), Vec::new());
     for mut compiled in restored {
         let name = compiled.stored_name().clone();
         about(&name, compiled.check(context, &together).await)?;
@@ -99,7 +103,8 @@ pub(crate) async fn plan(
         let (change, put) = compiled.into_change();
         warnings.extend(put.warnings);
         let content = if is_deleted { Content::Reinstated } else { change.content };
-        deploy.workflows.push(WorkflowChange { content, ..change });
+        let provenance = taken.get(&name).copied().cloned();
+        deploy.workflows.push(WorkflowChange { content, provenance, ..change });
     }
     Ok((deploy, warnings))
 }
@@ -137,8 +142,8 @@ fn inverse(
                 let renames = app.with_state(|state| Arc::clone(state.renames()));
                 let definition = renames.follow(name, &definition).unwrap_or(definition);
                 let document = Document { name: name.clone(), definition, warnings: Vec::new() };
-                let (renamed_from, latest, commit, fingerprint) = Default::default();
-                versions.push(Compiled { document, renamed_from, latest, commit, fingerprint });
+                let (renamed_from, latest, commit, edits) = Default::default();
+                versions.push(Compiled { document, renamed_from, latest, commit, edits });
             }
             (None, None) => {
                 deploy.workflows.push(WorkflowChange::new(name.clone(), expected, Content::Deleted))
@@ -149,7 +154,9 @@ fn inverse(
                     (compiled.document.name, compiled.renamed_from) =
                         (former.clone(), Some(name.clone()));
                 }
-                deploy.withdrawals.extend(withdrawal.map(|it| (name.clone(), it)));
+                deploy
+                    .withdrawals
+                    .extend(withdrawal.map(|it| (compiled.document.name.clone(), it)));
                 versions.push(compiled);
             }
         }
@@ -210,32 +217,32 @@ fn later_user(state: &State, record: &DeployRecord, key: &SettingKey) -> Option<
 
 /// Returns the results that a version withdraws because it reverts a change. If that change was a
 /// withdrawal itself, the version gets a warning instead.
-pub(crate) fn reverted_by(app: &AppState, compiled: &mut Compiled) -> Option<(Name, Withdrawal)> {
-    let (name, print) = (compiled.stored_name().clone(), compiled.fingerprint?);
-    let Document { definition, warnings, .. } = &mut compiled.document;
-    if *compiled.latest.as_ref()?.definition == *definition {
-        return None;
-    }
-    let (withdrawal, undone) = app.with_state(|state| {
-        let withdrawal = withdrawn_after(
-            state,
-            &name,
-            reverted_to(state, &name, definition, print)?,
-            definition,
-        )?;
-        let mut earlier = state.workflows().get(&name)?.withdrawals.iter();
-        let undone =
-            earlier.find(|it| it.until == withdrawal.since && it.versions.is_some()).cloned();
-        Some((withdrawal, undone))
-    })?;
-    let Some(undone) = undone else { return Some((name, withdrawal)) };
-    if !undone.tasks.is_empty() {
+pub(crate) fn reverted_by(app: &AppState, compiled: &mut Compiled) -> Vec<(Name, Withdrawal)> {
+    let stored = compiled.stored_name().clone();
+    let Compiled { document: Document { name, definition, warnings }, latest, edits, .. } =
+        compiled;
+    let (found, brings_back) = app.with_state(|state| {
+        let mut found = match latest {
+            None => recreated(state, name, definition).into_iter().collect(),
+            Some(latest) if *latest.definition == *definition => Vec::new(),
+            Some(_) => reverted(state, &stored, definition, edits),
+        };
+        let (earlier, mut brings_back) = (state.workflows().get(&stored), false);
+        found.retain(|new| {
+            let mut earlier = earlier.into_iter().flat_map(|it| &it.withdrawals.0);
+            let undone = earlier.find(|it| it.until == new.since && it.versions.is_some());
+            brings_back |= undone.is_some_and(|it| !it.tasks.is_empty());
+            undone.is_none()
+        });
+        (found, brings_back)
+    });
+    if brings_back {
         let message = format!("this version of {name} brings back a change that was withdrawn");
         let help =
             "if it is still faulty, run `quorate rollback`, and revert its commit".to_owned();
         warnings.push(warning(Warning::WithdrawnCode, message, help));
     }
-    None
+    found.into_iter().map(|it| (name.clone(), it)).collect()
 }
 
 /// Returns the results that a setting withdraws, because it returns to the value before its last deploy.
@@ -296,7 +303,11 @@ pub(crate) fn announce(
         format!("this takes a change back, so its results in {}{more} are stale", shown.join(", "));
     let selection =
         deploy.map_or_else(|| format!("{first} --from DATE"), |id| format!("--made-by {id}"));
-    let help = format!("run `quorate repair {selection}`, with --keep-results if they are fine");
+    let namespace =
+        first.is_full().then(|| format!(" --namespace {}", first.namespace())).unwrap_or_default();
+    let help = format!(
+        "run `quorate repair {selection}{namespace}`, with --keep-results if they are fine"
+    );
     let mut issues = vec![warning(Warning::WithdrawnResults, message, help)];
     if active > 0 {
         let message = format!("{active} runs or backfills still execute the withdrawn code");
@@ -310,12 +321,7 @@ pub(crate) fn check_not_withdrawn(app: &AppState, run: &Run) -> Result<(), ApiEr
     let is_withdrawn = app.with_state(|state| {
         let mut all =
             state.workflows().get(&run.workflow).into_iter().flat_map(|it| &it.withdrawals.0);
-        all.any(|it| {
-            it.versions.iter().flatten().any(|&version| version == run.version)
-                && run.created.index >= it.since
-                && !it.tasks.is_empty()
-                && !it.keeps(run.logical_time)
-        })
+        all.any(|it| it.covers_version(run.version, run.created.index, run.logical_time))
     });
     if !is_withdrawn {
         return Ok(());

@@ -25,6 +25,21 @@ pub(crate) fn view(
     (view.workflow_count + view.setting_count > 0).then_some(view)
 }
 
+/// Like [`find`], for a request that changes something. Numbers are easy to confuse, so it must
+/// select the deploy's namespace.
+pub(crate) fn find_selected(
+    context: &RequestContext,
+    id: DeployId,
+) -> Result<Arc<DeployRecord>, ApiError> {
+    let (found, selected) = (find(context, id)?, context.caller.namespace());
+    if found.namespace == *selected {
+        return Ok(found);
+    }
+    let detail =
+        format!("deploy {id} is in namespace {}, but {selected} is selected", found.namespace);
+    Err(ApiError::new(Code::Conflict, detail))
+}
+
 /// Returns a deploy that the caller may read, and checks the route's role in its namespace.
 pub(crate) fn find(context: &RequestContext, id: DeployId) -> Result<Arc<DeployRecord>, ApiError> {
     let found = context.app.with_state(|state| state.deploys().get(&id).cloned());

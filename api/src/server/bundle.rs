@@ -9,11 +9,14 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_model::plan::withdrawal::{EDITS_MAX, difference};
 use quorate_model::{Bundle, BundleId};
+use quorate_model::{Edit, Edited};
 use quorate_spec::project::{ProjectFiles, READ_BYTES_MAX};
 use quorate_wire::bundle::{self, BundleFile, FILES_MAX};
 use quorate_wire::error::Code;
 use tokio::sync::Semaphore;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::ApiError;
 use crate::backend::{Backend, read_state};
@@ -25,7 +28,7 @@ const CACHED_FILES_MAX: usize = 2 * FILES_MAX;
 /// Maximum number of archives that are listed at once. Each keeps a core busy.
 const LISTINGS_MAX: usize = 2;
 
-/// In a fingerprint, a larger file counts as one line.
+/// In an edit, a larger file counts as one line.
 const LINES_BYTES_MAX: u64 = 256 << 10;
 
 /// The files of a bundle.
@@ -108,20 +111,23 @@ impl BundleReader {
 }
 
 impl OpenBundle {
-    /// Returns the part of a fingerprint that covers the project files. Blocks.
-    pub(crate) fn line_sum(&self) -> io::Result<u64> {
-        let (mut sum, mut content) = (0_u64, Vec::new());
-        for file in self.files.iter() {
-            let lines = if file.size > LINES_BYTES_MAX {
-                &file.sha256[..]
-            } else {
-                content.resize(usize::try_from(file.size).map_err(io::Error::other)?, 0);
-                self.archive.read_exact_at(&mut content, file.offset)?;
-                &content
-            };
-            sum = sum.wrapping_add(quorate_model::plan::withdrawal::line_sum(&file.path, lines));
-        }
-        Ok(sum)
+    /// Returns the edits to the files that `old` has too. Blocks.
+    pub(crate) fn edits(&self, old: &Self) -> io::Result<Vec<Edit>> {
+        let lines = |bundle: &Self, file: &BundleFile| -> io::Result<Vec<u8>> {
+            if file.size > LINES_BYTES_MAX {
+                return Ok(format!("{:?}", file.sha256).into_bytes());
+            }
+            let mut content = vec![0; usize::try_from(file.size).map_err(io::Error::other)?];
+            bundle.archive.read_exact_at(&mut content, file.offset)?;
+            Ok(content)
+        };
+        let pairs = self.files.iter().filter_map(|new| Some((old.file(&new.path)?, new)));
+        let changed = pairs.filter(|(before, new)| before.sha256 != new.sha256).take(EDITS_MAX);
+        let edit = |(before, new): (&BundleFile, &BundleFile)| {
+            let part = Edited::File(xxh3_64(new.path.as_bytes()));
+            Ok((part, difference(&lines(old, before)?, &lines(self, new)?)))
+        };
+        changed.map(edit).filter(|it| !matches!(it, Ok((_, 0)))).collect()
     }
 
     pub(crate) fn file(&self, path: &str) -> Option<&BundleFile> {

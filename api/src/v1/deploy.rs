@@ -23,7 +23,7 @@ use crate::planning::deploy::{
 };
 use crate::planning::document::blocking;
 use crate::planning::rollback;
-use crate::resource::deploy::{find, view};
+use crate::resource::deploy::{find, find_selected, view};
 use crate::resource::{channel, connection, setting};
 use crate::server::body::invalid;
 use crate::server::error::{ApiError, no_such_workflow};
@@ -238,7 +238,7 @@ pub(super) async fn roll_back(Path(id): Path<u64>, write: WriteRequest) -> ApiRe
     if let Some(answer) = repeated(context, draft).await? {
         return answer;
     }
-    let record = find(context, id)?;
+    let record = find_selected(context, id)?;
     let (project, cause) = (record.head.project.clone(), DeployCause::Rollback(id));
     let (changes, mut warnings) = Box::pin(rollback::plan(context, id, record)).await?;
     let head = DeployHead { project, cause, ..authored(context, by) };

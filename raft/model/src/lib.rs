@@ -92,7 +92,7 @@ pub use types::connection::{
 pub use types::date::{Date, DateState, DateTask, Staleness};
 pub use types::date_record::{DATE_RUNS_MAX, EXPIRED_RECORDS_MAX, Expiry, Outline, RunRecord};
 pub use types::deploy::{
-    Content, Declared, DeployCause, DeployHead, Fingerprint, Provenance, SettingKey, Withdrawal,
+    Content, Declared, DeployCause, DeployHead, Edit, Edited, Provenance, SettingKey, Withdrawal,
     WorkflowChange,
 };
 pub use types::effect::{Dispatch, Effect, Event};

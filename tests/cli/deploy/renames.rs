@@ -55,6 +55,7 @@ fn forgotten_key_stops_the_deploy() {
     let repo = orders();
     repo.write(ORDERS, &OLD.replace("name: orders", "name: orders-daily"));
     repo.apply().exits(1).prints_stderr("renamed_from: orders");
+    repo.run("quorate apply -R . --prune --yes").exits(1).prints_stderr("renamed_from: orders");
     std::fs::rename(repo.dir.join(ORDERS), repo.dir.join("daily.quorate.yaml")).unwrap();
     repo.apply().exits(1).prints_stderr("renamed_from: orders");
     repo.write("daily.quorate.yaml", &OLD.replace("id: import", "id: load"));
@@ -95,4 +96,19 @@ fn no_scheduled_time_is_lost_or_doubled_and_triggers_follow() {
             Vec::from_iter(times.map(|it| it.parse::<jiff::Timestamp>().unwrap().as_second()));
         assert!(times.array_windows().all(|[one, next]| next - one == 1), "{all}");
     }
+}
+
+#[test]
+fn former_names_pass_nothing_to_a_copy_or_a_new_task() {
+    let repo = orders();
+    let renamed = OLD.replace("name: orders", "name: daily\nrenamed_from: orders");
+    repo.write(ORDERS, &renamed.replace("id: import", "id: load\n    renamed_from: import"));
+    repo.apply().exits(0);
+    repo.write("copy.quorate.yaml", &renamed.replace("daily", "copy"));
+    repo.run("quorate apply copy.quorate.yaml").exits(0);
+    assert_eq!(repo.stored(), "copy daily");
+
+    repo.write(ORDERS, &format!("{renamed}  - {{id: load, run: date}}\n"));
+    let refused = repo.apply().prints_stderr("former id import");
+    assert_ne!(refused.code, Some(0));
 }

@@ -169,3 +169,91 @@ fn prune_spares_other_projects_and_what_a_remaining_workflow_needs() {
     repo.write("../other/sales.quorate.yaml", "run: 'true'");
     repo.run("quorate apply -R ../other").exits(2).prints_stderr("shop");
 }
+
+#[test]
+fn revert_is_recognized_beside_other_changes() {
+    let repo = faulty_shop();
+    repo.edit("money.sh", "${1}00", "$1");
+    repo.edit("sales.quorate.yaml", "run: test", "run: true; test");
+    repo.apply().exits(0).prints_stderr("repair --made-by 2");
+
+    repo.edit("report.quorate.yaml", "ds }} report", "ds }} faulty");
+    repo.apply().exits(0);
+    repo.run_days("report", 1, 1).exits(0);
+    repo.edit("report.quorate.yaml", "faulty", "report");
+    repo.edit("report.quorate.yaml", "timeout: 1m", "timeout: 2m");
+    repo.apply().exits(0).prints_stderr("repair --made-by 4");
+    assert_eq!(repo.states("report", 1), ["stale"]);
+}
+
+#[test]
+fn repair_of_a_deploy_needs_a_fix_and_spares_what_ran_after_the_rollback() {
+    let repo = faulty_shop();
+    repo.run("quorate repair --made-by 2 --yes").exits(7).prints_stderr("first roll it back");
+    repo.run("quorate namespace create dev").exits(0);
+    repo.run("quorate rollback 2 --namespace dev --yes").exits(7).prints_stderr("dev is selected");
+    repo.run("quorate rollback --yes").exits(0);
+    repo.run_days("sales", 3, 3).exits(0);
+    repo.edit("money.sh", "${1}00", "$(($1))");
+    repo.apply().exits(0);
+    repo.run("quorate repair --made-by 2 --wait --yes").exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-03 100", "2024-01-02 100"]);
+}
+
+#[test]
+fn first_deploy_and_time_zone_are_withdrawn_too() {
+    let repo = Repo::with_server(&[(PROJECT, "name: shop")]);
+    repo.write_with_ledger("w.quorate.yaml", "timezone: UTC\nrun: echo faulty $TZ >> $LEDGER");
+    for (number, old, new) in [(1, "faulty", "good"), (4, "Asia/Tokyo", "UTC")] {
+        repo.apply().exits(0);
+        repo.run(&format!("quorate submit w --logical-time 2024-01-0{number}T12:00Z --wait"))
+            .exits(0);
+        repo.run("quorate rollback --yes").exits(0);
+        repo.edit("w.quorate.yaml", old, new);
+        repo.apply().exits(0);
+        assert!(repo.ledger()[0].contains(old));
+        repo.run("quorate repair w --from 2024-01-01 --wait --yes").exits(0);
+        assert_eq!(repo.ledger(), ["good UTC"]);
+        repo.edit("w.quorate.yaml", "UTC", "Asia/Tokyo");
+    }
+}
+
+#[test]
+fn rollback_returns_a_workflow_to_its_project() {
+    let repo = shop();
+    repo.write("../other/quorate.project.yaml", "name: other");
+    std::fs::copy(
+        repo.dir.join("report.quorate.yaml"),
+        repo.dir.join("../other/report.quorate.yaml"),
+    )
+    .unwrap();
+    repo.run("quorate apply -R ../other --yes").exits(0).prints_stderr("deploy 2");
+    repo.apply().exits(2);
+    repo.run("quorate rollback 2 --yes").exits(0);
+    repo.apply().exits(0);
+}
+
+#[test]
+fn files_that_arrive_during_a_prune_start_runs_after_its_rollback() {
+    let repo = shop();
+    let inbox = repo.user.temporary().join("*.csv");
+    let trigger = format!("triggers: {{file: '{}', unchanged_for: 0s}}", inbox.display());
+    repo.write_with_ledger("inbox.quorate.yaml", &format!("{trigger}\nrun: echo file >> $LEDGER"));
+    repo.apply().exits(0);
+    let arrive = |name: &str| repo.user.file(&format!("tmp/{name}.csv"), name);
+    let await_runs = |count: usize| {
+        let runs =
+            || repo.run("quorate ls -q --workflow inbox --state succeeded").out.lines().count();
+        crate::user::until("each file has a run", || (runs() >= count).then_some(()));
+    };
+    arrive("before");
+    await_runs(1);
+    std::fs::remove_file(repo.dir.join("inbox.quorate.yaml")).unwrap();
+    repo.run("quorate apply -R . --prune --yes").exits(0);
+    arrive("during");
+    repo.run("quorate rollback --yes").exits(0);
+    await_runs(2);
+    arrive("after");
+    await_runs(3);
+    assert_eq!(repo.ledger(), ["file"; 3]);
+}

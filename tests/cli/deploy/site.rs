@@ -10,14 +10,14 @@ use std::sync::{Arc, Mutex};
 use super::Repo;
 use crate::user::{Ran, Server, User, until};
 
-/// More than one batch.
+/// More than one lookup.
 const WORKFLOWS: usize = 105;
 
 /// How a proxy treats the routes that deploy only changes.
 #[derive(Clone, Copy, PartialEq)]
 enum Route {
     Open,
-    /// The first batch is stored, but the client gets no response.
+    /// The deploy is stored, but the client gets no response.
     ResponseLost,
 }
 
@@ -42,7 +42,8 @@ fn relay(
     server.write_all(&body)?;
     server.read_to_end(&mut response)?;
     let mut seen = seen.lock().expect("no thread panics");
-    let is_first_batch = line.contains("/put ") && seen.iter().all(|(other, _)| *other != line);
+    let is_first_batch =
+        line.starts_with("POST /v1/deploys") && seen.iter().all(|(other, _)| *other != line);
     seen.push((line, body));
     if route == Route::ResponseLost && is_first_batch {
         Ok(())
@@ -105,7 +106,7 @@ fn apply_sends_only_the_changed_files_in_a_few_requests() {
     assert_eq!(asks.len(), 1);
     assert!(requests.len() <= 10 && bytes < 30_000, "{} requests, {bytes} bytes", requests.len());
     assert_eq!((sources_in(&requests), ran.out.matches("v2       yes").count()), (1, WORKFLOWS));
-    ran.prints_stderr("uploaded 2 changed files").prints_stderr("applied 100 of 105 workflows");
+    ran.prints_stderr("uploaded 2 changed files").prints_stderr("sent 105 of 105 workflows");
     repo.run("quorate submit w104 --watch").exits(0).prints("<second try>");
     repo.run("quorate submit w007 --watch").exits(0).prints("own second");
     repo.run("quorate submit w104 --version 1 --watch").exits(0).prints("<first edition>");
@@ -121,7 +122,7 @@ fn lost_response_gives_one_new_version() {
     repo.write("lib/a.txt", "2");
     let (ran, requests) = repo.apply_through(Route::ResponseLost);
     assert_eq!(ran.out.matches("v2       yes").count(), 3, "{ran:?}");
-    assert_eq!(requests.iter().filter(|it| it.0.starts_with("PUT /v1/workflows/")).count(), 3);
+    assert_eq!(requests.iter().filter(|it| it.0.starts_with("POST /v1/deploys")).count(), 2);
     repo.run("quorate submit w002 --watch").exits(0).prints("<2 edition>");
 }
 
@@ -136,7 +137,7 @@ fn changed_template_takes_effect_in_an_unchanged_workflow_file() {
 }
 
 #[test]
-fn rejected_workflow_stops_its_batch_and_the_prune_and_the_next_apply_finishes() {
+fn rejected_workflow_stops_the_whole_deploy() {
     let repo = Repo::site(WORKFLOWS + 1);
     repo.run("quorate apply .").exits(0);
     repo.write("lib/a.txt", "second");
@@ -144,24 +145,23 @@ fn rejected_workflow_stops_its_batch_and_the_prune_and_the_next_apply_finishes()
     repo.write("w104.yaml", "schedule: {cron: '0 0 1 1 *', calendar: days}\nrun: 'true'\n");
     repo.run("quorate apply . --prune --yes")
         .exits(1)
-        .prints_stderr("w104: calendar days not found")
-        .prints_stderr("the first 100 of 105 workflows were applied");
-    for (name, word) in [("w099", "<second"), ("w100", "<first"), ("w105", "<first")] {
+        .prints_stderr("w104: calendar days not found");
+    for (name, word) in [("w099", "<first"), ("w100", "<first"), ("w105", "<first")] {
         repo.run(&format!("quorate submit {name} --watch")).exits(0).prints(word);
     }
     repo.run("quorate calendar set days --include MON-FRI").exits(0);
     let out = repo.run("quorate apply . --prune --yes").exits(0).out;
-    assert_eq!((out.matches("v2       no").count(), out.matches("v2       yes").count()), (100, 5));
+    assert_eq!((out.matches("v2       no").count(), out.matches("v2       yes").count()), (0, 105));
 }
 
 #[test]
-fn batch_does_not_exceed_the_cap_on_workflows() {
+fn deploy_does_not_exceed_the_cap_on_workflows() {
     let mut user = User::new();
     let server = Server::start_with(&mut user, &["--max-workflows", "2"]);
     let files = ["a.yaml", "b.yaml", "c.yaml", "d.yaml"].map(|name| (name, "run: 'true'"));
     let repo = Repo::create(user, Some(server), &files);
-    repo.run("quorate apply .").prints_stderr("max_workflows = 2");
-    assert_eq!(repo.stored(), "a b");
+    repo.run("quorate apply .").prints_stderr("max_workflows leaves room for 2");
+    assert_eq!(repo.stored(), "");
 }
 
 fn bytes_in(folder: &Path) -> u64 {

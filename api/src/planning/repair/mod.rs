@@ -78,6 +78,14 @@ pub(crate) fn plan(
     if let Some(name) = name.filter(|_| !request.downstream && !planner.steps.is_empty()) {
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }
+    let planned = |name: &&Name| planner.steps.iter().any(|step| step.workflow == **name);
+    warnings.extend(assumed.uncertain.iter().filter(planned).map(|name| {
+        let message = format!(
+            "the plan includes later versions of {name}, which may have had the same fault; leave \
+             out their dates with --to if they did not"
+        );
+        (message, Some(Warning::WithdrawnResults))
+    }));
     warnings.extend(scope.links_left_out(&context.caller, &planner.upstream.recomputed));
     let named = warnings.into_iter().map(|(message, name)| match name {
         Some(name) => ValidationIssue::remark(name, message),

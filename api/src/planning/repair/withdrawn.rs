@@ -10,6 +10,7 @@ use quorate_model::{
     Command, Date, DeployId, DeployRecord, LogIndex, Name, Namespace, SettingKey, State, UnixMs,
     Withdrawal,
 };
+use quorate_wire::error::Code;
 use quorate_wire::request::RepairRequest;
 
 use super::unreadable;
@@ -28,6 +29,8 @@ pub(super) struct Assumed {
     pub(super) withdrawals: BTreeMap<Name, Vec<Withdrawal>>,
     /// The entry of the deploy whose results the request selects.
     pub(super) since: Option<LogIndex>,
+    /// The workflows with later versions that are only assumed to have that deploy's fault.
+    pub(super) uncertain: BTreeSet<Name>,
 }
 
 fn stored(state: &State, name: &Name) -> Vec<Withdrawal> {
@@ -46,6 +49,7 @@ impl Assumed {
                 namespace: name.namespace(),
                 withdrawals: BTreeMap::new(),
                 since: None,
+                uncertain: BTreeSet::new(),
             });
         };
         if !request.cells.is_empty() || !request.tasks.is_empty() {
@@ -54,7 +58,7 @@ impl Assumed {
                 "a deploy selects its own tasks; leave out tasks and cells",
             ));
         }
-        let (app, record) = (&context.app, deploy::find(context, DeployId(id))?);
+        let (app, record) = (&context.app, deploy::find_selected(context, DeployId(id))?);
         let code = record
             .workflows
             .iter()
@@ -63,8 +67,21 @@ impl Assumed {
             .settings
             .iter()
             .flat_map(|it| app.with_state(|state| with_setting(state, &record, &it.key)));
-        let mut withdrawals = BTreeMap::<_, Vec<Withdrawal>>::new();
+        let is_own = |it: &Withdrawal| it.since == record.created.index;
+        let mut withdrawals: BTreeMap<_, _> = app.with_state(|state| {
+            let all = record.namespace.entries(state.workflows());
+            let own = all.filter(|(_, it)| it.withdrawals.iter().any(is_own));
+            own.map(|(name, it)| (name.clone(), it.withdrawals.to_vec())).collect()
+        });
+        let (known, mut uncertain) = (withdrawals.clone(), BTreeSet::new());
         for (workflow, mut made) in code.chain(values) {
+            // A rollback or a revert has said which versions were faulty.
+            let is_code = |it: &Withdrawal| is_own(it) && it.versions.is_some();
+            if is_code(&made) && known.get(&workflow).is_some_and(|all| all.iter().any(is_code)) {
+                continue;
+            }
+            uncertain
+                .extend(made.versions.as_ref().filter(|it| it.len() > 1).map(|_| workflow.clone()));
             let all = withdrawals
                 .entry(workflow)
                 .or_insert_with_key(|it| app.with_state(|state| stored(state, it)));
@@ -72,8 +89,14 @@ impl Assumed {
                 .extend(all.iter().filter(|it| it.since == made.since).flat_map(|it| &it.kept));
             all.push(made);
         }
+        if withdrawals.is_empty() {
+            let detail = format!(
+                "deploy {id} has no code or setting that was replaced since; first roll it back, or deploy a fix"
+            );
+            return Err(ApiError::new(Code::Conflict, detail));
+        }
         let namespace = name.map_or_else(|| record.namespace.clone(), Name::namespace);
-        Ok(Self { namespace, withdrawals, since: Some(record.created.index) })
+        Ok(Self { namespace, withdrawals, since: Some(record.created.index), uncertain })
     }
 
     /// Assumes that the results of some dates are fine. Returns the commands that say so.
@@ -102,7 +125,7 @@ fn with_setting(state: &State, record: &DeployRecord, key: &SettingKey) -> Vec<(
     let changes = later
         .map(|it| it.created.index)
         .chain(state.settings(*kind).get(name).map(|it| it.changed.index));
-    let until = changes.filter(|&index| index > since).min().unwrap_or(LogIndex(u64::MAX));
+    let Some(until) = changes.filter(|&index| index > since).min() else { return Vec::new() };
     let all = withdrawn_with(state, key, since).into_iter();
     all.map(|(name, it)| (name, Withdrawal { until, ..it })).collect()
 }

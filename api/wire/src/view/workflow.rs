@@ -167,7 +167,7 @@ impl WorkflowView {
             created_at: UnixMs(0),
             created_index: LogIndex(0),
             commit: Default::default(),
-            fingerprint: Default::default(),
+            edits: Default::default(),
         };
         let (versions, pause, schedules, triggers) = Default::default();
         let (left, provenance, withdrawals, first_name) = Default::default();

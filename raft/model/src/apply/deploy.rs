@@ -18,7 +18,7 @@ use crate::state::State;
 use crate::state::deploy::{ChangedSetting, ChangedWorkflow, DeployRecord, Shelved, Staged};
 use crate::types::audit::AuditAction;
 use crate::types::deploy::{
-    Content, Declared, DeployCause, SettingKey, Withdrawal, WorkflowChange,
+    Content, Declared, DeployCause, Provenance, SettingKey, Withdrawal, WorkflowChange,
 };
 use crate::types::effect::Event;
 use crate::types::id::{DeployId, Name};
@@ -246,7 +246,7 @@ fn change_workflow(
     change: WorkflowChange,
     id: Option<DefinitionId>,
 ) -> Result<Option<ChangedWorkflow>, Rejection> {
-    let WorkflowChange { name, renamed_from, expected, content, commit, fingerprint, provenance } =
+    let WorkflowChange { name, renamed_from, expected, content, commit, edits, provenance } =
         change;
     let latest = state.workflows.get(&name).map(|it| it.latest().1.definition);
     let mut deleted = None;
@@ -275,19 +275,25 @@ fn change_workflow(
         }
         (Content::Same | Content::Bundle(_) | Content::Reinstated, _) => {}
     }
-    version::describe(state, output, &name, commit, fingerprint);
+    version::describe(state, output, &name, commit, edits);
+    let mut taken_from = None;
     let after = state.workflows.get_mut(&name).map(|found| {
+        let is_taken = |old: &Provenance| {
+            old.project.is_some()
+                && provenance.as_ref().is_some_and(|new| new.project != old.project)
+        };
+        taken_from = found.provenance.0.clone().filter(is_taken);
         found.provenance.0 = provenance.or(found.provenance.0.take());
         found.tag()
     });
     let before = Some(expected.version).filter(|&number| number > 0);
-    if before == after.map(|it| it.version) && renamed_from.is_none() {
+    if before == after.map(|it| it.version) && renamed_from.is_none() && taken_from.is_none() {
         return Ok(None);
     }
     output
         .actions
         .extend(after.map(|_| AuditAction::new("put", "workflow", &name).of(Some(&name))));
-    Ok(Some(ChangedWorkflow { name, renamed_from, before, after, deleted }))
+    Ok(Some(ChangedWorkflow { name, renamed_from, taken_from, before, after, deleted }))
 }
 
 fn shelve(state: &mut State, name: &Name) -> Option<Shelved> {
@@ -333,7 +339,7 @@ fn reinstate(
     let schedules = std::mem::take(&mut workflow.schedules).into_iter();
     let schedules = schedules.map(|(name, schedule)| RemovedSchedule { name, schedule });
     state.removed_schedules.0.insert(name.clone(), schedules.collect());
-    workflow.triggers.values_mut().for_each(|trigger| trigger.since = state.stamp());
+    let triggers = workflow.triggers.clone();
     state.hold_definition(workflow.latest().1.definition, || Arc::unwrap_or_clone(definition));
     state.workflows.insert(name.clone(), workflow);
     state.packed.0.extend(packed.map(|it| (name.clone(), it)));
@@ -343,6 +349,8 @@ fn reinstate(
     state.trim_versions(name, kept.len());
     kept.into_iter().for_each(|bundle| state.touch_bundle(bundle));
     version::activate(state, output, name);
+    // The files that have arrived in between still start runs, as after an outage.
+    state.workflows.entry(name.clone()).and_modify(|it| it.triggers = triggers);
     Ok(())
 }
 

@@ -27,6 +27,13 @@ pub(super) fn check_name(
     let current = state.renames.current(name);
     let old =
         new.renamed_from.as_ref().filter(|it| *it != name && state.workflows.contains_key(*it));
+    let mut ids = state.renames.tasks.get(name).into_iter().flatten();
+    let has_task = |id: &Name| new.tasks.iter().any(|task| task.id == *id);
+    if let Some((former, now)) = ids.find(|(former, now)| has_task(former) && has_task(now)) {
+        return Err(NamespaceError::Invalid(format!(
+            "task {now} of {name} has results under its former id {former}; give the new task another id"
+        )));
+    }
     let message = match old {
         _ if current != name => format!(
             "workflow {name} was renamed to {current}; use that name, or add `renamed_from: {}` to \
@@ -157,7 +164,7 @@ pub(super) fn restate_all(state: &mut State, output: &mut Output) {
             continue;
         };
         version::put(state, output, &name, followed);
-        version::describe(state, output, &name, latest.commit.0, latest.fingerprint.0);
+        version::describe(state, output, &name, latest.commit.0, Vec::new());
     }
 }
 

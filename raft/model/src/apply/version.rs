@@ -4,7 +4,7 @@ use crate::apply::output::Output;
 use crate::apply::{concurrency, import, rename, turns, wait};
 use crate::format::{Feature, Since};
 use crate::state::State;
-use crate::types::deploy::Fingerprint;
+use crate::types::deploy::Edit;
 use crate::types::effect::Event;
 use crate::types::id::Name;
 use crate::types::rejection::Rejection;
@@ -54,17 +54,19 @@ pub(super) fn put_unpacked(
     (tag, true)
 }
 
-/// Records the git commit and the fingerprint of the latest version, unless it keeps those it has.
+/// Records the git commit and the edits of the latest version, unless it keeps those it has.
 pub(super) fn describe(
     state: &mut State,
     output: &mut Output,
     name: &Name,
     commit: Option<GitCommit>,
-    fingerprint: Option<Fingerprint>,
+    edits: Vec<Edit>,
 ) {
     let latest = state.workflows.get_mut(name).and_then(|it| it.versions.values_mut().next_back());
     let Some(latest) = latest else { return };
-    latest.fingerprint.0 = latest.fingerprint.or(fingerprint);
+    if latest.edits.is_empty() {
+        latest.edits.0 = edits;
+    }
     if let Some(commit) = commit.filter(|it| it.replaces(latest.commit.as_ref())) {
         latest.commit.0 = Some(commit);
         output.events.push(Event::Workflows);
@@ -86,7 +88,7 @@ pub(super) fn add_version(
         created_at: stamp.at,
         created_index: stamp.index,
         commit: Since(None),
-        fingerprint: Since(None),
+        edits: Since::default(),
     };
     state.hold_definition(id, || definition);
     let found = state.workflows.entry(name.clone()).or_insert_with(|| Workflow {

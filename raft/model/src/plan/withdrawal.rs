@@ -5,51 +5,109 @@
 //! a changed file counts for all scripts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash as _;
 
 use quorate_expression::is_template;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::{Reads, connection_names};
 use crate::state::State;
 use crate::state::deploy::{ChangedWorkflow, DeployRecord};
-use crate::types::deploy::{Fingerprint, SettingKey, Withdrawal};
+use crate::types::deploy::{DeployCause, Edit, Edited, SettingKey, Withdrawal};
 use crate::types::id::{LogIndex, Name};
 use crate::types::setting::SettingKind;
 use crate::types::workflow::{Action, Definition, KindFacts, TaskDefinition, WorkKind};
 
-/// Returns the share of one file in a [`Fingerprint`]. The shares of several files add up.
+/// The most tasks, and the most project files, whose edits a version records.
+pub const EDITS_MAX: usize = 32;
+
+/// Returns the difference that an [`Edit`] records for two texts.
 #[must_use]
-pub fn line_sum(path: &str, content: &[u8]) -> u64 {
-    let (seed, lines) = (xxh3_64(path.as_bytes()), content.split(|&byte| byte == b'\n'));
-    lines.fold(0, |sum, line| sum.wrapping_add(xxh3_64_with_seed(line, seed)))
+pub fn difference(old: &[u8], new: &[u8]) -> u64 {
+    let sum =
+        |text: &[u8]| text.split(|&byte| byte == b'\n').map(xxh3_64).fold(0, u64::wrapping_add);
+    sum(new).wrapping_sub(sum(old))
 }
 
-/// Returns the version after which the change came that `new` reverts.
+/// Returns the edits to a workflow's file, and to the tasks that both versions have.
 #[must_use]
-pub fn reverted_to(
-    state: &State,
-    name: &Name,
-    new: &Definition,
-    print: Fingerprint,
-) -> Option<u32> {
+pub fn edits(old: &Definition, new: &Definition) -> Vec<Edit> {
+    let tasks: BTreeMap<_, _> = new.tasks.iter().map(|task| (&task.id, task)).collect();
+    let pairs = old.tasks.iter().filter_map(|it| Some((it, *tasks.get(new.own_id(&it.id))?)));
+    let changed = pairs.filter(|(old, new)| old != new);
+    let tasks =
+        changed.map(|(old, new)| (Edited::Task(new.id.clone()), code(new).wrapping_sub(code(old))));
+    let source = (old.source != new.source)
+        .then(|| difference(old.source.as_bytes(), new.source.as_bytes()));
+    let all = source.map(|it| (Edited::Source, it)).into_iter().chain(tasks);
+    all.filter(|(_, difference)| *difference != 0).take(EDITS_MAX).collect()
+}
+
+/// Returns the edits that lead from a workflow's latest version back to the version `number`.
+#[must_use]
+pub fn edits_back(state: &State, name: &Name, number: u32) -> Vec<Edit> {
+    let later =
+        state.workflows().get(name).into_iter().flat_map(|it| it.versions.range(number..).skip(1));
+    let mut all: Vec<Edit> = Vec::new();
+    for (part, difference) in later.flat_map(|(_, it)| &it.edits.0) {
+        match all.iter_mut().find(|(known, _)| known == part) {
+            Some((_, sum)) => *sum = sum.wrapping_sub(*difference),
+            None => all.push((part.clone(), difference.wrapping_neg())),
+        }
+    }
+    all.into_iter().filter(|(_, sum)| *sum != 0).take(2 * EDITS_MAX).collect()
+}
+
+/// Returns what a workflow withdraws because its version `new`, with these edits, reverts changes.
+#[must_use]
+pub fn reverted(state: &State, name: &Name, new: &Definition, edits: &[Edit]) -> Vec<Withdrawal> {
     let versions = Vec::from_iter(state.version_outlines(name));
-    let (latest, earlier) = versions.split_first()?;
     let id = std::cell::LazyCell::new(|| new.id());
-    let equal = earlier.iter().find(|it| {
-        it.bundle == *new.bundle
-            && it.version.fingerprint.is_none_or(|known| known == print)
-            && it.version.definition == *id
-    });
-    let opposite = |part: usize| {
-        let undone = (*latest.version.fingerprint)?[part].wrapping_sub(print[part]);
-        let mut later = BTreeSet::new();
-        versions.iter().filter(|_| undone != 0).find(|it| {
-            let Some(sum) = it.version.fingerprint.map(|it| it[part]) else { return false };
+    let mut earlier = versions.iter().skip(1);
+    if let Some(equal) = earlier.find(|it| it.bundle == *new.bundle && it.version.definition == *id)
+    {
+        return withdrawn_after(state, name, equal.number, new).into_iter().collect();
+    }
+    // For each version after which a reverted change came, the parts of those changes.
+    let mut goods = BTreeMap::<u32, Vec<&Edited>>::new();
+    for (part, difference) in edits {
+        let is_part = |other: &Edited| match (other, part) {
+            (Edited::Task(other), Edited::Task(id)) => new.own_id(other) == id,
+            _ => other == part,
+        };
+        let (mut sum, mut later) = (0_u64, BTreeSet::new());
+        let found = versions.array_windows().find(|[version, _]| {
             later.insert(sum);
-            later.contains(&sum.wrapping_add(undone))
-        })
+            let edit = version.version.edits.iter().find(|(other, _)| is_part(other));
+            sum = sum.wrapping_sub(edit.map_or(0, |it| it.1));
+            later.contains(&sum.wrapping_sub(*difference))
+        });
+        found.into_iter().for_each(|[_, good]| goods.entry(good.number).or_default().push(part));
+    }
+    let withdrawal = |(good, parts): (u32, Vec<&Edited>)| {
+        let mut found = withdrawn_after(state, name, good, new)?;
+        found.tasks.retain(|id| {
+            parts.iter().any(|part| !matches!(part, Edited::Task(other) if other != new.own_id(id)))
+        });
+        Some(found)
     };
-    equal.or_else(|| opposite(1)).or_else(|| opposite(0)).map(|it| it.number)
+    goods.into_iter().filter_map(withdrawal).collect()
+}
+
+/// Returns what a workflow withdraws if it is created again after a rollback has deleted it.
+#[must_use]
+pub fn recreated(state: &State, name: &Name, new: &Definition) -> Option<Withdrawal> {
+    let mut changes = state.deploys().values().rev().filter_map(|deploy| {
+        let at = deploy.workflows.binary_search_by(|it| it.name.cmp(name)).ok()?;
+        Some((deploy.head.cause, &deploy.workflows[at]))
+    });
+    let (DeployCause::Rollback(undone), change) = changes.next()? else { return None };
+    let tasks = changed_tasks(change.deleted_definition()?, new);
+    Some(Withdrawal {
+        tasks,
+        since: state.deploys().get(&undone)?.created.index,
+        ..Withdrawal::default()
+    })
 }
 
 /// Returns what a workflow withdraws if `new` takes back the changes after the version `good`.
@@ -82,8 +140,8 @@ pub fn withdrawn_with(state: &State, key: &SettingKey, since: LogIndex) -> Vec<(
     owner.entries(state.workflows()).filter_map(withdrawal).collect()
 }
 
-/// Returns the results of one workflow that come from the code of a deploy: those of its version,
-/// and of the later versions that differ from the latest.
+/// Returns the results of one workflow that may come from the code of a deploy. Nobody has said which
+/// later version has fixed it, so these are the results of all that differ from the latest.
 #[must_use]
 pub fn made_by(
     state: &State,
@@ -91,7 +149,11 @@ pub fn made_by(
     change: &ChangedWorkflow,
 ) -> Option<(Name, Withdrawal)> {
     let (name, made) = (state.renames().current(&change.name), change.after?.version);
-    let (latest, last) = (state.latest_definition(name)?, state.workflows().get(name)?.latest().0);
+    let (latest, found) = (state.latest_definition(name)?, state.workflows().get(name)?);
+    // The numbers start again if a workflow is deleted and created.
+    if found.versions.get(&made).is_some_and(|it| it.created_index != deploy.created.index) {
+        return None;
+    }
     let definition = |number: u32| {
         let stored = state.version_definition(name, number)?;
         Some(state.renames().follow(name, &stored).map_or(stored, Into::into))
@@ -102,12 +164,12 @@ pub fn made_by(
     };
     let is_faulty = |number: &u32| {
         let differs = |id: &Name| tasks.iter().any(|it| latest.own_id(it) == latest.own_id(id));
-        *number == made
-            || definition(*number).is_none_or(|it| changed_tasks(&it, latest).iter().any(differs))
+        definition(*number).is_none_or(|it| changed_tasks(&it, latest).iter().any(differs))
     };
-    let versions = Some((made..=last).filter(is_faulty).collect());
-    let since = deploy.created.index;
-    (!tasks.is_empty())
+    let versions = Vec::from_iter((made..found.latest().0).filter(is_faulty));
+    let (is_replaced, versions, since) =
+        (versions.contains(&made), Some(versions), deploy.created.index);
+    is_replaced
         .then(|| (name.clone(), Withdrawal { tasks, since, versions, ..Withdrawal::default() }))
 }
 
@@ -187,26 +249,25 @@ fn changed_tasks(old: &Definition, new: &Definition) -> Vec<Name> {
             | Action::Workflow(_) => false,
         };
         is_affected
-            || !has_same_code(task, other)
+            || code(task) != code(other)
             || needs(old, task) != needs(new, other)
             || before_lacking.contains(&Some(other.id.clone()))
             || !values.is_empty() && reads_value()
     })
 }
 
-fn has_same_code(old: &TaskDefinition, new: &TaskDefinition) -> bool {
-    let is_same_action = match (old.action.wait(), new.action.wait()) {
-        (Some(old), Some(new)) => old.condition == new.condition,
-        _ => old.action == new.action,
-    };
-    let items = |task: &TaskDefinition| task.for_each.as_ref().map(|it| it.items.clone());
-    is_same_action
-        && items(old) == items(new)
-        && (&old.env, &old.environment, &old.workspace)
-            == (&new.env, &new.environment, &new.workspace)
-        && (&old.when, old.trigger_rule, old.disabled)
-            == (&new.when, new.trigger_rule, new.disabled)
-        && (&old.connections, &old.artifacts) == (&new.connections, &new.artifacts)
+/// Returns a hash of what decides a task's result.
+fn code(task: &TaskDefinition) -> u64 {
+    let mut hasher = Xxh3::new();
+    match task.action.wait() {
+        Some(wait) => wait.condition.hash(&mut hasher),
+        None => task.action.hash(&mut hasher),
+    }
+    (&task.env, &task.environment, &task.workspace, &task.connections, &task.artifacts)
+        .hash(&mut hasher);
+    (task.for_each.as_ref().map(|it| &it.items), &task.when, task.trigger_rule, task.disabled)
+        .hash(&mut hasher);
+    hasher.digest()
 }
 
 /// Returns the parameters and variables to which two versions give other values.

@@ -8,7 +8,9 @@ use uuid::Uuid;
 
 use crate::state::State;
 use crate::state::packed::PackedVersions;
-use crate::types::deploy::{Declared, DeployHead, SettingKey, Withdrawal, WorkflowChange};
+use crate::types::deploy::{
+    Declared, DeployHead, Provenance, SettingKey, Withdrawal, WorkflowChange,
+};
 use crate::types::id::{DeployId, Name, UnixMs};
 use crate::types::namespace::Namespace;
 use crate::types::renames::Renames;
@@ -69,6 +71,8 @@ pub struct ChangedWorkflow {
     pub name: Name,
     /// The name before it, if that was another.
     pub renamed_from: Option<Name>,
+    /// Its source before the deploy, if that was another named project.
+    pub taken_from: Option<Provenance>,
     /// The latest version before it.
     pub before: Option<u32>,
     /// The latest version after it.

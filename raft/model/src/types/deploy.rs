@@ -60,8 +60,8 @@ pub struct WorkflowChange {
     pub content: Content,
     /// The git commit of that version.
     pub commit: Option<GitCommit>,
-    /// The fingerprint of that version.
-    pub fingerprint: Option<Fingerprint>,
+    /// What that version changes.
+    pub edits: Vec<Edit>,
     /// `None` keeps the stored one.
     pub provenance: Option<Provenance>,
 }
@@ -70,8 +70,8 @@ impl WorkflowChange {
     /// Creates a change that keeps the name and the provenance.
     #[must_use]
     pub fn new(name: Name, expected: VersionTag, content: Content) -> Self {
-        let (renamed_from, commit, fingerprint, provenance) = Default::default();
-        Self { name, renamed_from, expected, content, commit, fingerprint, provenance }
+        let (renamed_from, commit, edits, provenance) = Default::default();
+        Self { name, renamed_from, expected, content, commit, edits, provenance }
     }
 
     /// Returns the name that the workflow has before the change.
@@ -107,11 +107,22 @@ pub enum Content {
     Reinstated,
 }
 
-/// A sum over the lines of the workflow file, and one over those of the project files.
+/// A part of a workflow that can be reverted by itself.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Edited {
+    /// The workflow file.
+    Source,
+    /// The code of a task.
+    Task(Name),
+    /// A project file, by the hash of its path.
+    File(u64),
+}
+
+/// The change that a version has made to a part, as the difference between two sums over its lines.
 ///
-/// The difference between two fingerprints depends only on the lines that were added and removed. A
-/// reverted change is therefore recognized by the opposite difference, whatever came in between.
-pub type Fingerprint = [u64; 2];
+/// The difference depends only on the lines that were added and removed. A reverted change is
+/// therefore recognized by the opposite difference, whatever came in between.
+pub type Edit = (Edited, u64);
 
 /// Identifies something that a project file declares.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -185,9 +196,15 @@ impl Withdrawal {
             && self.tasks.iter().any(|id| task.is(id))
     }
 
-    /// Whether the results of a date were declared to be fine.
+    /// Whether it covers the version that a run of the date `at` got in the entry `created`.
     #[must_use]
-    pub fn keeps(&self, at: UnixMs) -> bool {
+    pub fn covers_version(&self, version: u32, created: LogIndex, at: UnixMs) -> bool {
+        let has_version = self.versions.as_ref().is_some_and(|it| it.contains(&version));
+        has_version && created >= self.since && !self.tasks.is_empty() && !self.keeps(at)
+    }
+
+    /// Whether the results of a date were declared to be fine.
+    fn keeps(&self, at: UnixMs) -> bool {
         self.kept.iter().any(|&(first, last)| (first..=last).contains(&at))
     }
 }

@@ -10,6 +10,7 @@ mod growth;
 mod jobs;
 mod life_cycle;
 mod log_time;
+mod moves;
 mod performance;
 mod poison;
 mod project;

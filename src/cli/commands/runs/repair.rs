@@ -73,7 +73,7 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
     show(&plan, output, args.dry_run || (is_empty && output.is_machine_readable()))?;
     let kept = counted(plan.kept_dates, "date");
     if plan.kept_dates > 0 {
-        eprint_line(format_args!("the withdrawn results of {kept} are kept, and no longer stale"));
+        eprint_line(format_args!("this keeps the withdrawn results of {kept}"));
     } else if plan.dates.is_empty() {
         eprint_line("nothing to repair: no date is failed, missing or stale; --task reruns a task");
         return Ok(Exit::Done);
@@ -130,14 +130,9 @@ fn work(date: &RepairDateView) -> String {
     let older = date.reused_versions.iter().filter(|it| it.version != date.version);
     let older = older.map(|it| {
         let tasks = Vec::from_iter(it.tasks.iter().map(Name::as_str)).join(", ");
-        (
-            "reuses",
-            format!(
-                "{tasks} of version {} (changed since: {})",
-                it.version,
-                it.changes(str::to_owned)
-            ),
-        )
+        let changes = Some(it.changes(str::to_owned)).filter(|it| !it.is_empty());
+        let changes = changes.map(|it| format!(" (changed since: {it})")).unwrap_or_default();
+        ("reuses", format!("{tasks} of version {}{changes}", it.version))
     });
     parts.chain(older).fold(date.work(), |all, (word, text)| format!("{all}; {word} {text}"))
 }

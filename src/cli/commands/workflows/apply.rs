@@ -196,9 +196,12 @@ pub(crate) async fn deploy_all(
         print(&args.output, &Page::whole(put))?;
     }
     for deploy in &done.deploys {
+        let (id, namespace) = (deploy.id, &deploy.namespace);
+        let flag =
+            (*namespace != Namespace::default()).then(|| format!(" --namespace {namespace}"));
+        let flag = flag.unwrap_or_default();
         eprint_line(format_args!(
-            "deploy {0} is in effect; undo it with `quorate rollback {0}`",
-            deploy.id
+            "deploy {id} is in effect; undo it with `quorate rollback {id}{flag}`"
         ));
     }
     Ok(Exit::Done)
@@ -269,14 +272,14 @@ impl Deployment {
         }
         let others = others(client, self.stored.values().map(|it| &it.name).collect()).await?;
         let projects: BTreeSet<_> = self.workflows.iter().map(|it| &it.source.project).collect();
-        let (pruned, staying): (Vec<_>, Vec<_>) = others.iter().partition(|it| {
+        let pruned = others.iter().filter(|it| {
             prunes
                 && has_labels(it, &args.selector)
                 && (it.project.is_none() || projects.contains(&it.project))
         });
-        self.pruned = pruned.iter().map(|it| it.name.to_string()).collect();
+        self.pruned = pruned.map(|it| it.name.to_string()).collect();
         found.check_undefined(&self.pruned)?;
-        rename::check_undeclared(client, &new, &staying).await
+        rename::check_undeclared(client, &new, &others).await
     }
 }
 

@@ -29,8 +29,8 @@ pub(super) async fn stored(
         .flat_map(|it| it.former_names.iter().chain([&it.name]).map(move |name| (name, it)));
     let (known, mut stored) = (BTreeMap::from_iter(known), BTreeMap::new());
     for LocalWorkflow { parsed, source, .. } in &*workflows {
-        let declared =
-            parsed.definition.renamed_from.as_ref().and_then(|it| known.get(it).copied());
+        // A copy of a file may still have the key that has renamed the original.
+        let declared = parsed.definition.renamed_from.as_ref().and_then(|it| all.get(it));
         // A reverted commit brings the former name back, in place of the current one.
         let is_reverted = |it: &&DeployedWorkflow| {
             let is_replaced =
@@ -55,14 +55,15 @@ pub(super) async fn stored(
     Ok(stored)
 }
 
-/// Stops if a new workflow takes the place of one of the `others`, which would still start runs.
+/// Stops if a new workflow takes the place of one of the `others`. Both would run, or the new one
+/// would lack the dates and the pause of the old.
 pub(super) async fn check_undeclared(
     client: &Client,
     new: &[&LocalWorkflow],
-    others: &[&WorkflowSummary],
+    others: &[WorkflowSummary],
 ) -> anyhow::Result<()> {
     let (mut mistakes, mut compared) = (Mistakes::default(), 0);
-    for old in others.iter().filter(|it| it.pause.is_none()) {
+    for old in others {
         let Some(file) = &old.file else { continue };
         let alike = || new.iter().filter(|it| it.source.project == old.project);
         let in_file = alike().find(|it| it.source.file.as_ref() == Some(file));
@@ -77,8 +78,8 @@ pub(super) async fn check_undeclared(
         if let Some(new) = successor.filter(|_| view.schedules.len() + view.triggers.len() > 0) {
             let (name, old) = (&new.parsed.name, &old.name);
             let line = format!(
-                "{name} takes the place of {old}, so both would run; add `renamed_from: {}` to \
-                 {name}, or delete {old}",
+                "{name} takes the place of {old}, but would not continue it; add `renamed_from: {}` \
+                 to {name}, or first delete {old}",
                 old.local_str()
             );
             mistakes.add(name, Warning::UndeclaredRename, line);

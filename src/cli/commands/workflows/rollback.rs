@@ -15,7 +15,7 @@ use crate::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, print_one};
 use crate::render::rows::age;
 use crate::render::stdio::{eprint_issue, eprint_line, stdout};
 use crate::session::confirm::confirm_effect;
-use crate::session::connect::{self, now_ms};
+use crate::session::connect::now_ms;
 use crate::session::destination::{Destination, TargetArgs};
 use crate::session::exit::{Exit, Failure};
 use crate::session::options::{Global, user};
@@ -48,13 +48,10 @@ pub struct RollbackArgs {
 /// If there is no such deploy, one of its workflows or settings has changed since, or the user does
 /// not confirm.
 pub(crate) async fn rollback(global: &Global, args: RollbackArgs) -> anyhow::Result<Exit> {
-    let (client, id) = if let Some(id) = args.deploy {
-        (connect::client(global).await?, id)
-    } else {
-        let client =
-            Destination::of_dir(global, &args.target, ".".as_ref())?.client(global).await?;
-        let id = newest(&client).await?;
-        (client, id)
+    let client = Destination::of_dir(global, &args.target, ".".as_ref())?.client(global).await?;
+    let id = match args.deploy {
+        Some(id) => id,
+        None => newest(&client).await?,
     };
     let mut deploy = client.get_deploy(id).await?;
     let (keep_results, draft) = (args.keep_results, Some(Client::new_draft()));

@@ -40,7 +40,7 @@ impl PutWorkflow {
         }
 
         let (tag, changed) = put(state, output, &name, definition);
-        describe(state, output, &name, commit.0, None);
+        describe(state, output, &name, commit.0, Vec::new());
         Ok(Reply::WorkflowPut { tag, changed })
     }
 }

@@ -41,14 +41,14 @@ impl SetBundle {
             return Err(Rejection::NoSuchWorkflow { workflow: name });
         };
         if *state.definition(id).bundle == Some(bundle) {
-            describe(state, output, &name, commit, None);
+            describe(state, output, &name, commit, Vec::new());
             return Ok(Reply::WorkflowPut { tag, changed: false });
         }
 
         state.unregister_triggers(&name);
         let definition = state.take_latest_with_bundle(&name, id, bundle);
         let tag = add_version(state, output, &name, definition.id(), definition);
-        describe(state, output, &name, commit, None);
+        describe(state, output, &name, commit, Vec::new());
         Ok(Reply::WorkflowPut { tag, changed: true })
     }
 }

@@ -73,10 +73,19 @@ impl Dates<'_> {
         Ok(earlier.filter(|zone| zone != own))
     }
 
+    /// Returns the newest run whose version, and so its zone, was not withdrawn.
+    fn last_sound_run<'d>(&self, name: &Name, date: &'d Date) -> Option<&'d RunRecord> {
+        let live = self.live(name);
+        let all = self.withdrawals.get(name).unwrap_or(&live.withdrawals);
+        date.runs.iter().rfind(|run| {
+            !all.iter().any(|it| it.covers_version(run.version, run.created.index, date.at))
+        })
+    }
+
     /// Returns the zone in which a date has run, or else that of the version which gave it its time.
     fn earlier_zone(&self, name: &Name, date: &Date) -> Option<String> {
         let named = |zone: &Option<String>| zone.as_deref().unwrap_or(ZONE_DEFAULT).to_owned();
-        if let Some(run) = date.runs.last() {
+        if let Some(run) = self.last_sound_run(name, date) {
             return Some(named(&run.outline.timezone));
         }
         let live = self.live(name);
@@ -159,7 +168,7 @@ impl Dates<'_> {
             since = self.scheduled_since((name, definition), at, chosen)?;
         }
         let since = since.or_else(|| recorded_since(&date, head, |_| true));
-        let recorded = date.runs.last().map(|run| run.outline.timezone.clone());
+        let recorded = self.last_sound_run(name, &date).map(|run| run.outline.timezone.clone());
         let is_kept = definition.conventions.shares_timezone;
         let recorded =
             recorded.or_else(|| is_kept.then(|| self.earlier_zone(name, &date))?.map(Some));

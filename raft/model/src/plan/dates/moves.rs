@@ -13,7 +13,7 @@ use quorate_expression::Zone;
 use super::sequence::{Lane, Period, last_of};
 use super::{instant, window_ranges};
 use crate::plan::ticks::{Move, Ticks};
-use crate::types::id::UnixMs;
+use crate::types::id::{DurationMs, UnixMs};
 use crate::types::workflow::{ScheduleDefinition, Timing};
 
 /// A unit of the calendar: its window, the length of the name of its start, and its noun.
@@ -106,7 +106,16 @@ fn lost_by<'a>(periods: &[Period<'a>], new: usize, lane: Lane<'a>) -> Option<Los
 
 /// Returns the unit that holds a time, in the zone of its schedule.
 fn range_of((window, ..): Unit, (at, spec): (UnixMs, &ScheduleDefinition)) -> Range<UnixMs> {
-    window_ranges(window, at, at, spec.timezone.as_deref()).pop().unwrap_or_else(|| instant(at))
+    // A window comes as one range for each day, and may end before its unit does.
+    let start_of = |at| {
+        window_ranges(window, at, at, spec.timezone.as_deref()).first().map_or(at, |it| it.start)
+    };
+    let hours = match window {
+        "this_month" => 32 * 24,
+        "this_week" => 8 * 24,
+        _ => 36,
+    };
+    start_of(at)..start_of(start_of(at).after(DurationMs(hours * 3_600_000)))
 }
 
 /// Returns the time of a schedule's own pattern in the unit that holds `at`, if it has exactly one.

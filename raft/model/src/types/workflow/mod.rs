@@ -35,7 +35,7 @@ use crate::format::{FormatVersion, Since};
 use crate::types::alert::AlertRule;
 use crate::types::bundle::BundleId;
 use crate::types::connection::ConnectionUse;
-use crate::types::deploy::{Fingerprint, Provenance, Withdrawal};
+use crate::types::deploy::{Edit, Provenance, Withdrawal};
 use crate::types::exit::ExitCodes;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
@@ -137,9 +137,9 @@ pub struct Version {
     /// The git commit from which the version was deployed.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub commit: Since<3, Option<GitCommit>>,
-    /// Set if a deploy made the version.
+    /// Empty unless a deploy made the version.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub fingerprint: Since<6, Option<Fingerprint>>,
+    pub edits: Since<6, Vec<Edit>>,
 }
 
 /// A compiled workflow: validated, and with its references resolved.
