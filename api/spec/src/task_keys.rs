@@ -70,7 +70,7 @@ pub(crate) static TASK: Schema = Schema {
             "anyOf": [{"type": "boolean"}, {"enum": ["last_run"]}], "default": false,
         },
         /// The former id of the task. Its results, and the waits for them, follow it to the new one.
-        "renamed_from": {"type": "string", "examples": ["load"]},
+        "renamed_from": {"type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9._ª-ￜ-]{0,127}$"},
         /// Do not run the task, and treat it as succeeded.
         "disabled": {"type": "boolean", "default": false},
         /// Upstream tasks whose artifacts are copied into the working directory before the script

@@ -9,8 +9,8 @@ use quorate_model::plan::withdrawal::{
 };
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    ChangedWorkflow, Command, Content, Declared, DeployId, DeployRecord, Name, Namespace, Run,
-    SettingKey, State, VersionTag, Withdrawal, WorkflowChange,
+    ChangedWorkflow, Command, Content, Declared, DeployId, DeployRecord, LogIndex, Name, Namespace,
+    Run, SettingKey, State, VersionTag, Withdrawal, WorkflowChange,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
@@ -281,20 +281,7 @@ pub(crate) fn announce(
     let (deploy, active) = app.with_state(|state| {
         let deploy =
             state.deploys().iter().find(|(_, it)| it.created.index == *since).map(|it| *it.0);
-        let active = all.iter().map(|(name, withdrawal)| {
-            let is_faulty =
-                |version: &u32| withdrawal.versions.iter().flatten().any(|it| it == version);
-            let runs = state
-                .runs_of(name.as_str())
-                .filter(|(_, it)| it.end().is_none())
-                .map(|it| it.1.version);
-            let backfills = state
-                .backfills()
-                .values()
-                .filter(|it| it.schedule.workflow == *name && !it.is_finished());
-            runs.chain(backfills.map(|it| it.version)).filter(is_faulty).count()
-        });
-        (deploy, active.sum::<usize>())
+        (deploy, still_active(state, all.iter().map(|(name, it)| (name, it))))
     });
     let names = Vec::from_iter(BTreeSet::from_iter(all.iter().map(|(name, _)| name.as_str())));
     let (shown, rest) = names.split_at(names.len().min(NAMES_SHOWN));
@@ -304,16 +291,45 @@ pub(crate) fn announce(
     let selection =
         deploy.map_or_else(|| format!("{first} --from DATE"), |id| format!("--made-by {id}"));
     let namespace =
-        first.is_full().then(|| format!(" --namespace {}", first.namespace())).unwrap_or_default();
+        if first.is_full() { format!(" --namespace {}", first.namespace()) } else { String::new() };
     let help = format!(
         "run `quorate repair {selection}{namespace}`, with --keep-results if they are fine"
     );
     let mut issues = vec![warning(Warning::WithdrawnResults, message, help)];
-    if active > 0 {
-        let message = format!("{active} runs or backfills still execute the withdrawn code");
-        issues.push(warning(Warning::WithdrawnResults, message, "cancel them".to_owned()));
-    }
     issues
+        .extend(active.map(|it| warning(Warning::WithdrawnResults, it, "cancel them".to_owned())));
+    issues
+}
+
+/// Describes the runs and backfills that go on making faulty results, if there are any.
+pub(crate) fn still_active<'a>(
+    state: &State,
+    faulty: impl Iterator<Item = (&'a Name, &'a Withdrawal)>,
+) -> Option<String> {
+    let mut ids = BTreeSet::new();
+    for (name, Withdrawal { versions, until, .. }) in faulty.filter(|(_, it)| !it.tasks.is_empty())
+    {
+        let is_faulty = |version: u32| versions.as_ref().map(|it| it.contains(&version));
+        let has_old_settings = |run: &Run| *until == LogIndex(0) || run.created.index < *until;
+        let runs = state.runs_of(name.as_str()).filter(|(_, run)| {
+            run.end().is_none() && is_faulty(run.version).unwrap_or_else(|| has_old_settings(run))
+        });
+        ids.extend(runs.map(|(id, _)| format!("run {id}")));
+        let backfills = state.backfills().iter().filter(|(_, it)| {
+            it.schedule.workflow == *name
+                && !it.is_finished()
+                && is_faulty(it.version) == Some(true)
+        });
+        ids.extend(backfills.map(|(id, _)| format!("backfill {id}")));
+    }
+    let more = ids.len().checked_sub(NAMES_SHOWN + 1).map(|it| format!(" and {} more", it + 1));
+    let shown = Vec::from_iter(ids.into_iter().take(NAMES_SHOWN)).join(", ");
+    (!shown.is_empty()).then(|| {
+        format!(
+            "the faulty code or settings are still in use by {shown}{}",
+            more.unwrap_or_default()
+        )
+    })
 }
 
 /// Refuses to execute the version of a run again if it was withdrawn.

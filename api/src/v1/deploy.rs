@@ -60,6 +60,16 @@ pub(super) async fn get(Path(id): Path<u64>, context: RequestContext) -> ApiResu
     Ok(found(context.app.applied(), &view(&context.caller, DeployId(id), &record, true)))
 }
 
+/// Returns the same draft for a request that is repeated with its idempotency key.
+fn new_draft(write: &WriteRequest, request: &impl serde::Serialize) -> Uuid {
+    let caller = &write.context.caller;
+    write.key.as_ref().map_or_else(Uuid::now_v7, |key| {
+        let text =
+            serde_json::json!([key.key, caller.asker.who, caller.namespace(), request]).to_string();
+        Uuid::from_u128(xxhash_rust::xxh3::xxh3_128(text.as_bytes()))
+    })
+}
+
 /// Returns the answer to a request whose deploy has taken effect already.
 async fn repeated(context: &RequestContext, draft: Uuid) -> Result<Option<ApiResult>, ApiError> {
     context.query(&[])?;
@@ -80,7 +90,8 @@ async fn commit(write: &WriteRequest, part: Deploy, result: DeployResult) -> Api
 pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let write = write.without_body_hash()?;
     let mut request: DeployRequest = write.read()?;
-    let (context, draft) = (&write.context, request.draft.unwrap_or_else(Uuid::now_v7));
+    let (context, draft) =
+        (&write.context, request.draft.unwrap_or_else(|| new_draft(&write, &request)));
     if request.draft.is_none() && (request.more || request.part > 0) {
         return Err(invalid("draft", "a deploy in several parts needs a draft"));
     }
@@ -234,7 +245,8 @@ fn check_room(context: &RequestContext, part: &Deploy) -> Result<(), ApiError> {
 
 pub(super) async fn roll_back(Path(id): Path<u64>, write: WriteRequest) -> ApiResult {
     let RollbackRequest { draft, by, keep_results, dry_run } = write.read()?;
-    let (context, id, draft) = (&write.context, DeployId(id), draft.unwrap_or_else(Uuid::now_v7));
+    let (context, id, draft) =
+        (&write.context, DeployId(id), draft.unwrap_or_else(|| new_draft(&write, &id)));
     if let Some(answer) = repeated(context, draft).await? {
         return answer;
     }

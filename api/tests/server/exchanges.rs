@@ -81,6 +81,7 @@ impl Site {
                 }
                 panic!("{target} never has {value} at {pointer}");
             }
+            ["finish", "the", "upgrade"] => self.finish_upgrade(),
             ["lose", "a", "worker"] => {
                 let Holder(worker, epoch) = self.bare.worker();
                 let cause = LeaseEnd::Expired;

@@ -101,6 +101,13 @@ impl Site {
         Self { bare, router }
     }
 
+    pub(crate) fn finish_upgrade(&self) {
+        let leader = crate::repair::leader::Leader(&self.bare);
+        if !leader.read(|state| state.has(quorate_model::Feature::Deploys)) {
+            leader.upgrade();
+        }
+    }
+
     /// Also serves the router on a loopback port until the test ends.
     pub(crate) async fn listen(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -46,7 +46,6 @@ struct Team {
     run: String,
     archived: String,
     backfill: String,
-    deploy: String,
 }
 
 async fn send(site: &Site, token: &str, method: Method, path: &str, body: &Value) -> Answer {
@@ -98,12 +97,7 @@ impl Team {
         let days =
             json!({"schedule": format!("{name}-etl"), "from": "2024-01-01", "to": "2024-01-02"});
         let backfill = post("/v1/backfills", days).await;
-        let new =
-            json!({"name": format!("{name}-new"), "expected_version": 0, "source": "run: date"});
-        let made = send(site, OWN, Method::POST, "/v1/deploys", &json!({"workflows": [new]}))
-            .await
-            .is(200);
-        Self { name, bundle, run, archived, backfill, deploy: made["deploys"][0]["id"].to_string() }
+        Self { name, bundle, run, archived, backfill }
     }
 }
 
@@ -164,7 +158,7 @@ impl Teams {
             ("{task}", &format!("{}_done", team.name)),
             ("{bundle}", &team.bundle),
             ("{backfill}", &team.backfill),
-            ("{deploy}", &team.deploy),
+            ("{deploy}", if team.name == THEIRS { "1" } else { "2" }),
             ("{*path}", &format!("{}.txt", team.name)),
             ("{worker}", &self.worker),
             ("{instant}", "2024-01-01T00:00:00Z"),
@@ -209,6 +203,14 @@ impl Teams {
 #[tokio::test]
 async fn no_get_route_reveals_another_team() {
     let teams = Teams::new().await;
+    teams.site.finish_upgrade();
+    for team in [THEIRS, "ours"] {
+        let new =
+            json!({"name": format!("{team}-new"), "expected_version": 0, "source": "run: date"});
+        send(&teams.site, OWN, Method::POST, "/v1/deploys", &json!({"workflows": [new]}))
+            .await
+            .is(200);
+    }
     // The event stream never ends, and has its own test.
     let reads = ROUTES.iter().filter(|route| route.method == "get" && route.path != "/v1/events");
     for &Route { path, role, read_check, .. } in reads.filter(|route| route.role.is_some()) {

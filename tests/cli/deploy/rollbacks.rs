@@ -237,7 +237,8 @@ fn rollback_returns_a_workflow_to_its_project() {
 fn files_that_arrive_during_a_prune_start_runs_after_its_rollback() {
     let repo = shop();
     let inbox = repo.user.temporary().join("*.csv");
-    let trigger = format!("triggers: {{file: '{}', unchanged_for: 0s}}", inbox.display());
+    let trigger =
+        format!("triggers: {{file: {{path: '{}', unchanged_for: 0s}}, poll: 1s}}", inbox.display());
     repo.write_with_ledger("inbox.quorate.yaml", &format!("{trigger}\nrun: echo file >> $LEDGER"));
     repo.apply().exits(0);
     let arrive = |name: &str| repo.user.file(&format!("tmp/{name}.csv"), name);
@@ -256,4 +257,29 @@ fn files_that_arrive_during_a_prune_start_runs_after_its_rollback() {
     arrive("after");
     await_runs(3);
     assert_eq!(repo.ledger(), ["file"; 3]);
+}
+
+#[test]
+fn repair_of_a_deploy_names_the_work_that_it_cannot_mend() {
+    let repo = Repo::with_server(&[(
+        "w.quorate.yaml",
+        "params: {region: eu}\ntasks:\n- {id: load, run: date}\n",
+    )]);
+    repo.apply().exits(0);
+    let more = "run: date -u}\n- {id: trim, run: 'test ${{ params.region }} != slow || sleep 600'}";
+    repo.edit("w.quorate.yaml", "run: date}", more);
+    repo.apply().exits(0);
+    let submit =
+        |options: &str| repo.run(&format!("quorate submit w -q {options}")).exits(0).word();
+    let first = submit("--logical-time 2024-01-01 -p region=us");
+    repo.run(&format!("quorate wait {first}")).exits(0);
+    repo.run("quorate submit w --logical-time 2024-01-01 --wait").exits(0);
+    let slow = submit("-p region=slow");
+    repo.run("quorate rollback --yes").exits(0).prints_stderr(&slow);
+    repo.run("quorate repair --made-by 2 --yes").exits(7).prints_stderr(&slow);
+    repo.run(&format!("quorate cancel {slow}")).exits(0);
+    repo.run(&format!("quorate wait {slow}"));
+    let plan = repo.run("quorate repair --made-by 2 --dry-run").exits(0);
+    plan.prints_stderr(&format!("quorate retry {first}"))
+        .prints_stderr("task trim of w no longer exists");
 }

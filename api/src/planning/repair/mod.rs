@@ -68,13 +68,17 @@ pub(crate) fn plan(
         scope = Scope::select(context, &dates, (name, &assumed), request)?;
     }
     let mut planner = Planner::new(context, &dates, request.keep_results);
+    let mut left_behind = std::collections::BTreeSet::new();
     for (workflow, target) in scope.in_order() {
         let parts = target.per_schedule(&context.app, &dates, workflow)?;
         for part in parts.iter().chain(parts.is_empty().then_some(target)) {
             planner.add(workflow, part)?;
+            let latest = (&workflow.name, &*workflow.definition);
+            left_behind.extend(withdrawn::left_behind(&context.app, &dates, latest, &part.date)?);
         }
     }
     let mut warnings = planner.warnings();
+    warnings.extend(left_behind);
     if let Some(name) = name.filter(|_| !request.downstream && !planner.steps.is_empty()) {
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }

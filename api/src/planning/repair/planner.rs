@@ -245,7 +245,13 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         self.warn((workflow, date), &selection, &gaps, &kept)?;
-        let moved = earlier.as_ref().and_then(|it| latest::changed_date(it, definition));
+        // A withdrawn zone is no reason to refuse a run that keeps none of its results.
+        let is_redone = reused.is_empty()
+            && !self.upstream.dates.withdrawn_tasks(&workflow.name, date).is_empty();
+        let moved = earlier
+            .as_ref()
+            .filter(|_| !is_redone)
+            .and_then(|it| latest::changed_date(it, definition));
         let help = "backfill this date instead".to_owned();
         let moved = moved.map(|message| warning(Warning::ChangedPartialWork, message, help));
         refuse_mistakes(moved, &definition.source)?;

@@ -6,14 +6,17 @@ use std::ops::Range;
 use quorate_model::command::KeepResults;
 use quorate_model::plan::Dates;
 use quorate_model::plan::withdrawal::{made_by, withdrawn_with};
+use quorate_model::workflow::Definition;
 use quorate_model::{
     Command, Date, DeployId, DeployRecord, LogIndex, Name, Namespace, SettingKey, State, UnixMs,
     Withdrawal,
 };
+use quorate_spec::Warning;
 use quorate_wire::error::Code;
 use quorate_wire::request::RepairRequest;
 
-use super::unreadable;
+use super::{Remark, unreadable};
+use crate::planning::rollback::still_active;
 use crate::resource::deploy;
 use crate::server::body::invalid;
 use crate::server::context::AppState;
@@ -95,6 +98,17 @@ impl Assumed {
             );
             return Err(ApiError::new(Code::Conflict, detail));
         }
+        let selected = withdrawals
+            .iter()
+            .filter(|(it, _)| name.is_none_or(|name| name == *it) && !request.keep_results);
+        let own = selected
+            .flat_map(|(name, all)| all.iter().filter(|it| is_own(it)).map(move |it| (name, it)));
+        if let Some(active) = app.with_state(|state| still_active(state, own.clone())) {
+            return Err(ApiError::new(
+                Code::Conflict,
+                format!("{active}; cancel them, or wait until they end"),
+            ));
+        }
         let namespace = name.map_or_else(|| record.namespace.clone(), Name::namespace);
         Ok(Self { namespace, withdrawals, since: Some(record.created.index), uncertain })
     }
@@ -156,6 +170,31 @@ pub(super) fn affected(
         let Some(end) = next else { return Ok(found) };
         range.end = end;
     }
+}
+
+/// Names the effects of withdrawn code on a date that its repair does not undo.
+pub(super) fn left_behind(
+    app: &AppState,
+    dates: &Dates<'_>,
+    (name, latest): (&Name, &Definition),
+    date: &Date,
+) -> Result<Vec<Remark>, ApiError> {
+    let removed = dates
+        .withdrawn_tasks(name, date)
+        .into_iter()
+        .filter(|id| latest.position(id.as_str()).is_none());
+    let mut messages = Vec::from_iter(removed.map(|id| {
+        format!("task {id} of {name} no longer exists, so nothing undoes its work; if it changed the data of another task, also repair that one with --task")
+    }));
+    for id in dates.withdrawn_variants(name, date) {
+        // The date of a sub-workflow is repaired through its caller.
+        if app.run(id)?.is_none_or(|it| it.run.owning_parent().is_none()) {
+            messages.push(format!(
+                "run {id} of {name} is withdrawn too, but had other parameters than its date; run `quorate retry {id} --all --version latest`"
+            ));
+        }
+    }
+    Ok(messages.into_iter().map(|it| (it, Some(Warning::WithdrawnResults))).collect())
 }
 
 /// Adds the workflows that use one of `names`, directly or not. `uses` has each user and what it uses.

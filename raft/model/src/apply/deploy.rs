@@ -283,7 +283,7 @@ fn change_workflow(
                 && provenance.as_ref().is_some_and(|new| new.project != old.project)
         };
         taken_from = found.provenance.0.clone().filter(is_taken);
-        found.provenance.0 = provenance.or(found.provenance.0.take());
+        found.provenance.0 = provenance.or_else(|| found.provenance.0.take());
         found.tag()
     });
     let before = Some(expected.version).filter(|&number| number > 0);

@@ -124,7 +124,10 @@ impl State {
             return Answer { reply: Err(rejection), replayed: false };
         }
         let Some(key) = key else {
-            return Answer { reply: self.execute(command, actor, output), replayed: false };
+            return Answer {
+                reply: self.execute(command, actor.as_ref(), output),
+                replayed: false,
+            };
         };
         self.idempotency.evict_expired(self.now());
         match self.idempotency.cached_answer(self.now(), &key) {
@@ -132,7 +135,7 @@ impl State {
             Err(rejection) => Answer { reply: Err(rejection), replayed: false },
             Ok(None) => {
                 let is_final = !command.is_event_start();
-                let reply = self.execute(command, actor, output);
+                let reply = self.execute(command, actor.as_ref(), output);
                 if is_final || reply.is_ok() {
                     self.idempotency.insert(self.now(), key, reply.clone());
                 }
@@ -145,16 +148,16 @@ impl State {
     fn execute(
         &mut self,
         command: Command,
-        actor: Option<Actor>,
+        actor: Option<&Actor>,
         output: &mut Output,
     ) -> Result<Reply, Rejection> {
         // Describe the action first, because the command may delete the object that it names.
-        let action = actor.as_ref().and_then(|_| command.audit_action(self));
+        let action = actor.and_then(|_| command.audit_action(self));
         let reply = command.apply(self, output)?;
         concurrency::settle(self, output);
         let actions = std::mem::take(&mut output.actions).into_iter();
         for gist in actions.chain(action.filter(|_| reply.changed())) {
-            let Some(asker) = actor.clone() else { break };
+            let Some(asker) = actor.cloned() else { break };
             let number = self.next_audit_number();
             output.deeds.push(AuditRecord { number, mark: self.stamp(), asker, gist });
         }

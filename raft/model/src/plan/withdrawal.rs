@@ -21,6 +21,9 @@ use crate::types::workflow::{Action, Definition, KindFacts, TaskDefinition, Work
 /// The most tasks, and the most project files, whose edits a version records.
 pub const EDITS_MAX: usize = 32;
 
+/// The most versions whose files are compared with a new one.
+const UNPACKED_MAX: u32 = 10;
+
 /// Returns the difference that an [`Edit`] records for two texts.
 #[must_use]
 pub fn difference(old: &[u8], new: &[u8]) -> u64 {
@@ -64,8 +67,19 @@ pub fn reverted(state: &State, name: &Name, new: &Definition, edits: &[Edit]) ->
     let versions = Vec::from_iter(state.version_outlines(name));
     let id = std::cell::LazyCell::new(|| new.id());
     let mut earlier = versions.iter().skip(1);
-    if let Some(equal) = earlier.find(|it| it.bundle == *new.bundle && it.version.definition == *id)
-    {
+    // An earlier release has recorded no edits, and has compiled the same file differently.
+    let is_blind = versions.first().is_some_and(|it| it.version.edits.is_empty());
+    let has_source = |number: u32| {
+        is_blind
+            && versions[0].number - number <= UNPACKED_MAX
+            && state.version_definition(name, number).is_some_and(|it| it.source == new.source)
+    };
+    let is_changed = edits.iter().any(|(part, _)| *part == Edited::Source)
+        || versions.first().is_some_and(|it| it.bundle != *new.bundle);
+    if let Some(equal) = earlier.find(|it| {
+        it.bundle == *new.bundle
+            && (it.version.definition == *id || is_changed && has_source(it.number))
+    }) {
         return withdrawn_after(state, name, equal.number, new).into_iter().collect();
     }
     // For each version after which a reverted change came, the parts of those changes.

@@ -39,7 +39,7 @@ fn deploy(rng: &mut Rng, commands: &mut RandomCommands, state: &State) -> Deploy
         is_last: rng.percent(90),
         ..Deploy::default()
     };
-    let slots = u32::try_from(rng.below(9)).unwrap() + 1;
+    let slots = u32::try_from(rng.below(9)).expect("it fits") + 1;
     let pool = SettingKey::Pool(notation::name("deployed"));
     deploy.settings.push((pool, Some(Declared::Pool(slots))));
     if let Some((&id, last)) = state.deploys().last_key_value().filter(|_| rng.percent(30)) {

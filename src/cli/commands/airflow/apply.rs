@@ -109,7 +109,6 @@ pub async fn apply(global: &Global, args: ApplyArgs) -> anyhow::Result<Exit> {
         both.map(|(document, it)| commits.of(Path::new(&document.file), it.files.as_deref()))
             .collect()
     };
-    let mut workflows = workflows;
     // One file may generate any DAGs, so a DAG is not known by its file.
     let project = documents.first().and_then(|it| Source::of_dir(it.dir()).project);
     workflows.iter_mut().for_each(|it| it.source.project.clone_from(&project));

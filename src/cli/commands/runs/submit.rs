@@ -320,16 +320,9 @@ async fn start(
             Failure::new(Exit::Error, text).hint(hint)
         })?;
         let parsed = Parsed { name: stored.name.local(), definition, warnings: Vec::new() };
-        (
-            WorkflowRef::Stored { name, version: args.version },
-            LocalWorkflow {
-                parsed,
-                files: None,
-                compiler_warnings: Vec::new(),
-                calls: Vec::new(),
-                source: Default::default(),
-            },
-        )
+        let (files, compiler_warnings, calls, source) = Default::default();
+        let workflow = LocalWorkflow { parsed, files, compiler_warnings, calls, source };
+        (WorkflowRef::Stored { name, version: args.version }, workflow)
     };
     let is_file = matches!(what, WorkflowRef::Inline { .. });
     let (definition, env) = (&workflow.parsed.definition, args.params.env()?);

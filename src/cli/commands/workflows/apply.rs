@@ -148,33 +148,7 @@ pub(crate) async fn deploy_all(
         if !awaits_grants {
             missing::check_grants(&client, &one.workflows).await?;
         }
-        let switch = Switch::needed(&client, &one.to).await?;
-        if let Some(switch) = switch.filter(|_| !args.dry_run) {
-            let mut others = undefined(&client, &one.workflows, &[]).await?;
-            others.retain(|name| !one.pruned.contains(name));
-            switch.confirm(global, &client, &others)?;
-        }
-        let stored = &one.stored;
-        super::older::check(&client, &one.workflows, stored).await?;
-        let files = Vec::from_iter(one.workflows.iter().map(|it| &it.parsed));
-        upstreams::check(&client, &files).await?;
-        check_unused(&client, &one.pruned, &files).await?;
-        if !one.pruned.is_empty() && !args.dry_run {
-            confirm_deletion(global, &one.pruned)?;
-        }
-        let lowered = files.iter().filter(|it| {
-            stored.get(&it.name).is_some_and(|before| retention::warn_about_change(it, before))
-        });
-        if lowered.count() > 0 && !args.dry_run {
-            confirm_effect(global, "this may delete runs")?;
-        }
-        ready.push(Ready {
-            one,
-            switch,
-            settings: one.declared.differing(&client).await?,
-            client,
-            is_dry: args.dry_run,
-        });
+        ready.push(one.confirm(global, args, client).await?);
     }
     let owners = ready.iter().filter(|it| it.one.claim.is_owner && !args.dry_run);
     missing::check_channels(&Vec::from_iter(owners.map(|it| (&it.client, &it.one.declared))))
@@ -243,6 +217,37 @@ impl Deployment {
             stored: BTreeMap::new(),
             client: None,
         }
+    }
+
+    /// Checks the files against their namespace, and asks about what they would lose.
+    async fn confirm(
+        &self,
+        global: &Global,
+        args: &Options,
+        client: Client,
+    ) -> anyhow::Result<Ready<'_>> {
+        let switch = Switch::needed(&client, &self.to).await?;
+        if let Some(switch) = switch.filter(|_| !args.dry_run) {
+            let mut others = undefined(&client, &self.workflows, &[]).await?;
+            others.retain(|name| !self.pruned.contains(name));
+            switch.confirm(global, &client, &others)?;
+        }
+        let stored = &self.stored;
+        super::older::check(&client, &self.workflows, stored).await?;
+        let files = Vec::from_iter(self.workflows.iter().map(|it| &it.parsed));
+        upstreams::check(&client, &files).await?;
+        check_unused(&client, &self.pruned, &files).await?;
+        if !self.pruned.is_empty() && !args.dry_run {
+            confirm_deletion(global, &self.pruned)?;
+        }
+        let lowered = files.iter().filter(|it| {
+            stored.get(&it.name).is_some_and(|before| retention::warn_about_change(it, before))
+        });
+        if lowered.count() > 0 && !args.dry_run {
+            confirm_effect(global, "this may delete runs")?;
+        }
+        let settings = self.declared.differing(&client).await?;
+        Ok(Ready { one: self, switch, settings, client, is_dry: args.dry_run })
     }
 
     /// Finds out what the files would replace and delete.

@@ -177,6 +177,9 @@ fn lacks_deploys(error: &Error) -> bool {
 
 /// Makes the changes one after the other, in a cluster whose upgrade to version 6 is not final.
 async fn store_each(client: &Client, part: DeployRequest) -> anyhow::Result<DeployResult> {
+    if let Some(old) = part.workflows.iter().find_map(|it| it.renamed_from.as_ref()) {
+        anyhow::bail!("cannot rename {old} below cluster version 6; first finish the upgrade");
+    }
     if let Some(is_on) = part.schedules {
         client.switch_schedules(client.namespace(), is_on).await?;
     }

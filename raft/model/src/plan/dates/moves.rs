@@ -171,7 +171,7 @@ fn move_of(periods: &[Period<'_>], new: usize, at: usize) -> Option<Move> {
     UNITS[..3].iter().find_map(|&unit| {
         let ran = last.filter(|&last| day_of(unit, last) >= day_of(unit, next));
         if let Some(last) = ran {
-            only_time(unit, old, last.0).and(only_time(unit, own, next.0))?;
+            only_time(unit, old, last.0).and_then(|_| only_time(unit, own, next.0))?;
             // In a zone further west, the new schedule may be more than a day behind.
             let times = std::iter::successors(Some(next.0), |&at| own.1.next_included(at));
             let again =
@@ -181,7 +181,7 @@ fn move_of(periods: &[Period<'_>], new: usize, at: usize) -> Option<Move> {
         let (kept, day) = dropped.map(|it| (it.0, day_of(unit, it)))?;
         let is_open =
             last.is_none_or(|last| day_of(unit, last) != day) && day_of(unit, (kept, own.0)) == day;
-        let passed = only_time(unit, old, kept).and(only_time(unit, own, kept))?;
+        let passed = only_time(unit, old, kept).and_then(|_| only_time(unit, own, kept))?;
         (is_open && passed < stored).then(|| Move { dropped: instant(passed), kept })
     })
 }

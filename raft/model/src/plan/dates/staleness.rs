@@ -12,7 +12,7 @@ use std::rc::Rc;
 use super::{Dates, instant, is_previous, window_ranges};
 use crate::types::date::{Date, DateState, Staleness};
 use crate::types::date_record::{Part, RunRecord};
-use crate::types::id::{LogIndex, Name, UnixMs};
+use crate::types::id::{LogIndex, Name, RunId, UnixMs};
 use crate::types::run::RunEnd;
 use crate::types::standing::Standing;
 use crate::types::task::TaskEnd;
@@ -139,6 +139,25 @@ impl Dates<'_> {
             is_covered.then_some((at, Staleness::Withdrawn(run.version)))
         });
         withdrawn.collect()
+    }
+
+    /// Returns the withdrawn runs of a date that are the last with their parameters, except the
+    /// newest run. They may have written other data than a repair of the date does.
+    #[must_use]
+    pub fn withdrawn_variants(&self, workflow: &Name, date: &Date) -> Vec<RunId> {
+        let (live, mut seen) = (self.live(workflow), BTreeSet::new());
+        let all = self.withdrawals.get(workflow).unwrap_or(&live.withdrawals);
+        let last = date.runs.iter().rev().filter(|run| seen.insert(run.params_hash)).skip(1);
+        let is_withdrawn = |run: &&RunRecord| {
+            run.named_tasks().any(|(task, it)| {
+                it.part == Part::Executed
+                    && it.end == Some(TaskEnd::Succeeded)
+                    && all.iter().any(|one| {
+                        one.covers(run, task, run.ended.map_or(run.created, |it| it.1).index)
+                    })
+            })
+        };
+        last.filter(is_withdrawn).map(|run| run.run).collect()
     }
 
     /// Returns the tasks of a date whose results come from withdrawn code or settings.
