@@ -188,6 +188,7 @@ FlowTaskKeys = TypedDict("FlowTaskKeys", {
 FlowWorkflowKeys = TypedDict("FlowWorkflowKeys", {
     "edition": Literal[3],
     "name": str,
+    "renamed_from": str,
     "description": str,
     "labels": Mapping[str, str | float | bool],
     "schedule": str | Schedule | Sequence[str | Schedule],
@@ -249,6 +250,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "outlets": str | Sequence[str],
     "when": str | int,
     "depends_on_past": bool | Literal['last_run'],
+    "renamed_from": str,
     "disabled": bool,
     "inputs": object,
     "shell": str | Sequence[str],
@@ -518,6 +520,7 @@ StepKeys = TypedDict("StepKeys", {
     "outlets": str | Sequence[str],
     "when": str | int,
     "depends_on_past": bool | Literal['last_run'],
+    "renamed_from": str,
     "disabled": bool,
     "inputs": object,
     "run": str,
@@ -635,6 +638,7 @@ Wait = TypedDict("Wait", {
 WorkflowKeys = TypedDict("WorkflowKeys", {
     "edition": Literal[3],
     "name": str,
+    "renamed_from": str,
     "description": str,
     "labels": Mapping[str, str | float | bool],
     "schedule": str | Schedule | Sequence[str | Schedule],

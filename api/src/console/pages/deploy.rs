@@ -3,7 +3,7 @@
 use askama::Template;
 use quorate_wire::diff::Change;
 use quorate_wire::page::Page;
-use quorate_wire::view::{DeployView, SettingChangeView, WorkflowChangeView, WorkflowView};
+use quorate_wire::view::{ChangedWorkflowView, DeployView, SettingChangeView, WorkflowView};
 
 use super::version::{Row, compare};
 use crate::console::context::PageContext;
@@ -27,7 +27,7 @@ struct DeploysPage<'a> {
 
 /// A workflow of a deploy.
 struct Section<'a> {
-    workflow: &'a WorkflowChangeView,
+    workflow: &'a ChangedWorkflowView,
     changes: Vec<Row>,
     /// The number of changes that are not shown.
     omitted: usize,

@@ -36,7 +36,7 @@ pub struct DeployView {
     /// Number of workflows that it changed.
     pub workflow_count: usize,
     /// Those workflows, by name. A list of deploys has only the first ten.
-    pub workflows: Vec<WorkflowChangeView>,
+    pub workflows: Vec<ChangedWorkflowView>,
     /// Number of settings that it changed.
     pub setting_count: usize,
     /// Those settings. A list of deploys has only the first ten, without their values.
@@ -46,7 +46,7 @@ pub struct DeployView {
 /// A workflow that a deploy has created, changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct WorkflowChangeView {
+pub struct ChangedWorkflowView {
     /// Its name after the deploy.
     pub name: Name,
     /// Its name before the deploy, if that was another.
@@ -116,7 +116,7 @@ impl DeployView {
             undoes,
             undone_by: record.undone_by.map(|id| id.0),
             workflow_count: workflows.clone().count(),
-            workflows: Vec::from_iter(workflows.take(shown).map(|it| WorkflowChangeView {
+            workflows: Vec::from_iter(workflows.take(shown).map(|it| ChangedWorkflowView {
                 name: it.name.clone(),
                 renamed_from: it.renamed_from.clone(),
                 before: it.before,

@@ -83,7 +83,7 @@ pub use demand::DemandView;
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};
 pub use dependent::DependentView;
 pub use deploy::DeployedWorkflow;
-pub use deploy_record::{DeployResult, DeployView, SettingChangeView, WorkflowChangeView};
+pub use deploy_record::{ChangedWorkflowView, DeployResult, DeployView, SettingChangeView};
 pub use entry::EntryView;
 pub use graph::{EdgeView, GraphView, NodeView};
 pub use intervention::{InterventionView, PauseView};

@@ -8,7 +8,7 @@ use quorate_runtime::escape;
 use quorate_wire::diff::Change;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::RollbackRequest;
-use quorate_wire::view::{DeployView, SettingChangeView, WorkflowChangeView};
+use quorate_wire::view::{ChangedWorkflowView, DeployView, SettingChangeView};
 
 use super::diff::{Listings, print_change};
 use crate::render::output::{BOLD, Cell, Item, OutputArgs, PLAIN, print_one};
@@ -57,7 +57,7 @@ pub(crate) async fn rollback(global: &Global, args: RollbackArgs) -> anyhow::Res
     let (keep_results, draft) = (args.keep_results, Some(Client::new_draft()));
     let mut request = RollbackRequest { draft, by: user(), keep_results, dry_run: true };
     let planned = client.roll_back(id, &request).await?;
-    for WorkflowChangeView { before, after, .. } in &mut deploy.workflows {
+    for ChangedWorkflowView { before, after, .. } in &mut deploy.workflows {
         swap(before, after);
     }
     deploy.settings.iter_mut().for_each(|it| swap(&mut it.before, &mut it.after));
@@ -133,7 +133,7 @@ async fn print_changes(
         print_change(out, &Change { path, before, after })?;
     }
     let mut listings = Listings::default();
-    for (at, WorkflowChangeView { name, renamed_from, before, after }) in
+    for (at, ChangedWorkflowView { name, renamed_from, before, after }) in
         deploy.workflows.iter().enumerate()
     {
         let renamed = renamed_from
