@@ -125,7 +125,9 @@ fn cluster_over_the_workflow_cap_refuses_only_new_workflows() {
     apply(&user, "one", "run: echo changed");
     user.run("quorate submit two --wait").exits(0);
     let new = user.file("new.yaml", "name: new\nrun: 'true'\n");
-    user.run(&format!("quorate apply -f {new}")).exits(7).prints_stderr("max_workflows = 1");
+    user.run(&format!("quorate apply -f {new}"))
+        .exits(7)
+        .prints_stderr("max_workflows leaves room for 0");
     assert!(metrics(&server).contains("\nquorate_workflows 2.0\n"));
     user.run("quorate delete workflow/one workflow/two --yes").exits(0);
     user.run(&format!("quorate apply -f {new}")).exits(0);

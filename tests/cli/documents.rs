@@ -168,7 +168,10 @@ impl Reader {
         self.follows(&repair[0][..2]);
         self.run(&repair[0][2]).exits(3);
         self.followed.insert(repair[0][2].clone());
-        self.follows(&repair[1]);
+        self.follows(&repair[1][..1]);
+        let fixed = Running::of(&mut self.shell(&repair[1][1])).ends();
+        fixed.exits(0).prints_stderr("this takes a change back");
+        self.follows(&repair[1][2..]);
         assert_eq!(self.run(&repair[1][3]).out.matches("succeeded").count(), 5);
         self.follows_section(SCHEDULES, "## Manage schedules");
         self.started.clear();

@@ -222,7 +222,8 @@ fn result_is_reused_only_with_the_values_that_it_received() {
     team.run("backfill etl --at 2024-01-01 --wait").exits(3);
     let plan = |work: &str| {
         let shown = team.run(&format!("repair etl {DAY} --dry-run")).exits(0).out;
-        assert!(shown.trim_end().ends_with(&format!("  {work}last (failed)")), "{shown}");
+        let tasks = shown.trim_end().split("; reuses ").next().unwrap();
+        assert!(tasks.ends_with(&format!("  {work}last (failed)")), "{shown}");
     };
     team.run("variable set v 2").exits(0);
     plan("var (ran with other values: vars.v), ");

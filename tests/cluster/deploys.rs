@@ -7,10 +7,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_test_support::environment::{binary, isolate};
-use serde_json::Value;
 
 use crate::harness::seed::Seed;
-use crate::harness::{Cluster, Options, short_or_long};
+use crate::harness::{Cluster, Options, SOON, short_or_long, within};
 
 /// The hours to which a schedule moves. It is about noon in the project's time zone.
 const HOURS: [usize; 4] = [3, 8, 17, 22];
@@ -193,24 +192,16 @@ impl Model {
 
     fn check_one_time_today(&self) {
         let today = jiff::Timestamp::now().in_tz(&self.zone).unwrap().date();
-        let is_today = |at: &Value| {
-            at.as_str()
-                .unwrap()
-                .parse::<jiff::Timestamp>()
-                .unwrap()
-                .in_tz(&self.zone)
-                .unwrap()
-                .date()
-                == today
-        };
         let past =
             self.cluster.client.list(&format!("/v1/workflows/{}/dates?from={today}", self.sales()));
-        let schedules = self.cluster.client.list("/v1/schedules");
-        let schedule = schedules.iter().find(|it| it["workflow"] == self.sales()).unwrap();
-        let count = past.len() + usize::from(is_today(&schedule["next"]["at"]));
-        let next: jiff::Timestamp = schedule["next"]["at"].as_str().unwrap().parse().unwrap();
-        assert!(next.in_tz(&self.zone).unwrap().date() <= today.tomorrow().unwrap(), "{schedule}");
-        assert_eq!(count, 1, "{past:?} {schedule}{}", self.explain());
+        let expected = if past.is_empty() { today } else { today.tomorrow().unwrap() };
+        // The leader plans a changed schedule a moment after the deploy.
+        let is_planned = within(SOON, || {
+            let schedule = self.cluster.client.get(&format!("/v1/schedules/{}", self.sales()));
+            let next: jiff::Timestamp = schedule["next"]["at"].as_str()?.parse().unwrap();
+            (next.in_tz(&self.zone).unwrap().date() == expected).then_some(())
+        });
+        assert!(past.len() <= 1 && is_planned.is_some(), "{past:?}{}", self.explain());
     }
 
     fn check_tables(&self) {

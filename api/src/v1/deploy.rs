@@ -237,7 +237,7 @@ fn check_room(context: &RequestContext, part: &Deploy) -> Result<(), ApiError> {
         return Ok(());
     }
     let detail = format!(
-        "the deploy adds {added} workflows, but max_workflows leaves room for {room}; delete a \
+        "max_workflows leaves room for {room} more, but the deploy adds {added}; delete a \
          workflow, or raise the setting on every node"
     );
     Err(ApiError::new(Code::LimitReached, detail))

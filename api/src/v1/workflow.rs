@@ -347,7 +347,7 @@ pub(super) async fn restore(
     change.expected = expected?.unwrap_or(change.expected);
     let mut withdrawals =
         Vec::from_iter(withdrawal.filter(|_| put.changed).map(|it| (name.clone(), it)));
-    put.warnings.extend(rollback::announce(app, &mut withdrawals, keep_results));
+    withdrawals.iter_mut().filter(|_| keep_results).for_each(|(_, it)| it.tasks.clear());
     let project =
         app.with_state(|state| state.workflows().get(&name)?.provenance.as_ref()?.project.clone());
     let (commit, cause) = (change.commit.clone(), DeployCause::Restore);
@@ -377,6 +377,13 @@ pub(super) async fn restore(
         )
     });
     let (tag, changed) = tag.ok_or_else(|| no_such_workflow(&name))?;
+    // A repeated request has withdrawn nothing, but gets the same warning.
+    let mut made: Vec<_> = app.with_state(|state| {
+        let all = state.workflows().get(&name).into_iter().flat_map(|it| &it.withdrawals.0);
+        let own = all.filter(|it| changed && Some(it.until) == tag.index);
+        own.map(|it| (name.clone(), it.clone())).collect()
+    });
+    put.warnings.extend(rollback::announce(app, &mut made, false));
     let headers =
         [(header::ETAG, etag(tag)), (header::LOCATION, text(&format!("/v1/workflows/{name}")))];
     Ok(done.on((headers, Json(Put { version: tag.version, changed, ..put }))))

@@ -115,7 +115,10 @@ fn one_command_sets_up_a_cluster() {
     repo.write("quorate.project.yaml", &SETTINGS.replace("fast", "slow"));
     repo.run("quorate diff .").exits(1).prints("~ environments.tools.env.MODE: fast -> slow");
     let updated = repo.run("quorate apply quorate.project.yaml").exits(0);
-    assert_eq!(updated.err, "updated environment tools\n");
+    assert_eq!(
+        updated.err,
+        "updated environment tools\ndeploy 2 is in effect; undo it with `quorate rollback 2`\n"
+    );
 
     repo.write("sub/quorate.project.yaml", "pools: {warehouse: 5}\n");
     repo.run("quorate apply -R .").exits(1).prints_stderr("declares pool `warehouse` differently");

@@ -61,7 +61,10 @@ fn a_large_upload_shows_progress_only_on_a_terminal() {
     let dump = "x".repeat(8 << 20);
     let repo = Repo::with_server(&[("w.yaml", "files: .\nrun: 'true'\n"), ("dump.csv", &dump)]);
     let piped = repo.run("quorate apply .").exits(0);
-    assert_eq!(piped.err, "uploaded 2 files of w (8.0 MiB)\n");
+    assert_eq!(
+        piped.err,
+        "uploaded 2 files of w (8.0 MiB)\ndeploy 1 is in effect; undo it with `quorate rollback 1`\n"
+    );
     repo.write("dump.csv", &"y".repeat(8 << 20));
     let Some(shown) = on_terminal(&repo, "apply .", "") else { return skipped() };
     shown.exits(0).prints("uploading");

@@ -266,7 +266,7 @@ fn repair_of_a_deploy_names_the_work_that_it_cannot_mend() {
         "params: {region: eu}\ntasks:\n- {id: load, run: date}\n",
     )]);
     repo.apply().exits(0);
-    let more = "run: date -u}\n- {id: trim, run: 'test ${{ params.region }} != slow || sleep 600'}";
+    let more = "run: date -u}\n- {id: trim, run: 'test ${{ params.region | shell_quote }} != slow || sleep 600'}";
     repo.edit("w.quorate.yaml", "run: date}", more);
     repo.apply().exits(0);
     let submit =

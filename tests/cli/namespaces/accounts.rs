@@ -58,7 +58,9 @@ fn team_uses_only_what_is_shared_or_granted() {
     site.write("pay.yaml", "schedule: {cron: 0 0 29 2 *, calendar: days}\nrun: RECORD pay");
     team("schedule next pay.yaml").exits(8).prints_stderr("calendar days is shared");
     let applied = team("apply pay.yaml").exits(0);
-    site.with_token(&token, hinted(&applied.err)).exits(0).prints("-02-29");
+    let (schedule, deploy) = applied.err.split_once("\ndeploy ").unwrap();
+    site.with_token(&token, hinted(schedule)).exits(0).prints("-02-29");
+    site.with_token(&token, &format!("{} --dry-run", hinted(deploy))).exits(0).prints("sales::pay");
     site.admin("apply pay.yaml").exits(0);
     site.admin("schedule pause default::pay --namespace sales").exits(0);
     site.admin("schedule ls").exits(0).prints("paused");

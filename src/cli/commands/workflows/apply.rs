@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use quorate_client::Client;
 use quorate_model::{Name, Namespace};
 use quorate_spec::Warning;
+use quorate_wire::error::Code;
 use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
 use quorate_wire::request::{DeclaredSetting, DeployRequest};
 use quorate_wire::view::{DeployResult, DeployedWorkflow, Put, WorkflowSummary};
@@ -35,6 +36,9 @@ use crate::session::options::{Global, key_value, user};
 use crate::session::parallel;
 use crate::session::project::{self, FileCache, LocalWorkflow};
 use crate::session::provenance::{Source, Sources};
+
+/// How often a deploy is tried while others change its workflows.
+const ATTEMPTS_MAX: usize = 10;
 
 /// Arguments of `quorate apply`.
 #[derive(Clone, Debug, clap::Args)]
@@ -127,14 +131,31 @@ pub(crate) async fn deploy_all(
     mut all: Vec<Deployment>,
     found: &Found,
 ) -> anyhow::Result<Exit> {
-    for one in &mut all {
+    for _ in 1..ATTEMPTS_MAX {
+        let result = Box::pin(deploy_once(global, args, &mut all, found)).await;
+        let error = result.as_ref().err().and_then(|it| it.downcast_ref::<quorate_client::Error>());
+        // Another deploy has come in between, so everything is compared again.
+        if error.and_then(quorate_client::Error::code) != Some(Code::VersionMismatch.text()) {
+            return result;
+        }
+    }
+    Box::pin(deploy_once(global, args, &mut all, found)).await
+}
+
+async fn deploy_once(
+    global: &Global,
+    args: &Options,
+    all: &mut [Deployment],
+    found: &Found,
+) -> anyhow::Result<Exit> {
+    for one in &mut *all {
         one.check(global, args, found).await?;
     }
     let claims: Vec<_> = all.iter().map(|one| &one.claim).collect();
     ownership::establish(global, &claims, args.dry_run).await?;
     let awaits_grants = args.dry_run && claims.iter().any(|claim| !claim.grants.is_empty());
     let (mut put, mut ready) = (Vec::new(), Vec::new());
-    for one in &all {
+    for one in &*all {
         let client = match &one.client {
             Some(client) => client.clone(),
             None if args.dry_run => {

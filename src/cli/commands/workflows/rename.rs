@@ -74,7 +74,13 @@ pub(super) async fn check_undeclared(
         }
         compared += 1;
         let view = client.workflow(old.name.as_str()).await?;
-        let successor = in_file.or_else(|| alike().find(|it| does_the_same(&view, it)));
+        // A script may write one workflow after the other to the same scratch file.
+        let in_file = in_file.filter(|it| {
+            let is_kept = !it.source.base.as_os_str().is_empty() || file.contains(".quorate.");
+            is_kept && it.parsed.definition.named_workflows().all(|used| *used != old.name)
+        });
+        let is_moved = |it: &&&LocalWorkflow| it.source.lacks(file) && does_the_same(&view, it);
+        let successor = in_file.or_else(|| alike().find(is_moved));
         if let Some(new) = successor.filter(|_| view.schedules.len() + view.triggers.len() > 0) {
             let (name, old) = (&new.parsed.name, &old.name);
             let line = format!(
