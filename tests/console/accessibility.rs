@@ -41,6 +41,8 @@ pub(crate) const PAGES: &[&str] = &[
     "/schedules",
     "/schedules/daily-sales",
     "/backfills",
+    "/deploys",
+    "/deploys/1",
     "/approvals",
     "/pools",
     "/namespaces",

@@ -147,6 +147,7 @@ fn pages(route: &str, [failed, active, queued]: &[String; 3]) -> Vec<String> {
         "schedules" => ("{schedule}", vec!["日报", "对账"]),
         "pools" => ("{name}", vec!["报表"]),
         "connections" => ("{name}", vec!["数仓"]),
+        "deploys" => ("{deploy}", vec!["1"]),
         "workers" => ("{worker}", vec!["3"]),
         _ => panic!("add data for {route} to {}", file!()),
     };

@@ -87,8 +87,10 @@ pub(super) fn commit(state: &mut State, output: &mut Output, id: Uuid) -> Result
     }
     check_unneeded(state, &deleted)?;
     state.pack_backlog();
-    // Each change has announced itself.
-    output.events.dedup();
+    // Each change has announced itself. The events that were seen must keep their positions.
+    let mut unseen = output.events.split_off(output.events_seen);
+    unseen.dedup();
+    output.events.append(&mut unseen);
     Ok(())
 }
 

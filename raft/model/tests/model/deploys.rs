@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::command::{Deploy, UpgradeCluster};
+use quorate_model::command::{Deploy, PutWorkflow, UpgradeCluster};
 use quorate_model::{
     Command, Content, Declared, DeployCause, FormatVersion, Name, SettingKey, State, UnixMs,
     WorkflowChange,
@@ -98,4 +98,28 @@ fn deploy_takes_effect_whole_or_not_at_all_and_keeps_the_invariants() {
         replicas.agree();
         replicas.seen
     });
+}
+
+#[test]
+fn deploys_can_share_an_entry() {
+    let mut replicas = Replicas::default();
+    let upgrade = UpgradeCluster { to: FormatVersion::LATEST, release_hold: false };
+    replicas.propose(UnixMs(1), vec![Command::UpgradeCluster(upgrade).into()]);
+    let deploys = NAMES.iter().zip(1..).map(|(name, draft)| {
+        let content = Content::Whole(Arc::new(notation::workflow("a").unwrap()));
+        let workflows =
+            vec![WorkflowChange::new(notation::name(name), Default::default(), content)];
+        let draft = Uuid::from_u128(draft);
+        Command::Deploy(Box::new(Deploy { draft, workflows, is_last: true, ..Deploy::default() }))
+            .into()
+    });
+    let put = |name| PutWorkflow {
+        name: notation::name(name),
+        definition: notation::workflow("a").unwrap(),
+        expected: None,
+        commit: Default::default(),
+    };
+    let puts = ["a", "b", "c"].map(|name| Command::PutWorkflow(put(name)).into());
+    replicas.propose(UnixMs(2), puts.into_iter().chain(deploys).collect());
+    assert_eq!((replicas.state.deploys().len(), replicas.state.workflows().len()), (3, 6));
 }
