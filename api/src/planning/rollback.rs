@@ -301,7 +301,7 @@ pub(crate) fn announce(
     issues
 }
 
-/// Describes the runs and backfills that go on making faulty results, if there are any.
+/// Describes the runs and backfills that still make faulty results, if there are any.
 pub(crate) fn still_active<'a>(
     state: &State,
     faulty: impl Iterator<Item = (&'a Name, &'a Withdrawal)>,

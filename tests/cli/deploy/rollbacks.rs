@@ -23,7 +23,7 @@ tasks:
 
 const PROJECT: &str = "quorate.project.yaml";
 
-/// Has deploy 1, and one date of `sales`.
+/// Creates a project with deploy 1, and runs one date of `sales`.
 fn shop() -> Repo {
     let project = (PROJECT, "name: shop\nvariables: {price: '100'}\n");
     let repo = Repo::with_server(&[project, ("money.sh", "net() { echo $1; }\n")]);

@@ -30,7 +30,7 @@ pub struct RepairRequest {
     /// The request fails if the plan has changed.
     pub digest: Option<String>,
     /// Keep the successes that the repair would repeat although they were not selected. The request
-    /// is refused if one cannot be kept. The withdrawn results of the dates are kept for good.
+    /// is refused if one cannot be kept. The withdrawn results of the dates are kept permanently.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_results: bool,
     /// Allow successes to run again although they were not selected. Without it, such a request is

@@ -35,11 +35,11 @@ pub struct DeployView {
     pub undone_by: Option<u64>,
     /// Number of workflows that it changed.
     pub workflow_count: usize,
-    /// Those workflows, by name. A list of deploys has only the first ten.
+    /// The changed workflows, by name. A list of deploys has only the first ten.
     pub workflows: Vec<ChangedWorkflowView>,
     /// Number of settings that it changed.
     pub setting_count: usize,
-    /// Those settings. A list of deploys has only the first ten, without their values.
+    /// The changed settings. A list of deploys has only the first ten, without their values.
     pub settings: Vec<SettingChangeView>,
 }
 

@@ -154,8 +154,8 @@ pub fn withdrawn_with(state: &State, key: &SettingKey, since: LogIndex) -> Vec<(
     owner.entries(state.workflows()).filter_map(withdrawal).collect()
 }
 
-/// Returns the results of one workflow that may come from the code of a deploy. Nobody has said which
-/// later version has fixed it, so these are the results of all that differ from the latest.
+/// Returns the results of one workflow that may come from the code of a deploy. The version that fixed
+/// it is unknown, so these are the results of all that differ from the latest.
 #[must_use]
 pub fn made_by(
     state: &State,

@@ -52,7 +52,7 @@ pub struct DeployRecord {
     pub draft: Uuid,
     /// The namespace of all its workflows and settings.
     pub namespace: Namespace,
-    /// Who deployed what.
+    /// The author, project, commit and cause.
     pub head: DeployHead,
     /// When it took effect.
     pub created: LogStamp,

@@ -25,7 +25,7 @@ pub enum DeployCause {
     Rollback(DeployId),
 }
 
-/// Who deploys what.
+/// The author, project, commit and cause of a deploy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DeployHead {
     /// The author.
@@ -60,7 +60,7 @@ pub struct WorkflowChange {
     pub content: Content,
     /// The git commit of that version.
     pub commit: Option<GitCommit>,
-    /// What that version changes.
+    /// The edits of that version.
     pub edits: Vec<Edit>,
     /// `None` keeps the stored one.
     pub provenance: Option<Provenance>,

@@ -60,7 +60,7 @@ impl Dates<'_> {
         from: UnixMs,
         now: UnixMs,
     ) -> Result<Option<FreshnessCheck>, String> {
-        // A rollback alerts nobody: its author decides what to repair.
+        // A rollback raises no alert: its author decides what to repair.
         self.ignores_withdrawals.set(true);
         let watched = self.read(|state| {
             let watch = state.watchlist.workflows.get(name)?.clone();
