@@ -162,7 +162,7 @@ routes! {
         /// Restore an earlier version as the latest
         ///
         /// Its project files are restored with it.
-        restore_workflow_version: post AUTHOR [Workflow] workflow::restore(RestoreRequest) => 200 Put;
+        restore_workflow_version: post AUTHOR [Workflow] workflow::restore(Empty, RestoreRequest) => 200 Put;
     "/v1/workflows/{name}/dependents" Namespace:
         /// List the workflows that depend on a workflow
         ///
