@@ -266,6 +266,8 @@ catalog! {
         UndeclaredRename = "undeclared-rename", Error;
         /// A new task with `depends_on_past` replaces one whose last date has failed.
         BypassedPast = "bypassed-past", Error;
+        /// A deleted workflow is created again with a later time, and would run twice for one day.
+        RepeatedDay = "repeated-day", Error;
         /// A deploy takes a change back, so the results that were made with it are stale.
         WithdrawnResults = "withdrawn-results", Warning;
         /// A deploy brings back a change that was withdrawn.

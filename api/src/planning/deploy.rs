@@ -230,7 +230,9 @@ impl Compiled {
         if let Command::PutWorkflow(put) = put {
             *definition = put.definition;
         }
-        let Some(latest) = &self.latest else { return Ok(()) };
+        let Some(latest) = &self.latest else {
+            return timeline::check_recreated(app, &stored, definition).await;
+        };
         timeline::check_past(app, &stored, (&latest.definition, definition)).await
     }
 
@@ -254,6 +256,26 @@ impl Compiled {
             Put { name, version, changed, warnings },
         )
     }
+}
+
+/// Returns the workflows that a namespace has after a part of a deploy, and the parts before it.
+pub(crate) fn next_definitions<'a>(
+    state: &'a State,
+    part: &'a Deploy,
+) -> BTreeMap<&'a Name, &'a Arc<Definition>> {
+    let names = part.namespace.entries(state.workflows()).map(|(name, _)| name);
+    let mut all =
+        BTreeMap::from_iter(names.filter_map(|it| Some((it, state.latest_definition(it)?))));
+    let changes = state.staged_workflows(part.draft).chain(&part.workflows);
+    for change in changes.filter(|it| it.name.is_in(&part.namespace)) {
+        let next = match (&change.content, all.remove(change.stored_name())) {
+            (Content::Whole(definition), _) => Some(definition),
+            (Content::Deleted | Content::Reinstated, _) => None,
+            (Content::Same | Content::Bundle(_), stored) => stored,
+        };
+        all.extend(next.map(|it| (&change.name, it)));
+    }
+    all
 }
 
 /// Refuses a deploy before the cluster version allows it.

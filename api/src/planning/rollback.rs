@@ -10,13 +10,13 @@ use quorate_model::plan::withdrawal::{
 use quorate_model::workflow::Definition;
 use quorate_model::{
     ChangedWorkflow, Command, Content, Declared, DeployId, DeployRecord, LogIndex, Name, Namespace,
-    Run, SettingKey, State, VersionTag, Withdrawal, WorkflowChange,
+    Run, SettingKey, SettingKind, State, VersionTag, Withdrawal, WorkflowChange,
 };
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 
 use super::conversion;
-use super::deploy::{Compiled, Latest, Together, about, check_access};
+use super::deploy::{Compiled, Latest, Together, about, check_access, next_definitions};
 use super::document::{Document, blocking};
 use super::issue::warning;
 use crate::server::context::AppState;
@@ -266,6 +266,51 @@ pub(crate) fn reverted_with(
     });
     let is_back = last.before.as_ref() == Some(new) && last.after == state.declared(namespace, key);
     if is_back && chain.count() % 2 == 0 { withdrawn_with(state, key, since) } else { Vec::new() }
+}
+
+/// Deletes the variables that the project files of a deploy have created and no longer declare, if
+/// tasks still read them. Otherwise a reverted commit would stay in effect. Needs `prunes`.
+pub(crate) async fn drop_variables(
+    context: &RequestContext,
+    part: &mut Deploy,
+    declared: &[Name],
+    prunes: bool,
+) -> Result<(), ApiError> {
+    let declared = BTreeSet::from_iter(declared.iter().map(Name::local_str));
+    let dropped = context.app.with_state(|state| {
+        let own = state.deploys().values().filter(|it| {
+            (&it.namespace, &it.head.project) == (&part.namespace, &part.head.project)
+                && !it.head.project_files.is_empty()
+                && it.head.project_files.iter().all(|file| part.head.project_files.contains(file))
+        });
+        let changes = own.flat_map(|it| it.settings.iter().map(|one| (it.created.index, one)));
+        let dropped = changes.filter_map(|(since, change)| {
+            let SettingKey::Setting(SettingKind::Variable, name) = &change.key else { return None };
+            let is_dropped = change.before.is_none()
+                && !declared.contains(name.local_str())
+                && state.settings(SettingKind::Variable).get(name)?.changed.index == since;
+            let reader = || {
+                let mut all = next_definitions(state, part).into_iter();
+                all.find(|(_, it)| !readers(state, it, &change.key).is_empty())
+            };
+            let reader = is_dropped.then(reader)??.0.clone();
+            Some((change.key.clone(), reader, withdrawn_with(state, &change.key, since)))
+        });
+        dropped.collect::<Vec<_>>()
+    });
+    for (key, reader, withdrawals) in dropped {
+        if !prunes {
+            let reader = if context.caller.may_read(&reader) { reader.as_str() } else { "a workflow" };
+            return conflict(format!(
+                "the project file no longer declares {key}, which {reader} still reads; pass --prune \
+                 to delete it, or declare it again; if it belongs to another project, give each a `name`"
+            ));
+        }
+        check_setting(context, &part.namespace, &key).await?;
+        part.withdrawals.extend(withdrawals);
+        part.settings.push((key, None));
+    }
+    Ok(())
 }
 
 /// Warns that results become stale. If they are to be kept, empties the withdrawals instead, which

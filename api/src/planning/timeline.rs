@@ -194,6 +194,32 @@ pub(crate) async fn moved_days(
     notes
 }
 
+/// Refuses to create a workflow again whose schedule would repeat the day of its last run.
+pub(crate) async fn check_recreated(
+    app: &Arc<AppState>,
+    name: &Name,
+    definition: &Definition,
+) -> Result<(), ApiError> {
+    if definition.schedules.is_empty() {
+        return Ok(());
+    }
+    let (of, schedules) = (name.clone(), definition.schedules.clone());
+    let found = date::read(app, move |dates| {
+        let each = schedules.iter().map(|spec| {
+            let zone = zone_named(spec.timezone.as_deref());
+            let found = dates.repeated_unit(&of, spec, now())?;
+            Ok(found.map(|(unit, end)| (unit, zone.date_time(end.0))))
+        });
+        each.filter_map(Result::transpose).next().transpose()
+    });
+    // A workflow can be created while the history is under repair.
+    let mistake = found.await.unwrap_or_default().map(|(unit, end)| {
+        let message = format!("{name} ran for the {unit} before it was deleted, and would run again");
+        warning(Warning::RepeatedDay, message, format!("give its schedule `start: {end}`"))
+    });
+    refuse_mistakes(mistake, &definition.source)
+}
+
 /// Refuses a version in which a new task with `depends_on_past` replaces one that has failed. The new
 /// task would have no past, and would start at once.
 pub(crate) async fn check_past(

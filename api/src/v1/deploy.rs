@@ -10,7 +10,7 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
-    DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest, PutPoolRequest, RollbackRequest,
+    DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest, PROJECT_FILES_MAX, PutPoolRequest, RollbackRequest,
 };
 use quorate_wire::view::DeployResult;
 use serde::de::DeserializeOwned;
@@ -100,10 +100,15 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     }
     let (project, commit_hash) =
         (request.project.clone(), parse_commit(request.commit.as_deref())?);
+    let (project_files, author) =
+        (std::mem::take(&mut request.project_files), authored(context, request.by.clone()));
+    if project_files.len() > PROJECT_FILES_MAX || project_files.iter().any(|it| it.len() > FILE_BYTES_MAX) {
+        return Err(invalid("project_files", format!("send at most {PROJECT_FILES_MAX} paths")));
+    }
     let mut part = Deploy {
         draft,
         namespace: context.caller.namespace().clone(),
-        head: DeployHead { project, commit: commit_hash, ..authored(context, request.by.clone()) },
+        head: DeployHead { project, commit: commit_hash, project_files, ..author },
         part: Some(request.part),
         is_last: !request.more,
         ..Deploy::default()
@@ -117,7 +122,14 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         part.workflows.push(WorkflowChange::new(name, tag, Content::Deleted));
     }
     let workflows = add_workflows(&write, &mut request, &mut part).await?;
+    if let Some(declared) = &request.variables {
+        rollback::drop_variables(context, &mut part, declared, request.prune).await?;
+    }
     check_room(context, &part)?;
+    let is_empty = part.workflows.is_empty() && part.settings.is_empty();
+    if is_empty && request.part == 0 && !request.more {
+        return Ok(found(context.app.applied(), &DeployResult::default()));
+    }
     let warnings = rollback::announce(&context.app, &mut part.withdrawals, request.keep_results);
     commit(&write, part, DeployResult { deploys: Vec::new(), workflows, warnings }).await
 }

@@ -74,7 +74,7 @@ pub(crate) fn plan(
         for part in parts.iter().chain(parts.is_empty().then_some(target)) {
             planner.add(workflow, part)?;
             let latest = (&workflow.name, &*workflow.definition);
-            left_behind.extend(withdrawn::left_behind(&context.app, &dates, latest, &part.date)?);
+            left_behind.extend(withdrawn::left_behind(&dates, latest, &part.date));
         }
     }
     let mut warnings = planner.warnings();

@@ -116,7 +116,7 @@ impl<'a> Planner<'a> {
             LinkKind::Wait(..) => None,
         });
         self.remark(Some(Warning::FailureLeftOut), failures_left_out(workflow, date));
-        let count = self.views.len();
+        let (count, dates) = (self.views.len(), self.upstream.dates);
         if let Some((upstream, is_conditional)) = trigger {
             let mode = RepairMode::Triggered { is_conditional };
             self.wait(workflow, target, mode, format!("all tasks, triggered by {upstream}"));
@@ -143,6 +143,15 @@ impl<'a> Planner<'a> {
             let message =
                 format!("{} is part of backfill {id} and is left out", label(workflow, date));
             self.remark(None, [message]);
+        } else if let variants @ [_, ..] = &dates.withdrawn_variants(&workflow.name, date)[..] {
+            // The runs may have written the same data or their own, so only their user knows an order.
+            let all = variants.iter().rev().copied().chain(date.newest());
+            let ids = Vec::from_iter(all.map(|it| it.run.to_string())).join(", ");
+            let reason = format!(
+                "runs with different parameters have withdrawn results; run `quorate retry RUN --all \
+                 --version latest` for each of {ids}, or pass --keep-results"
+            );
+            self.block(workflow, date, &reason);
         } else if is_requested
             || !changed.is_empty()
             || date.is_stale()

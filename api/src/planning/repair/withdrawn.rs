@@ -174,27 +174,16 @@ pub(super) fn affected(
 
 /// Names the effects of withdrawn code on a date that its repair does not undo.
 pub(super) fn left_behind(
-    app: &AppState,
     dates: &Dates<'_>,
     (name, latest): (&Name, &Definition),
     date: &Date,
-) -> Result<Vec<Remark>, ApiError> {
-    let removed = dates
-        .withdrawn_tasks(name, date)
-        .into_iter()
-        .filter(|id| latest.position(id.as_str()).is_none());
-    let mut messages = Vec::from_iter(removed.map(|id| {
+) -> Vec<Remark> {
+    let withdrawn = dates.withdrawn_tasks(name, date).into_iter();
+    let removed = withdrawn.filter(|id| latest.position(id.as_str()).is_none());
+    let messages = removed.map(|id| {
         format!("task {id} of {name} no longer exists, so nothing undoes its work; if it changed the data of another task, also repair that one with --task")
-    }));
-    for id in dates.withdrawn_variants(name, date) {
-        // The date of a sub-workflow is repaired through its caller.
-        if app.run(id)?.is_none_or(|it| it.run.owning_parent().is_none()) {
-            messages.push(format!(
-                "run {id} of {name} is withdrawn too, but had other parameters than its date; run `quorate retry {id} --all --version latest`"
-            ));
-        }
-    }
-    Ok(messages.into_iter().map(|it| (it, Some(Warning::WithdrawnResults))).collect())
+    });
+    messages.map(|it| (it, Some(Warning::WithdrawnResults))).collect()
 }
 
 /// Adds the workflows that use one of `names`, directly or not. `uses` has each user and what it uses.

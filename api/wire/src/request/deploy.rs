@@ -13,6 +13,9 @@ pub const BULK_WORKFLOWS_MAX: usize = 100;
 /// Maximum number of workflows that one part of a deploy stores.
 pub const DEPLOY_WORKFLOWS_MAX: usize = 1_000;
 
+/// Maximum number of project files that a deploy names.
+pub const PROJECT_FILES_MAX: usize = 100;
+
 /// A deploy, or one part of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -41,6 +44,12 @@ pub struct DeployRequest {
     pub schedules: Option<bool>,
     /// Keep the results of the changes that this deploy reverts.
     pub keep_results: bool,
+    /// The paths of up to 100 project files that hold the settings.
+    pub project_files: Vec<String>,
+    /// In the last part, all variables that these files declare.
+    pub variables: Option<Vec<Name>>,
+    /// Delete the variables that these files have created and no longer declare, if tasks read them.
+    pub prune: bool,
 }
 
 /// A setting in a deploy.

@@ -36,7 +36,7 @@ pub use admin::{
 pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
 pub use connection::{ConnectionAccess, TestConnectionRequest};
 pub use deploy::{
-    BULK_WORKFLOWS_MAX, BundlePatch, DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest,
+    BULK_WORKFLOWS_MAX, BundlePatch, DEPLOY_WORKFLOWS_MAX, PROJECT_FILES_MAX, DeclaredSetting, DeployRequest,
     GetWorkflowsRequest, NextVersion, PatchFile, PutWorkflowsRequest, RestoreRequest,
     RollbackRequest,
 };

@@ -36,6 +36,8 @@ pub struct DeployHead {
     pub commit: Option<GitCommit>,
     /// The command.
     pub cause: DeployCause,
+    /// The project files that were applied, as in [`Provenance::file`].
+    pub project_files: Vec<String>,
 }
 
 /// The source from which a workflow was last applied.

@@ -13,7 +13,7 @@ use quorate_model::{Name, Namespace};
 use quorate_spec::Warning;
 use quorate_wire::error::Code;
 use quorate_wire::page::{PAGE_LIMIT_MAX, Page};
-use quorate_wire::request::{DeclaredSetting, DeployRequest};
+use quorate_wire::request::{DeclaredSetting, DeployRequest, PROJECT_FILES_MAX};
 use quorate_wire::view::{DeployResult, DeployedWorkflow, Put, WorkflowSummary};
 
 use super::deploy::{self, Step};
@@ -53,7 +53,8 @@ pub struct ApplyArgs {
     recursion: Recursion,
     #[command(flatten)]
     target: TargetArgs,
-    /// Delete the workflows that these files do not define, except those of other named projects
+    /// Delete the workflows that these files do not define, except those of other named projects,
+    /// and the variables that tasks read and these files no longer declare
     #[arg(long)]
     prune: bool,
     /// With --prune, delete only workflows that have all of these labels
@@ -178,7 +179,7 @@ async fn deploy_once(
     for one in &ready {
         let own = one.upload().await?;
         if !args.dry_run {
-            requests.push((&one.client, one.request(&own, args.keep_results)?));
+            requests.push((&one.client, one.request(&own, args)?));
         }
         steps.push(own);
     }
@@ -209,6 +210,7 @@ pub(crate) struct Deployment {
     claim: Claim,
     /// The project of the first project file.
     project: Option<Name>,
+    project_files: Vec<String>,
     workflows: Vec<LocalWorkflow>,
     commits: Vec<Option<String>>,
     pruned: Vec<String>,
@@ -227,7 +229,9 @@ impl Deployment {
     ) -> Self {
         let claim = Claim::of(&part);
         let project = part.projects.first().and_then(|it| Source::of_dir(it.dir()).project);
+        let files = part.projects.iter().filter_map(|it| Sources::default().of(it).file);
         Self {
+            project_files: files.take(PROJECT_FILES_MAX).collect(),
             to: part.to,
             declared,
             claim,
@@ -333,7 +337,7 @@ impl Ready<'_> {
             .collect())
     }
 
-    fn request(&self, steps: &[Step<'_>], keep_results: bool) -> anyhow::Result<DeployRequest> {
+    fn request(&self, steps: &[Step<'_>], args: &Options) -> anyhow::Result<DeployRequest> {
         let mut steps = Vec::from_iter(steps);
         // A trigger must leave a task before that task can go, and the parts are checked in turn.
         steps.sort_by_key(|it| {
@@ -357,7 +361,10 @@ impl Ready<'_> {
                 .collect::<Result<_, _>>()?,
             settings: self.settings.iter().map(|(setting, _)| setting.clone()).collect(),
             schedules: self.switch.map(|switch| switch.turns_on),
-            keep_results,
+            keep_results: args.keep_results,
+            project_files: self.one.project_files.clone(),
+            variables: Some(self.one.declared.variables().into_keys().collect()),
+            prune: args.prune,
             ..DeployRequest::default()
         })
     }
@@ -379,6 +386,9 @@ impl Ready<'_> {
                 changed.any(|it| it.path == format!("{kind}s.{name}")).then_some("update")
             });
             verb.into_iter().for_each(|verb| say(verb, format_args!("{kind} {name}")));
+        }
+        for deleted in deploy.iter().flat_map(|it| &it.settings).filter(|it| it.after.is_none()) {
+            say("delete", format_args!("{}", deleted.path.replacen("s.", " ", 1)));
         }
         self.switch.into_iter().for_each(|switch| switch.report(client, *is_dry));
         let sent = BTreeMap::from_iter(done.workflows.iter().map(|it| (&it.name, it)));

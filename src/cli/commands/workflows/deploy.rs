@@ -112,6 +112,7 @@ pub(super) async fn look_up<'a>(
 fn divide(mut whole: DeployRequest) -> Vec<DeployRequest> {
     let (settings, workflows) =
         (std::mem::take(&mut whole.settings), std::mem::take(&mut whole.workflows));
+    let variables = whole.variables.take();
     let empty = DeployRequest { delete: Vec::new(), schedules: None, ..whole.clone() };
     let (mut parts, mut bytes) = (vec![whole], 0);
     let mut add = |size: usize, add: &mut dyn FnMut(&mut DeployRequest)| {
@@ -131,13 +132,15 @@ fn divide(mut whole: DeployRequest) -> Vec<DeployRequest> {
         let mut next = Some(next);
         add(size, &mut |part| part.workflows.extend(next.take()));
     }
+    parts.last_mut().into_iter().for_each(|last| last.variables.clone_from(&variables));
     parts
 }
 
 /// Sends the changes of several namespaces, which take effect together.
 pub(super) async fn send(all: Vec<(&Client, DeployRequest)>) -> anyhow::Result<DeployResult> {
     let has_changes = |it: &DeployRequest| {
-        it.workflows.len() + it.delete.len() + it.settings.len() > 0 || it.schedules.is_some()
+        it.workflows.len() + it.delete.len() + it.settings.len() + it.project_files.len() > 0
+            || it.schedules.is_some()
     };
     let all = all.into_iter().filter(|(_, it)| has_changes(it));
     let parts = Vec::from_iter(

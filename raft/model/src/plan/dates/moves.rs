@@ -11,9 +11,10 @@ use std::ops::Range;
 use quorate_expression::Zone;
 
 use super::sequence::{Lane, Period, last_of};
-use super::{instant, window_ranges};
+use super::{Dates, instant, window_ranges};
 use crate::plan::ticks::{Move, Ticks};
-use crate::types::id::{DurationMs, UnixMs};
+use crate::types::date_record::RunRecord;
+use crate::types::id::{DurationMs, Name, UnixMs};
 use crate::types::workflow::{ScheduleDefinition, Timing};
 
 /// A unit of the calendar: its window, the length of the name of its start, and its noun.
@@ -153,6 +154,37 @@ pub(super) fn keep_times(periods: &mut [Period<'_>], since: UnixMs, first: Optio
     }
     if let Some((first, start)) = stored {
         periods[first].range.start = start;
+    }
+}
+
+impl Dates<'_> {
+    /// Finds a day, week or month that a deleted workflow has run, and that would run again if the
+    /// workflow were created with this schedule. Returns that unit's name and its end.
+    ///
+    /// # Errors
+    ///
+    /// If the history cannot be read.
+    pub fn repeated_unit(
+        &self,
+        workflow: &Name,
+        spec: &ScheduleDefinition,
+        now: UnixMs,
+    ) -> Result<Option<(String, UnixMs)>, String> {
+        let past = UnixMs(now.0.saturating_sub(32 * 24 * 3_600_000))..now;
+        let dates = self.with_runs(workflow, past, super::USED_DATES_MAX)?;
+        let is_scheduled = |it: &RunRecord| it.schedule.as_ref() == Some(&spec.name);
+        let last = dates.iter().find(|it| it.since < it.at && it.runs.iter().any(is_scheduled));
+        let Some((last, own)) = last.zip(Ticks::of(spec, None).ok().map(|it| (spec, it))) else {
+            return Ok(None);
+        };
+        let Some(next) = own.1.next_included(now) else { return Ok(None) };
+        Ok(UNITS[..3].iter().find_map(|&unit| {
+            // A shorter interval means that the old schedule had several times in the unit.
+            let (range, name) = (range_of(unit, (next, spec)), day_of(unit, (next, spec)));
+            let has_run = range.contains(&last.at) && last.since < range.start;
+            let is_whole = last.at.since(last.since).0 * 2 > range.end.since(range.start).0;
+            only_time(unit, &own, next).filter(|_| has_run && is_whole).map(|_| (name, range.end))
+        }))
     }
 }
 

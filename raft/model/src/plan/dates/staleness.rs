@@ -133,31 +133,37 @@ impl Dates<'_> {
             return Vec::new();
         }
         let cells = date.outline.tasks.iter().zip(&date.cells).enumerate();
+        let variants = self.withdrawn_variants(workflow, date);
         let withdrawn = cells.filter_map(|(at, (task, cell))| {
-            let run = date.holder(cell).filter(|_| cell.end.is_some())?;
-            let is_covered = all.iter().any(|it| it.covers(run, task, cell.ended));
-            is_covered.then_some((at, Staleness::Withdrawn(run.version)))
+            let own = date.holder(cell).filter(|run| {
+                cell.end.is_some() && all.iter().any(|it| it.covers(run, task, cell.ended))
+            });
+            let run = own.or_else(|| variants.first().copied().filter(|_| !task.is_hook))?;
+            Some((at, Staleness::Withdrawn(run.version)))
         });
         withdrawn.collect()
     }
 
-    /// Returns the withdrawn runs of a date that are the last with their parameters, except the
-    /// newest run. They may have written other data than a repair of the date does.
+    /// Returns the withdrawn runs of a date that did other work than its newest run, and that no run
+    /// has repeated. A triggered or called run is repeated through the run that started it.
     #[must_use]
-    pub fn withdrawn_variants(&self, workflow: &Name, date: &Date) -> Vec<RunId> {
+    pub fn withdrawn_variants<'d>(&self, workflow: &Name, date: &'d Date) -> Vec<&'d RunRecord> {
         let (live, mut seen) = (self.live(workflow), BTreeSet::new());
         let all = self.withdrawals.get(workflow).unwrap_or(&live.withdrawals);
-        let last = date.runs.iter().rev().filter(|run| seen.insert(run.params_hash)).skip(1);
+        let counting = date.runs.iter().rev().filter(|run| run.counts());
+        let last = counting.filter(|run| seen.insert(run.params_hash)).skip(1);
         let is_withdrawn = |run: &&RunRecord| {
-            run.named_tasks().any(|(task, it)| {
-                it.part == Part::Executed
-                    && it.end == Some(TaskEnd::Succeeded)
-                    && all.iter().any(|one| {
-                        one.covers(run, task, run.ended.map_or(run.created, |it| it.1).index)
-                    })
-            })
+            let ended = run.ended.map_or(run.created, |it| it.1).index;
+            let mut tasks = run.named_tasks();
+            (*run.is_requested || run.schedule.is_some())
+                && tasks.any(|(task, it)| {
+                    it.part == Part::Executed
+                        && it.end == Some(TaskEnd::Succeeded)
+                        && all.iter().any(|one| one.covers(run, task, ended))
+                })
+                && date.like(run.run).runs.last().is_some_and(|it| it.run == run.run)
         };
-        last.filter(is_withdrawn).map(|run| run.run).collect()
+        last.filter(is_withdrawn).collect()
     }
 
     /// Returns the tasks of a date whose results come from withdrawn code or settings.
