@@ -30,6 +30,7 @@ pub(super) fn restrict(mut config: Config) -> Config {
         config.join.clear();
         (config.bootstrap_expect, config.worker, config.log_audit) = (None, false, false);
         (config.object_store, config.backup_dir, config.otlp_endpoint) = (None, None, None);
+        config.openlineage_url = None;
         (config.object_store_credentials, config.object_store_ca) = (None, None);
         (config.object_store_endpoint, config.object_store_region) = (None, None);
     }

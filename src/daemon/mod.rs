@@ -45,6 +45,7 @@ use quorate_server::copies::{Copies, ScrubConfig};
 use quorate_server::keyring::{KeyError, Keyring};
 use quorate_server::ldap::LdapDirectory;
 use quorate_server::leader::Sessions;
+use quorate_server::lineage::Exporter;
 use quorate_server::metrics_history::MetricsHistory;
 use quorate_server::notifier::Notifier;
 use quorate_server::oidc;
@@ -162,6 +163,9 @@ pub(crate) enum StartError {
     /// The OTLP endpoint or an `OTEL_*` variable is invalid.
     #[error("cannot export traces: {0}")]
     Traces(String),
+    /// The URL or the key of the OpenLineage receiver is invalid.
+    #[error("cannot export lineage: {0}")]
+    Lineage(String),
     /// The worker failed to start.
     #[error(transparent)]
     Worker(#[from] quorate_worker::StartError),
@@ -195,6 +199,8 @@ impl Server {
         let identity = existing_identity(&config).await?;
         let keyring = Arc::new(keyring(&config)?);
         let tracer = Tracer::of(config.otlp_endpoint.as_deref()).map_err(StartError::Traces)?;
+        let lineage =
+            Exporter::of(config.openlineage_url.as_deref()).map_err(StartError::Lineage)?;
         let (sign_in, ldap) = (sign_in_options(&config)?, directory(&config)?);
         let (listener, address) = listen(&config).await?;
         let (is_loopback, is_known) = (address.ip().is_loopback(), identity.is_some());
@@ -211,7 +217,7 @@ impl Server {
         let has_joined = !is_known && !is_first && admission.founder.is_none();
         let bucket = store.map(|url| object_store::open(&config, url, has_joined)).transpose()?;
         let sessions = sessions(&config, &node, Arc::clone(&keyring));
-        let sessions = Arc::new(sessions.with_tracer(tracer.clone()));
+        let sessions = Arc::new(sessions.with_exports(tracer.clone(), lineage));
         // The worker connects before this node accepts; the connection waits in the listen backlog.
         let options = config.worker.then(|| worker_options(&config, &node, &advertised));
         let worker = options.transpose()?.map(Worker::start).transpose()?;

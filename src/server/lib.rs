@@ -34,6 +34,7 @@ mod inputs;
 pub mod keyring;
 pub mod ldap;
 pub mod leader;
+pub mod lineage;
 mod measurements;
 pub(crate) mod metrics;
 pub mod metrics_history;

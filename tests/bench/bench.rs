@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod airflow;
+mod assets;
 mod capacity;
 mod compare;
 mod copy;
@@ -186,6 +187,7 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "R1" => remote::jobs_in_flight(scale).await,
         "S3" => schedules::idle(scale).await,
         "S4" => schedules::watched(scale).await,
+        "H6" => assets::list(scale).await,
         "P1" => site::deploys(scale).await,
         "P2" => site::tenfold(scale).await,
         "G1" => growth::growth(scale).await,

@@ -11,8 +11,9 @@ const TASK_ROWS: [&str; 24] = [
     "W17", "W20", "W18", "W11", "W12", "W13", "W14", "W19", "W10",
 ];
 const SCHEDULE_ROWS: [&str; 4] = ["S1", "S2", "S3", "S4"];
-const SCALE_ROWS: [&str; 15] =
-    ["H1", "H2", "H3", "H4", "H5", "P1", "P2", "Q1", "Q2", "C1", "D1", "L1", "N1", "G1", "G2"];
+const SCALE_ROWS: [&str; 16] = [
+    "H1", "H2", "H3", "H4", "H5", "H6", "P1", "P2", "Q1", "Q2", "C1", "D1", "L1", "N1", "G1", "G2",
+];
 const SHAPE_ROWS: [&str; 5] = ["X1", "X2", "X3", "X4", "X5"];
 
 /// The parsed arguments.

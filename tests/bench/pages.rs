@@ -122,7 +122,7 @@ pub(crate) async fn start(client: &Client, name: &str, source: &str) -> Result<S
 }
 
 /// A page's time to first byte, in milliseconds.
-async fn first_byte(address: &str, path: &str) -> Result<f64, String> {
+pub(crate) async fn first_byte(address: &str, path: &str) -> Result<f64, String> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     let ask = async {
         let mut stream = TcpStream::connect(address).await?;

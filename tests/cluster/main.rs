@@ -31,6 +31,7 @@ mod hop;
 mod idempotency;
 mod inputs;
 mod judge;
+mod lineage;
 mod load;
 mod lost_disk;
 mod members;

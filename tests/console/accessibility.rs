@@ -41,6 +41,7 @@ pub(crate) const PAGES: &[&str] = &[
     "/schedules",
     "/schedules/daily-sales",
     "/backfills",
+    "/assets",
     "/deploys",
     "/deploys/1",
     "/approvals",

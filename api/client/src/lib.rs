@@ -29,6 +29,7 @@
 
 mod account;
 mod address;
+mod asset;
 mod backfill;
 mod bulk;
 mod bundle;

@@ -61,6 +61,8 @@ mod injection;
 mod input;
 mod kind;
 mod limits;
+#[doc(hidden)]
+pub mod lineage;
 mod links;
 #[doc(hidden)]
 pub mod migrate;

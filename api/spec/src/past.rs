@@ -50,6 +50,7 @@ pub(crate) fn resolve(workflow: &Name, drafts: &[Draft<'_>], definition: &mut De
         let Some(Past { is_last_run }) = draft.past else { continue };
         task.conduct.0.awaits_last_run = is_last_run;
         let previous = Dependency {
+            asset: Since(None),
             workflow: workflow.clone(),
             task: Some(task.id.clone()),
             wanted: ExpectedResult::Succeeded,

@@ -122,6 +122,7 @@ pub(crate) fn read<'n>(
     let has_explicit_rule = declared.is_some();
     let implied = || branch::trigger_rule(when.as_deref(), &task.action, &targets);
     let trigger_rule = declared.unwrap_or_else(implied);
+    let (outlets, addresses) = crate::assets::outlets(reader, &fields);
     let mut task = TaskDefinition {
         id,
         title: title.to_owned(),
@@ -137,7 +138,8 @@ pub(crate) fn read<'n>(
             .and_then(|item| nested::for_each(reader, item, index, &mut rules)),
         env: variable::env(reader, &fields, Role::Env(index)),
         links: Since(crate::links::read(reader, &fields).into()),
-        outlets: Since(crate::assets::outlets(reader, &fields)),
+        outlets: Since(outlets),
+        addresses: Since(addresses),
         ..task
     };
     if let (Some(item), Action::Switch(_)) = (fields.get("for_each"), &task.action) {

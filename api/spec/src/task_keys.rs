@@ -49,11 +49,15 @@ pub(crate) static TASK: Schema = Schema {
         /// Workflows that the task's own code waits for or starts. The dependency map, staleness and
         /// repairs follow them, but they delay and start nothing.
         "links": {"type": "array", "maxItems": 100, "items": {"$ref": "#/$defs/link"}},
-        /// Assets that each success of the task updates. A schedule with `assets` starts runs for them.
+        /// Assets that each success of the task updates. A mapping gives each its address.
         "outlets": {
             "anyOf": [
                 {"$ref": "#/$defs/asset"},
                 {"type": "array", "items": {"$ref": "#/$defs/asset"}, "maxItems": 1000},
+                {
+                    "type": "object", "maxProperties": 1000,
+                    "additionalProperties": {"anyOf": [{"type": "null"}, {"$ref": "#/$defs/asset_address"}]},
+                },
             ],
             "examples": [["orders"]],
         },

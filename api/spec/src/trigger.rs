@@ -29,7 +29,7 @@ pub(crate) static TRIGGER: Schema = Schema {
     rules: shape!({
         "oneOf": [
             {"required": ["webhook"]}, {"required": ["workflow"]}, {"required": ["all"]},
-            {"required": ["file"]},
+            {"required": ["file"]}, {"required": ["asset"]},
         ],
     }),
     keys: keys! {
@@ -44,6 +44,8 @@ pub(crate) static TRIGGER: Schema = Schema {
         },
         /// Upstream workflow. Each of its runs that reaches `state` starts a run.
         "workflow": {"$ref": "#/$defs/workflow_name"},
+        /// Upstream asset. Each success of the task that has it in `outlets` starts a run for that date.
+        "asset": {"$ref": "#/$defs/asset", "examples": ["orders"]},
         /// Task of the upstream workflow. Its success starts a run, whatever the other tasks do.
         "task": {"$ref": "#/$defs/name"},
         "state": {"$ref": "#/$defs/term/properties/state"},
@@ -119,7 +121,8 @@ fn one<'n>(
         let text = reader.fixed(item)?;
         name = reader.name(name::any(text), item.node.place, &item.path)?;
     }
-    let (source, s3) = source(reader, item, &fields)?;
+    let mut asset = Since(None);
+    let (source, s3) = source(reader, item, &fields, &mut asset)?;
     let task = Since(fields.get("task").and_then(|item| task(reader, item, &source)));
     let mut scope = EventScope { source: &source, reads_headers: false };
     let when = fields.get("when").and_then(|item| when(reader, item, &mut scope));
@@ -147,6 +150,7 @@ fn one<'n>(
         ignores_overrides,
         s3: Since(s3),
         task,
+        asset,
     })
 }
 
@@ -251,27 +255,28 @@ fn check_headers(tree: &syntax::Tree<'_>, scope: &mut EventScope<'_>) -> Option<
     })
 }
 
-/// Reads whichever of `webhook`, `workflow`, `all` and `file` is set, and the S3 settings of a `file`.
+/// Reads the source of the events, and the S3 settings of a `file`.
 fn source<'n>(
     reader: &mut Reader<'n>,
     item: Item<'n, '_>,
     fields: &Fields<'n, '_>,
+    asset: &mut Since<6, Option<String>>,
 ) -> Option<(EventSource, Option<Json>)> {
     let mut s3 = None;
-    let declared = ["webhook", "workflow", "file", "all"].map(|key| fields.get(key));
+    let declared = ["webhook", "workflow", "file", "all", "asset"].map(|key| fields.get(key));
     let source = match declared {
-        [Some(item), None, None, None] => {
+        [Some(item), None, None, None, None] => {
             let text = reader.fixed(item)?;
             let secret = name::variable(text).and_then(|()| name::any(text));
             EventSource::Webhook { secret: reader.name(secret, item.node.place, &item.path)? }
         }
-        [None, Some(item), None, None] => {
-            let text = reader.fixed(item)?;
-            let workflow = reader.name(name::used_workflow(text), item.node.place, &item.path)?;
+        [None, Some(item), None, None, None] | [None, None, None, None, Some(item)] => {
+            let workflow;
+            (*asset, workflow) = wait::upstream(reader, item, fields)?;
             let wanted = fields.get("state").map(|item| wait::state(reader, item));
             EventSource::Runs { workflow, wanted: wanted.unwrap_or_default() }
         }
-        [None, None, Some(item), None] => {
+        [None, None, Some(item), None, None] => {
             let every = fields.get("poll").map_or(Some(POLL_DEFAULT), |item| reader.duration(item));
             let file = sensor::arrival(reader, item, None)?;
             s3 = file.s3.as_ref().map(Json::new);
@@ -281,21 +286,21 @@ fn source<'n>(
             let path = file.path.to_owned();
             EventSource::File { path, unchanged_for, every: every?.max(PERIOD_MIN) }
         }
-        [None, None, None, Some(item)] => all(reader, item, fields)?,
+        [None, None, None, Some(item), None] => all(reader, item, fields)?,
         _ if fields.is_rejected => return None,
         _ => {
-            let message =
-                "a trigger needs one of `webhook`, `workflow`, `all` and `file`".to_owned();
+            let message = "a trigger needs one of `webhook`, `workflow`, `asset`, `all` and `file`"
+                .to_owned();
             let help = "for example, `workflow: etl` starts a run after each successful run of etl";
             let place = fields.place;
             reader.report.error_with_help(Code::MissingKey, place, &item.path, message, help);
             return None;
         }
     };
-    let is_run_trigger = matches!(source, EventSource::Runs { .. });
     let is_file_trigger = matches!(source, EventSource::File { .. });
     for (key, fits, of) in [
-        ("state", is_run_trigger, "a `workflow`"),
+        ("state", fields.has("workflow"), "a `workflow`"),
+        ("task", asset.is_none(), "a `workflow`"),
         ("poll", is_file_trigger, "a `file`"),
         ("logical_time", fields.has("all"), "an `all`"),
     ] {

@@ -92,6 +92,8 @@ pub(crate) static TERM: Schema = Schema {
         "until": {"$ref": "#/$defs/moment"},
         /// Upstream workflow. The task waits until its runs reach `state`.
         "workflow" | "external_dag_id": {"$ref": "#/$defs/workflow_name"},
+        /// Upstream asset. The task waits for the task that has it in `outlets`.
+        "asset": {"$ref": "#/$defs/asset", "examples": ["orders"]},
         /// Wait only for this task of the upstream workflow.
         "task" | "external_task_id": {
             "type": "string", "pattern": "^[A-Za-z0-9_ª-ￜ][A-Za-z0-9._ª-ￜ-]{0,127}$",
@@ -137,7 +139,7 @@ pub(crate) static TERM: Schema = Schema {
 };
 
 /// The mutually exclusive condition keys, in lookup order.
-const KINDS: [&str; 8] = ["for", "until", "workflow", "all", "any", "file", "http", "sql"];
+const KINDS: [&str; 9] = ["for", "until", "workflow", "asset", "all", "any", "file", "http", "sql"];
 
 /// Reads the `deadline` of a task with this action key, if it is a wait. At the top of the file,
 /// `deadline` applies to the run.
@@ -284,7 +286,10 @@ fn kind_of(
         reader.report.error_with_help(Code::MissingKey, place, path, message, help);
     }
     if first != Some("workflow") {
-        for key in ["task", "logical_time", "require", "state"] {
+        refuse(reader, fields, "task", "`workflow`");
+    }
+    if !matches!(first, Some("workflow" | "asset")) {
+        for key in ["logical_time", "require", "state"] {
             refuse(reader, fields, key, "`workflow`");
         }
     }
@@ -315,7 +320,7 @@ fn condition<'n>(
             nodes.extend(span.map(|span| Node::Term(Term::For(span))));
         }
         "until" => nodes.extend(until(reader, found, index).map(Node::Term)),
-        "workflow" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
+        "workflow" | "asset" => nodes.extend(runs(reader, found, fields).map(Node::Term)),
         _ if KindFacts::of(kind).is_check => {
             nodes.push(Node::Term(sensor::term(reader, found, (index, quiet), kind)));
         }
@@ -378,8 +383,7 @@ fn until<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, index: usize) -> Optio
 
 /// Reads a dependency on the runs of another workflow, or on one of their tasks.
 fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>) -> Option<Term> {
-    let text = reader.fixed(item)?;
-    let workflow = reader.name(name::used_workflow(text), item.node.place, &item.path)?;
+    let (asset, workflow) = upstream(reader, item, fields)?;
     let mut task: Option<Name> = None;
     if let Some(item) = fields.get("task") {
         let text = reader.fixed(item)?;
@@ -396,7 +400,21 @@ fn runs<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>, fields: &Fields<'n, '_>
         None => (true, DecidedBy::Date),
     };
     let (every_time, decided_by) = (Since(every_time), Since(decided_by));
-    Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, decided_by }))
+    Some(Term::Runs(Dependency { workflow, task, wanted, window, every_time, decided_by, asset }))
+}
+
+/// Reads the `asset` or the `workflow` of a wait or a trigger.
+pub(crate) fn upstream<'n>(
+    reader: &mut Reader<'n>,
+    item: Item<'n, '_>,
+    fields: &Fields<'n, '_>,
+) -> Option<(Since<6, Option<String>>, Name)> {
+    if fields.has("asset") {
+        let (asset, producer) = crate::assets::dated(reader, item)?;
+        return Some((Since(Some(asset)), producer));
+    }
+    let text = reader.fixed(item)?;
+    Some((Since(None), reader.name(name::used_workflow(text), item.node.place, &item.path)?))
 }
 
 /// Reads the state that the run or task must reach.
@@ -457,7 +475,8 @@ pub(crate) fn check_own(
         let Action::Wait(wait) = &task.action else { continue };
         let mut dependencies = wait.dependencies();
         let is_own = |of: &Dependency| {
-            of.workflow.as_str() == workflow && of.task.is_none() && has_itself(&of.window)
+            let is_whole = of.task.is_none() && of.asset.is_none();
+            of.workflow.as_str() == workflow && is_whole && has_itself(&of.window)
         };
         if dependencies.any(is_own) {
             let message = format!("task `{}` waits for its own run", draft.id);

@@ -120,6 +120,8 @@ impl fmt::Display for Warning {
 
 catalog! {
     "Workflow and project files" {
+        /// A workflow reads its date, but a schedule on assets gives it no data date.
+        DateOnAssetSchedule = "date-on-asset-schedule", Error, Conflict;
         /// A key has another tool's spelling. `quorate fmt` rewrites it.
         OtherKeySpelling = "other-key-spelling", Note, OtherSpelling;
         /// A value has another tool's spelling.
@@ -290,8 +292,8 @@ catalog! {
         DefaultInsteadOfEvent = "default-instead-of-event", Error;
         /// The run's success would hide a failure of that date with other parameters.
         HiddenFailure = "hidden-failure", Error;
-        /// The logical date is not a scheduled time, so it becomes a separate date.
-        UnscheduledDate = "unscheduled-date", Warning;
+        /// The logical date is not a scheduled time, and `--separate-date` is not given.
+        UnscheduledDate = "unscheduled-date", Error;
         /// Another run works on the same date with other values.
         OverlappingRun = "overlapping-run", Warning;
         /// An unsaved run, or one for another namespace, works on the same date.
@@ -322,6 +324,10 @@ catalog! {
         FailureLeftOut = "failure-left-out", Warning;
         /// Other dates or workflows read the repaired dates, and `--downstream` is not given.
         ReadersLeftOut = "readers-left-out", Warning;
+        /// A repair leaves out workflows that the caller may not change.
+        ForbiddenRepair = "forbidden-repair", Warning;
+        /// A repair of stale dates has more work than fits in one plan.
+        PartialRepair = "partial-repair", Warning;
         /// A repair cannot tell which dates a task waits for.
         UnfollowedLink = "unfollowed-link", Warning;
         /// A repair keeps the result of a task that has changed.

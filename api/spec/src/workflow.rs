@@ -8,7 +8,7 @@ use quorate_model::Name;
 use quorate_model::format::Since;
 use quorate_model::workflow::validate::{ENV_BYTES_MAX, TASKS_MAX};
 use quorate_model::workflow::{
-    Conventions, Definition, Limits, OnFailure, Param, Requirements, ScheduleDefinition,
+    CatchUp, Conventions, Definition, Limits, OnFailure, Param, Requirements, ScheduleDefinition,
     TaskDefinition, WorkspaceSpec,
 };
 
@@ -103,6 +103,7 @@ pub(crate) fn read<'n>(
     crate::rules::resolve(reader, &fields, (&drafts, &positions), &mut definition);
     crate::conventions::resolve(reader, &fields, &drafts, &mut definition);
     crate::timeline::resolve(reader, &fields, &mut definition);
+    crate::assets::check_dates(reader, &fields, &definition);
     crate::type_check::check_all(reader, &definition);
     safeguard::check(reader, &fields, &definition);
     past::resolve(name.as_ref()?, &drafts, &mut definition);
@@ -182,7 +183,7 @@ fn schedules<'n>(
         }
         return Vec::new();
     };
-    let catch_up = catch_up.map(|(_, declared)| declared).unwrap_or_default();
+    let catch_up = catch_up.map_or_else(CatchUp::implied, |(_, declared)| declared);
     schedule::read(reader, item, WorkflowSettings { workflow, timezone, params, catch_up })
 }
 

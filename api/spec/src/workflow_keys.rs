@@ -42,10 +42,10 @@ pub(crate) static FILE: Schema = Schema {
             ],
         },
         /// Which scheduled times still start a run if they were missed while the cluster was down
-        /// or the schedule was paused: `none`, the `last`, or `all`.
+        /// or the schedule was paused: `none`, the `last`, or `all`. By default, the last time of
+        /// an outage runs, and no time of a pause.
         "catchup": {
             "anyOf": [{"$ref": "#/$defs/catchup/properties/mode"}, {"$ref": "#/$defs/catchup"}],
-            "default": "none",
         },
         /// Whether schedules with the same parameters share one sequence of dates and data
         /// intervals, in which the past keeps its times when a schedule changes.

@@ -52,6 +52,7 @@ const PLACES: [&[NavItem]; 2] = [
         place("/", "Home", "home", 'h'),
         place("/runs", "Runs", "runs", 'r'),
         place("/workflows", "Workflows", "workflows", 'w'),
+        place("/assets", "Assets", "assets", 't'),
         place("/dependencies", "Dependencies", "dependencies", 'm'),
         place("/schedules", "Schedules", "schedules", 's'),
         place("/backfills", "Backfills", "rewind", 'b'),

@@ -134,6 +134,7 @@ routes! {
     "/schedules" => get schedule::list;
     "/schedules/{schedule}" => get schedule::page;
     "/schedules/{schedule}/{act}" => post actions::send;
+    "/assets" => get pages::asset::page;
     "/deploys" => get deploy::list;
     "/deploys/{deploy}" => get deploy::page;
     "/backfills" => get backfill::list, post backfill::start;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use quorate_model::command::{BackfillSegment, StartBackfill, StartRun};
 use quorate_model::plan::Reader;
-use quorate_model::{DateState, Gap, Name, Trigger};
+use quorate_model::{DateState, Gap, Name, Trigger, Variant};
 use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 
-use super::date_check::{default_for_event, guest_warning, off_schedule};
+use super::date_check::{check_scheduled, default_for_event, guest_warning};
 use super::issue::{note, refuse_mistakes, refused, warning};
 use super::link::{Link, LinkKind};
 use super::params::with_params;
@@ -21,17 +21,23 @@ use crate::server::request::RequestContext;
 /// Only this many dates are examined. Each reads the history.
 const DATES_MAX: usize = 100;
 
-/// Refuses dates that lack a value of their trigger, or a data interval that they must read.
+/// Refuses dates that lack a value of their trigger, or a data interval that they must read. Unless
+/// `is_separate`, they must be scheduled times.
 pub(crate) async fn values(
     context: &RequestContext,
     segment: &BackfillSegment,
+    is_separate: bool,
 ) -> Result<(), ApiError> {
     let (name, version) = (segment.schedule.workflow.clone(), segment.version);
     let definition = context.app.with_state(|state| state.version_definition(&name, version));
     let Some(definition) = definition else { return Ok(()) };
     let given = segment.params.value().as_object().cloned().unwrap_or_default();
-    let default = default_for_event(&name, &definition, |name, _| given.contains_key(name));
+    let default = default_for_event(&name, &definition, |name| given.contains_key(name));
     refuse_mistakes(default.filter(|_| segment.vars.is_empty()), &definition.source)?;
+    if !is_separate && segment.vars.is_empty() && segment.runs.variant != Some(Variant::Simulated) {
+        let times = segment.instants.iter().take(DATES_MAX).map(|time| time.at).collect();
+        check_scheduled(context, (&name, &definition), times).await?;
+    }
     let Some(time) = segment.instants.iter().find(|time| time.since == time.at) else {
         return Ok(());
     };
@@ -59,11 +65,8 @@ pub(crate) async fn warnings(
     });
     let own = segment.clone();
     let found = date::read(&context.app, move |dates| {
-        let (mut separate, mut active, mut gap) = (None, None, None);
+        let (mut active, mut gap) = (None, None);
         for time in instants.iter().take(DATES_MAX) {
-            if separate.is_none() {
-                separate = off_schedule(dates, &workflow, &definition, time.at)?;
-            }
             if active.is_none() && vars.is_empty() {
                 let runs = dates.get(&workflow, time.at)?.runs;
                 let local = || workflow_zone(&definition).date_time(time.at.0);
@@ -75,10 +78,10 @@ pub(crate) async fn warnings(
                 gap = gaps.into_iter().find(|gap| gap.state != DateState::Running);
             }
         }
-        Ok((separate, active, gap))
+        Ok((active, gap))
     });
     // A backfill can start while the history is under repair.
-    let (separate, active, gap) = found.await.unwrap_or_default();
+    let (active, gap) = found.await.unwrap_or_default();
     let active = active.map(|(run, date)| {
         let effect = if options.replaces { "cancels it" } else { "waits for it" };
         let message = format!(
@@ -96,7 +99,7 @@ pub(crate) async fn warnings(
             format!("run `quorate repair {workflow}` first, or pass --ignore-upstream"),
         )
     });
-    [separate, active, call, gap].into_iter().flatten().collect()
+    [active, call, gap].into_iter().flatten().collect()
 }
 
 /// Names the workflows that wait for runs which a backfill starts only through a trigger. A

@@ -12,7 +12,6 @@ use quorate_model::workflow::{Definition, Graph};
 use quorate_model::{DateOptions, DateState, Gap, Name, RunId, State, TaskEnd, Trigger, UnixMs};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
-use serde_json::Value;
 
 use super::issue::{note, refuse_mistakes, warning};
 use super::timeline::check_interval;
@@ -57,30 +56,18 @@ async fn check_date(
     let is_stored = !matches!(start.source, WorkflowSource::Unsaved { .. });
     let (own, spec) = (start.clone(), Arc::clone(&definition));
     let found = date::read(&context.app, move |dates| {
-        let is_new_date = is_manual && is_dated && is_stored;
-        let separate =
-            is_new_date.then(|| off_schedule(dates, own.source.name(), &spec, own.logical_time));
         let earlier =
             (is_stored && is_manual).then(|| hidden_failure(dates, &own)).transpose()?.flatten();
-        let warnings = Vec::from_iter(separate.transpose()?.flatten());
-        Ok((dates.gaps(&Reader::of_start(&own, &spec))?, warnings, earlier))
+        Ok((dates.gaps(&Reader::of_start(&own, &spec))?, earlier))
     });
-    let (gaps, mut warnings, hidden) = match found.await {
+    let (gaps, hidden) = match found.await {
         // The history may be under repair. The leader's own check waits for it.
         Err(_) if is_stored || start.head_start.ended.is_empty() => Default::default(),
         found => found?,
     };
+    let mut warnings = Vec::new();
     if let Trigger::Retry { of, .. } = start.trigger {
         warnings.extend(check_callers(context, of, *start.options).await?);
-    }
-    if is_manual && is_dated && is_stored && start.vars.is_empty() {
-        let params = start.params.value();
-        let is_given = |name: &str, default: Value| {
-            params.get(name).is_some_and(|it| *it != default)
-                || start.explicit_defaults.iter().any(|it| it.as_str() == name)
-        };
-        let default = default_for_event(start.source.name(), &definition, is_given);
-        refuse_mistakes(default, &definition.source)?;
     }
     // A run that is gone cannot be retried.
     if let Some(failed) = hidden.map(|run| context.app.run(run)).transpose()?.flatten() {
@@ -134,21 +121,19 @@ async fn check_callers(
     Ok(None)
 }
 
-/// Finds a parameter that only a trigger could fill, and that would get its default. `is_given`
-/// takes its name and that default.
+/// Finds a parameter that only a trigger could fill, and that would get its default.
 pub(crate) fn default_for_event(
     workflow: &Name,
     definition: &Definition,
-    is_given: impl Fn(&str, Value) -> bool,
+    is_given: impl Fn(&str) -> bool,
 ) -> Option<ValidationIssue> {
     let name = event_params(definition).into_iter().find(|name| {
         let default = definition.params.get(name.as_str()).and_then(|it| it.default.as_ref());
-        definition.schedules.is_empty() && default.is_some_and(|it| !is_given(name, it.value()))
+        definition.schedules.is_empty() && default.is_some() && !is_given(name)
     })?;
     let message =
         format!("parameter {name} would get its default, not the value that the trigger passes");
-    let help =
-        format!("pass --param {name}=VALUE, or run `quorate repair {workflow}` for the trigger's");
+    let help = format!("complete the date upstream of {workflow}, or pass --param {name}=VALUE");
     Some(warning(Warning::DefaultInsteadOfEvent, message, help))
 }
 
@@ -256,9 +241,28 @@ fn definition_of(context: &RequestContext, start: &StartRun) -> Option<Arc<Defin
     }
 }
 
-/// Warns if a workflow has scheduled times and `at` is none of them. Names the nearest one of the
-/// same day, or else the last one before it.
-pub(crate) fn off_schedule(
+/// Refuses a date that is none of a workflow's scheduled times. A workflow from another scheduler
+/// keeps that one's rules, under which any time is a date.
+pub(crate) async fn check_scheduled(
+    context: &RequestContext,
+    (name, definition): (&Name, &Arc<Definition>),
+    times: Vec<UnixMs>,
+) -> Result<(), ApiError> {
+    let is_paced = definition.schedules.iter().any(|it| it.catch_up.pacing.is_some());
+    if !*definition.has_safe_defaults || definition.origin.is_some() || is_paced {
+        return Ok(());
+    }
+    let (of, spec) = (name.clone(), Arc::clone(definition));
+    let found = date::read(&context.app, move |dates| {
+        times.into_iter().find_map(|at| off_schedule(dates, &of, &spec, at).transpose()).transpose()
+    });
+    // A run can start while the history is under repair.
+    refuse_mistakes(found.await.unwrap_or_default(), &definition.source)
+}
+
+/// Says that `at` is no scheduled time, unless it is a date already. Names the nearest one of the same
+/// day, or else the last one before it.
+fn off_schedule(
     dates: &Dates<'_>,
     workflow: &Name,
     definition: &Definition,
@@ -272,7 +276,8 @@ pub(crate) fn off_schedule(
         let times = listed.filter(|date| date.schedule.is_some()).map(|date| date.at);
         Ok::<_, String>(times.min_by_key(|time| time.0.abs_diff(at.0)))
     };
-    if scheduled(at..UnixMs(at.0.saturating_add(1)), 1)?.is_some() {
+    let has_timed = definition.schedules.iter().all(|it| it.assets.is_none());
+    if !has_timed || !dates.list(workflow, at..UnixMs(at.0.saturating_add(1)), 1)?.is_empty() {
         return Ok(None);
     }
     let own = dates.frame((workflow, definition), at, None)?.timezone;
@@ -286,14 +291,14 @@ pub(crate) fn off_schedule(
     let has_past = definition.tasks.iter().any(|task| task.past.is_some());
     let effect = if has_past { ", outside the order of `depends_on_past`" } else { "" };
     let message = format!(
-        "{} is not a scheduled time of {workflow}, so it becomes a separate date{effect}",
+        "{} is not a scheduled time of {workflow}, so it would be a separate date{effect}",
         zone.date_time(at.0)
     );
     let help = nearest.map_or_else(
         || format!("`quorate dates {workflow}` lists the scheduled times"),
         |time| format!("to run the scheduled date, use {}", zone.date_time(time.0)),
     );
-    Ok(Some(warning(Warning::UnscheduledDate, message, help)))
+    Ok(Some(warning(Warning::UnscheduledDate, message, format!("{help}, or pass --separate-date"))))
 }
 
 /// Says that a run waits for `writer`.

@@ -270,7 +270,11 @@ pub(crate) fn next_definitions<'a>(
     for change in changes.filter(|it| it.name.is_in(&part.namespace)) {
         let next = match (&change.content, all.remove(change.stored_name())) {
             (Content::Whole(definition), _) => Some(definition),
-            (Content::Deleted | Content::Reinstated, _) => None,
+            (Content::Deleted, _) => None,
+            (Content::Reinstated, _) => {
+                let deploys = state.deploys().values().rev().flat_map(|it| &it.workflows);
+                deploys.filter(|it| it.name == change.name).find_map(|it| it.deleted_definition())
+            }
             (Content::Same | Content::Bundle(_), stored) => stored,
         };
         all.extend(next.map(|it| (&change.name, it)));

@@ -102,6 +102,7 @@ impl Document {
         definition.place_in(namespace);
         let renames = app.with_state(|state| Arc::clone(state.renames()));
         definition = renames.follow(&name, &definition).unwrap_or(definition);
+        app.with_state(|state| super::assets::prepare(state, &name, &mut definition));
         let differences = super::conversion::differences(app, &name, &definition);
         if !differences.is_empty() {
             return Err(differences);

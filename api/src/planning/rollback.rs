@@ -300,7 +300,8 @@ pub(crate) async fn drop_variables(
     });
     for (key, reader, withdrawals) in dropped {
         if !prunes {
-            let reader = if context.caller.may_read(&reader) { reader.as_str() } else { "a workflow" };
+            let reader =
+                if context.caller.may_read(&reader) { reader.as_str() } else { "a workflow" };
             return conflict(format!(
                 "the project file no longer declares {key}, which {reader} still reads; pass --prune \
                  to delete it, or declare it again; if it belongs to another project, give each a `name`"

@@ -214,7 +214,8 @@ pub(crate) async fn check_recreated(
     });
     // A workflow can be created while the history is under repair.
     let mistake = found.await.unwrap_or_default().map(|(unit, end)| {
-        let message = format!("{name} ran for the {unit} before it was deleted, and would run again");
+        let message =
+            format!("{name} ran for the {unit} before it was deleted, and would run again");
         warning(Warning::RepeatedDay, message, format!("give its schedule `start: {end}`"))
     });
     refuse_mistakes(mistake, &definition.source)

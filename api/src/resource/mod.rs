@@ -1,6 +1,7 @@
 //! The lookups and writes that several handlers, or a handler and the planning, share.
 
 pub(crate) mod account;
+pub(crate) mod asset;
 pub(crate) mod channel;
 pub(crate) mod cluster;
 pub(crate) mod connection;

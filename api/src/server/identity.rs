@@ -93,6 +93,7 @@ macro_rules! plain_command {
             | Command::CheckGate(_)
             | Command::RecordSettings(_)
             | Command::RecordRollback(_)
+            | Command::RecordLineage(_)
             | Command::RecordOverdue(_)
             | Command::SetWorkerProfile(_)
             | Command::PutBundle(_)

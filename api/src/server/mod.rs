@@ -28,6 +28,7 @@ pub(crate) mod identity;
 pub(crate) mod inflight;
 pub(crate) mod log_lines;
 pub(crate) mod long_poll;
+pub(crate) mod memory;
 pub(crate) mod middleware;
 pub(crate) mod numbers;
 pub(crate) mod parameter;

@@ -191,6 +191,14 @@ pub const PARAMETERS: &[Parameter] = &[
         "Number of scheduled times to return, from 1 to 1,000. Default: 10.",
     ),
     ("/v1/workflows?overdue", "bool", "List only the workflows that have an overdue date."),
+    ("/v1/workflows?dates", "bool", "Count the failed, stale and missing dates of each workflow."),
+    ("/v1/assets?q", "String", "Filter by a substring of the name or of the table."),
+    ("/v1/assets?state", "Vec<String>", "Filter by the state of the asset."),
+    (
+        "/v1/assets/{asset}?limit",
+        "1..=1000",
+        "Maximum number of assets in the lineage. Default: 40.",
+    ),
     ("/v1/workflows?q", "String", "Filter by a substring of the name or description."),
     (
         "q",

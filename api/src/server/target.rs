@@ -36,6 +36,7 @@ macro_rules! internal_command {
             | Command::CheckGate(_)
             | Command::RecordSettings(_)
             | Command::RecordRollback(_)
+            | Command::RecordLineage(_)
             | Command::RecordOverdue(_)
             | Command::SetWorkerProfile(_)
             | Command::MintNodeId(_)

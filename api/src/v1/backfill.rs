@@ -11,8 +11,8 @@ use quorate_model::format::Since;
 use quorate_model::plan::{Dates, DueSchedule, dependent_workflows, select_tasks};
 use quorate_model::workflow::{Definition, ScheduleDefinition};
 use quorate_model::{
-    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, Name, Reply,
-    ScheduleId, State, UnixMs, Variant,
+    Backfill, BackfillId, BackfillRuns, BackfillStatus, BackfillTime, Command, Json as ModelJson,
+    Name, Reply, ScheduleId, State, UnixMs, Variant,
 };
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
@@ -33,6 +33,7 @@ use crate::planning::issue::refused;
 use crate::planning::link::{Link, LinkKind};
 use crate::planning::params::with_params;
 use crate::planning::repair::backfill::{self, Repeats, Wanted};
+use crate::planning::repair::triggered;
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::{backfill_check, date_check};
@@ -89,6 +90,7 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     write.context.caller.check_backfill_request(&write.context.app, &body).await?;
     write.context.app.backend.catch_up().await?;
     let (has_dependents, context) = (body.dependents, write.context.clone());
+    let is_separate = times.separate_date || body.failed_of.is_some();
     let consent = Consent { keeps: times.keep_results, allows: times.repeat_successes || is_dry };
     let wanted = match body.failed_of {
         _ if consent.keeps => Wanted::Rest,
@@ -105,7 +107,8 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     })
     .await?;
     if let Ok(start) = &planned
-        && let Err(refusal) = backfill_check::values(&write.context, &start.first).await
+        && let Err(refusal) =
+            backfill_check::values(&write.context, &start.first, is_separate).await
     {
         planned = Err(refusal);
     }
@@ -189,7 +192,7 @@ fn find_repeatable(app: &AppState, id: BackfillId) -> Result<Arc<Backfill>, ApiE
 
 /// Validates the request against the current workflow and builds the command.
 fn plan(
-    RequestContext { app, caller, .. }: &RequestContext,
+    context @ RequestContext { app, caller, .. }: &RequestContext,
     body: CreateBackfillRequest,
     times: &BackfillTimes,
     settings: &RunSettings,
@@ -222,18 +225,28 @@ fn plan(
         let detail = format!("{schedule} has no scheduled times in this range");
         return Err(ApiError::new(Code::NoSuchInstant, detail));
     }
+    let dated = instants.iter().map(|time| time.at).filter(|_| earlier.is_none());
+    let supplied = triggered::params(context, (&schedule.workflow, &definition), dated)?;
     let params = earlier.as_ref().map_or(params, |earlier| earlier.params.value());
-    let params = merge_params(body.params, &definition, params, settings)?;
+    let merged = |own| {
+        merge_params(body.params.clone(), &definition, own, settings).map(|it| ModelJson::new(&it))
+    };
+    let each = supplied
+        .into_iter()
+        .flatten()
+        .map(|it| merged(it.into()))
+        .collect::<Result<Vec<_>, _>>()?;
+    let params = each.first().cloned().map_or_else(|| merged(params), Ok)?;
     let guard = Safeguard { app, caller };
     let mut vars = earlier.map(|earlier| earlier.vars.0.clone()).unwrap_or_default();
     let given = times.vars.iter();
-    vars.extend(given.map(|(name, value)| (name.clone(), quorate_model::Json::new(value))));
-    let first =
-        BackfillSegment::new(schedule, version, instants, quorate_model::Json::new(&params));
+    vars.extend(given.map(|(name, value)| (name.clone(), ModelJson::new(value))));
+    let first = BackfillSegment::new(schedule, version, instants, params);
     let options = Since(date_check::options(times.replace, times.ignore_upstream));
     let mut first = BackfillSegment { vars: Since(vars), options, ..first };
     first.runs.0.timezones = Since(timezones);
-    let first = checked(guard, first, &definition, (settings, times.priority))?;
+    let mut first = checked(guard, first, &definition, (settings, times.priority))?;
+    backfill::set_params(context, &mut first, (each, times.keep_results))?;
     let dependents = if body.dependents {
         caller.check_dependents(app, &first.schedule.workflow)?;
         dependents((guard, &dates), &first, (settings, times), is_descending)?

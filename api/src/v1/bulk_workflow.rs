@@ -81,6 +81,11 @@ async fn store(write: &WriteRequest, workflows: &[NextVersion]) -> Result<Vec<Pu
     let checked = join_all(compiled.iter_mut().map(|it| it.check(&write.context, &together))).await;
     checked.into_iter().zip(workflows).try_for_each(|(result, next)| about(&next.name, result))?;
 
+    let (app, caller) = (&write.context.app, &write.context.caller);
+    for it in compiled.iter().map(|it| (&it.document.name, &it.document.definition)) {
+        app.with_state(|state| crate::planning::assets::check_alone(state, caller, it))?;
+    }
+
     // The cap on workflows does not see proposals that are in flight.
     let has_room = created as u64 <= write.context.app.backend.workflow_room();
     let commits: Vec<_> = compiled.into_iter().map(|one| commit(write, one)).collect();

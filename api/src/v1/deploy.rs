@@ -10,7 +10,8 @@ use quorate_model::{
 use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::request::{
-    DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest, PROJECT_FILES_MAX, PutPoolRequest, RollbackRequest,
+    DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest, PROJECT_FILES_MAX, PutPoolRequest,
+    RollbackRequest,
 };
 use quorate_wire::view::DeployResult;
 use serde::de::DeserializeOwned;
@@ -22,7 +23,7 @@ use crate::planning::deploy::{
     parse_commit, send,
 };
 use crate::planning::document::blocking;
-use crate::planning::rollback;
+use crate::planning::{assets, rollback};
 use crate::resource::deploy::{find, find_selected, view};
 use crate::resource::{channel, connection, setting};
 use crate::server::body::invalid;
@@ -102,7 +103,9 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
         (request.project.clone(), parse_commit(request.commit.as_deref())?);
     let (project_files, author) =
         (std::mem::take(&mut request.project_files), authored(context, request.by.clone()));
-    if project_files.len() > PROJECT_FILES_MAX || project_files.iter().any(|it| it.len() > FILE_BYTES_MAX) {
+    if project_files.len() > PROJECT_FILES_MAX
+        || project_files.iter().any(|it| it.len() > FILE_BYTES_MAX)
+    {
         return Err(invalid("project_files", format!("send at most {PROJECT_FILES_MAX} paths")));
     }
     let mut part = Deploy {
@@ -124,6 +127,9 @@ pub(super) async fn create(write: WriteRequest) -> ApiResult {
     let workflows = add_workflows(&write, &mut request, &mut part).await?;
     if let Some(declared) = &request.variables {
         rollback::drop_variables(context, &mut part, declared, request.prune).await?;
+    }
+    if !request.more || request.variables.is_some() {
+        context.app.with_state(|state| assets::bind_all(state, &context.caller, &mut part))?;
     }
     check_room(context, &part)?;
     let is_empty = part.workflows.is_empty() && part.settings.is_empty();
@@ -267,6 +273,7 @@ pub(super) async fn roll_back(Path(id): Path<u64>, write: WriteRequest) -> ApiRe
     let (changes, mut warnings) = Box::pin(rollback::plan(context, id, record)).await?;
     let head = DeployHead { project, cause, ..authored(context, by) };
     let mut part = Deploy { draft, head, part: Some(0), is_last: true, ..changes };
+    context.app.with_state(|state| assets::bind_all(state, &context.caller, &mut part))?;
     check_room(context, &part)?;
     warnings.extend(rollback::announce(&context.app, &mut part.withdrawals, keep_results));
     let result = DeployResult { warnings, ..DeployResult::default() };

@@ -3,6 +3,7 @@
 mod amend;
 mod approval;
 mod artifact;
+mod asset;
 mod audit;
 mod backfill;
 mod bulk;
@@ -239,6 +240,15 @@ routes! {
         /// A map has at most 200 workflows and 600 dependencies. With `workflow` or `q`, it keeps
         /// the nearest ones.
         get_dependencies: get VIEWER [Filtered] dependency::map => 200 DependencyMapView;
+    "/v1/assets" Namespace:
+        /// List assets with the state of their dates
+        list_assets: get VIEWER [Filtered] asset::list => 200 Page<AssetView>;
+    "/v1/assets/{asset}" Namespace:
+        /// Get an asset with its readers and its lineage
+        get_asset: get VIEWER [Filtered] asset::get => 200 AssetDetails;
+    "/v1/missing-waits" Namespace:
+        /// List the tasks that have read a table before its producer had written it
+        list_missing_waits: get VIEWER [Filtered] asset::missing => 200 Page<MissingWait>;
     "/v1/bundles" Namespace:
         /// List bundles
         list_bundles: get VIEWER [Filtered] bundle::list => 200 Page<BundleView>;
@@ -484,10 +494,10 @@ routes! {
         create_repair: post OPERATOR [Workflow] repair::create(RepairRequest, Attribution)
             => 201 BackfillAccepted | 200 RepairPlan;
     "/v1/repairs" Namespace:
-        /// Repair the results of a deploy in all workflows, with their readers
+        /// Repair dates in all workflows, with their readers
         ///
-        /// Set `made_by`.
-        create_deploy_repair: post OPERATOR [Filtered] repair::of_deploy(RepairRequest, Attribution)
+        /// Set `made_by`, `asset` or `stale`.
+        create_namespace_repair: post OPERATOR [Filtered] repair::of_namespace(RepairRequest, Attribution)
             => 201 BackfillAccepted | 200 RepairPlan;
     "/v1/backfills" Namespace:
         /// List backfills, newest first

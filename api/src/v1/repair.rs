@@ -6,19 +6,21 @@ use axum::response::IntoResponse as _;
 use quorate_model::{Name, Reply};
 use quorate_wire::error::Code;
 use quorate_wire::request::{Attribution, RepairRequest};
-use quorate_wire::view::BackfillAccepted;
+use quorate_wire::view::{AssetTask, BackfillAccepted};
 
 use crate::backend::StoreError;
 use crate::planning::repair::{Planned, plan};
+use crate::resource::asset::Catalog;
+use crate::server::body::invalid;
 use crate::server::error::ApiError;
-use crate::server::request::{Path, WriteRequest};
+use crate::server::request::{Path, RequestContext, WriteRequest};
 use crate::server::response::ApiResult;
 
 pub(super) async fn create(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     repair(Some(name), write).await
 }
 
-pub(super) async fn of_deploy(write: WriteRequest) -> ApiResult {
+pub(super) async fn of_namespace(write: WriteRequest) -> ApiResult {
     repair(None, write).await
 }
 
@@ -27,8 +29,10 @@ async fn repair(name: Option<Name>, write: WriteRequest) -> ApiResult {
     let (request, attribution): (RepairRequest, Attribution) = write.fields()?;
     let (is_dry, context) = (request.dry_run, write.context.clone());
     context.app.backend.catch_up().await?;
-    let planned =
-        tokio::task::spawn_blocking(move || plan(&context, name.as_ref(), &request, attribution));
+    let producers = producers(&context, name.as_ref(), &request).await?;
+    let planned = tokio::task::spawn_blocking(move || {
+        plan(&context, (name.as_ref(), &producers), &request, attribution)
+    });
     let planned = planned.await.map_err(|error| StoreError(error.to_string()))?;
     if is_dry {
         let Planned { plan, keeps, start } = planned?;
@@ -53,4 +57,27 @@ async fn repair(name: Option<Name>, write: WriteRequest) -> ApiResult {
     let Reply::BackfillStarted { backfill } = done.reply else { return Err(done.unexpected()) };
     Ok(done
         .on((StatusCode::CREATED, Json(BackfillAccepted { id: backfill, warnings: Vec::new() }))))
+}
+
+/// Returns the producers of the asset that a request names, if it names one.
+async fn producers(
+    context: &RequestContext,
+    workflow: Option<&Name>,
+    request: &RepairRequest,
+) -> Result<Vec<AssetTask>, ApiError> {
+    let has_own =
+        request.made_by.is_some() || !request.cells.is_empty() || !request.tasks.is_empty();
+    if has_own && (request.stale || request.asset.is_some())
+        || workflow.is_some() && request.asset.is_some()
+    {
+        return Err(invalid("stale", "stale and asset select their own tasks and workflows"));
+    }
+    let Some(name) = &request.asset else { return Ok(Vec::new()) };
+    let catalog = Catalog::read(&context.app).await?;
+    let asset = &catalog.assets[catalog.find(&context.caller, name)?];
+    let producers = Vec::from_iter(asset.producers_for(&context.caller).cloned());
+    if producers.is_empty() {
+        return Err(invalid("asset", format!("no task produces {name}, so it has no dates")));
+    }
+    Ok(producers)
 }

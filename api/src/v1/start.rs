@@ -13,9 +13,16 @@ use quorate_wire::request::{
 };
 use uuid::Uuid;
 
+use quorate_model::UnixMs;
+use serde_json::{Map, Value};
+
+use crate::planning::assets;
 use crate::planning::document::Document;
+use crate::planning::document::blocking;
+use crate::planning::issue::refuse_mistakes;
 use crate::planning::issue::refused;
 use crate::planning::params::{position, with_params};
+use crate::planning::repair::triggered;
 use crate::planning::safeguard::Safeguard;
 use crate::planning::settings::{self, Adjusted};
 use crate::planning::start::begin_manual;
@@ -27,6 +34,7 @@ use crate::resource::workflow::find;
 use crate::server::body::{invalid, read_four, read_three};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
+use crate::server::request::RequestContext;
 use crate::server::request::{Format, Path, WriteRequest};
 use crate::server::response::ApiResult;
 use crate::server::roles::is_divided;
@@ -151,6 +159,11 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
         }
     };
     let Document { name, definition, warnings } = document;
+    let RequestContext { app, caller, .. } = &write.context;
+    app.with_state(|state| match is_saved {
+        true => assets::check_alone(state, caller, (&name, &definition)),
+        false => assets::check_reads(state, caller, (&name, &definition), |it| it.reader.is_some()),
+    })?;
     let definition = Arc::new(definition);
     let asked = (body.dry_run, options.repeat_successes);
     let text = body.logical_time.as_deref();
@@ -189,8 +202,13 @@ async fn plan_run(
     definition: &Definition,
     placed: Placed,
 ) -> Result<StartRun, ApiError> {
-    let StartRunRequest { params, vars, labels, priority, note, by, logical_time, .. } = body;
+    let StartRunRequest { mut params, vars, labels, priority, note, by, logical_time, .. } = body;
     let app = &write.context.app;
+    if logical_time.is_some() && !matches!(source, WorkflowSource::Unsaved { .. }) {
+        let (of, counts) = ((source.name(), definition), vars.is_empty());
+        settle_date(&write.context, of, placed.at, &mut params, (counts, options.separate_date))
+            .await?;
+    }
     let mut named = references::pools(definition);
     if matches!(source, WorkflowSource::Inline { .. } | WorkflowSource::Unsaved { .. }) {
         named.append(&mut references::channels(definition));
@@ -231,6 +249,33 @@ async fn plan_run(
         Err(more) => found.extend(more),
     }
     Err(refused(found))
+}
+
+/// Adds the parameters that the trigger of a date would pass, and checks the date of a run that `counts`.
+async fn settle_date(
+    context: &RequestContext,
+    (name, definition): (&Name, &Definition),
+    at: UnixMs,
+    params: &mut Map<String, Value>,
+    (counts, is_separate): (bool, bool),
+) -> Result<(), ApiError> {
+    if definition.schedules.is_empty() && definition.triggers.is_empty() {
+        return Ok(());
+    }
+    let definition = Arc::new(definition.clone());
+    if counts && !is_separate {
+        date_check::check_scheduled(context, (name, &definition), vec![at]).await?;
+    }
+    if triggered::has_params(&definition) {
+        let (context, name, own) = (context.clone(), name.clone(), Arc::clone(&definition));
+        let supplied =
+            blocking(move || triggered::params(&context, (&name, &own), [at].into_iter()));
+        let given =
+            std::mem::replace(params, supplied.await??.into_iter().flatten().flatten().collect());
+        params.extend(given);
+    }
+    let default = date_check::default_for_event(name, &definition, |it| params.contains_key(it));
+    refuse_mistakes(default.filter(|_| counts), &definition.source)
 }
 
 /// Computes the tasks that a partial run skips.

@@ -29,7 +29,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::planning::document::{Document, validity};
 use crate::planning::references::check;
 use crate::planning::timeline::{check_triggers, moved_days};
-use crate::planning::{deploy, rollback};
+use crate::planning::{assets, deploy, rollback};
 use crate::resource::listing::{Labels, labels, labels_match};
 use crate::resource::precondition::{Precondition, etag, etag_as_of};
 use crate::resource::{recent, workflow};
@@ -75,6 +75,7 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         "label",
         "overdue",
         "recent_runs",
+        "dates",
         "limit",
         "page_token",
         "count",
@@ -89,7 +90,8 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
         None => Bound::Unbounded,
     };
     let recent = recent::wanted(query, limit)?;
-    let topic = if recent == 0 { Topic::Workflows } else { Topic::All };
+    let has_dates = query.flag("dates")?;
+    let topic = if recent == 0 && !has_dates { Topic::Workflows } else { Topic::All };
     let index = context.refresh_list(query, topic).await?;
     let count = |state: &State| {
         let workflows = state.workflows().iter();
@@ -97,7 +99,10 @@ pub(super) async fn list(context: RequestContext) -> ApiResult {
     };
     let total = query.total(|| context.app.with_state(count))?;
     let page = context.app.with_state(|state| summaries(state, query, &filter, after, limit));
-    let items = recent::add(&context.app, page.items, recent).await?;
+    let mut items = recent::add(&context.app, page.items, recent).await?;
+    if has_dates {
+        items = crate::resource::asset::with_dates(&context.app, items).await?;
+    }
     let page = Page { items, total, ..page };
     Ok(found(index, &page))
 }
@@ -171,6 +176,9 @@ async fn commit(
 ) -> ApiResult {
     let Document { name, definition, mut warnings } = document;
     warnings.extend(moved_days(&write.context.app, &name, &definition).await);
+    let RequestContext { app, caller, .. } = &write.context;
+    let bound = app.with_state(|state| assets::check_alone(state, caller, (&name, &definition)));
+    let expected = bound.and(expected);
     let command = check(&write.context.app, &definition, &BTreeSet::new()).await.and(expected).map(
         |expected| {
             let name = name.clone();
@@ -357,7 +365,7 @@ pub(super) async fn restore(
     let draft = keyed.map_or_else(Uuid::now_v7, Uuid::from_u128);
     let head = DeployHead { project, commit, cause, ..deploy::authored(context, by) };
     let (namespace, workflows, settings) = (name.namespace(), vec![change], Vec::new());
-    let part = Deploy {
+    let mut part = Deploy {
         draft,
         namespace,
         head,
@@ -367,13 +375,14 @@ pub(super) async fn restore(
         part: Some(0),
         is_last: true,
     };
+    app.with_state(|state| assets::bind_all(state, &context.caller, &mut part))?;
     let done = write.commit(Ok(Command::Deploy(Box::new(part)))).await?;
     done.check_visible(app)?;
     let tag = app.with_state(|state| {
         let made = state.deploys().values().rfind(|it| it.draft == draft);
         made.map_or_else(
             || Some((state.workflows().get(&name)?.tag(), false)),
-            |it| Some((it.workflows.first()?.after?, true)),
+            |it| Some((it.workflows.iter().find(|it| it.name == name)?.after?, true)),
         )
     });
     let (tag, changed) = tag.ok_or_else(|| no_such_workflow(&name))?;

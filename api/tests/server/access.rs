@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 use crate::site::{Answer, ONE, SOON, Site};
 
 /// Values for path parameters that match no existing object.
-const PLACEHOLDERS: [(&str, &str); 15] = [
+const PLACEHOLDERS: [(&str, &str); 16] = [
+    ("{asset}", "none"),
     ("{deploy}", "9"),
     ("{namespace}", "default"),
     ("{who}", "group:none"),

@@ -23,7 +23,7 @@ labels: {team: TEAM}
 files: [TEAM.txt]
 schedule: 0 0 * * *
 tasks:
-  - {id: TEAM_done, run: echo TEAM, artifacts: [TEAM.txt]}
+  - {id: TEAM_done, run: echo TEAM, artifacts: [TEAM.txt], outlets: TEAM-etl}
   - {id: TEAM_running, run: echo TEAM, pool: db}
   - {id: TEAM_queued, run: echo TEAM}
   - {id: TEAM_stuck, run: echo TEAM, runs_on: {gpu: any}}
@@ -154,6 +154,7 @@ impl Teams {
         let values = [
             ("{name}", name.as_str()),
             ("{schedule}", &workflow),
+            ("{asset}", &workflow),
             ("{run}", &team.run),
             ("{task}", &format!("{}_done", team.name)),
             ("{bundle}", &team.bundle),

@@ -76,6 +76,7 @@ codes! {
     PoolInUse = "pool-in-use" 409 false "Pool is in use",
     RunGoesOn = "run-goes-on" 409 false "Run has not finished",
     UnderWay = "under-way" 409 true "A request with this idempotency key is in progress",
+    NoSuchAsset = "no-such-asset" 404 false "Asset not found",
     NothingFailed = "nothing-failed" 409 false "No failed tasks to rerun",
     Conflict = "conflict" 409 false "Request conflicts with the current state",
     SettingInUse = "setting-in-use" 409 false "Setting is used by a workflow",

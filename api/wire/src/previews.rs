@@ -44,6 +44,12 @@ pub struct Model {
     pub sql: Option<(u64, u32)>,
     /// Positions in [`Models::nodes`].
     pub parents: Vec<usize>,
+    /// The table or view, as in SQL. A test and an ephemeral model have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relation: Option<String>,
+    /// The columns that the project documents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
 }
 
 /// The result of a node, in the order of the list.

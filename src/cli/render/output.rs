@@ -44,9 +44,9 @@ impl fmt::Display for Paint {
 /// The colour of a state, the same in tables and in progress.
 pub(crate) fn paint(state: &str) -> Paint {
     match state {
-        "succeeded" | "live" | "good" => GREEN,
+        "succeeded" | "live" | "good" | "fresh" => GREEN,
         "failed" | "timed_out" | "lost" | "upstream_failed" | "gone" | "quarantined"
-        | "blocked" | "bad" => RED,
+        | "blocked" | "bad" | "overdue" => RED,
         "running" => BLUE,
         "retrying" | "stopping" | "paused" | "cancelled" | "draining" | "drained" | "poor"
         | "missing" | "incomplete" | "stale" | "unreachable" => YELLOW,

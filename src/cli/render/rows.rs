@@ -140,7 +140,13 @@ impl Item for WorkflowSummary {
             self.id().into(),
             format!("v{}", self.version).into(),
             self.tasks.to_string().into(),
-            activity(self.pause.as_ref()),
+            match self.dates.as_ref().map_or(0, |it| it.stale) {
+                0 => activity(self.pause.as_ref()),
+                stale => {
+                    let state = if self.pause.is_some() { "paused" } else { "active" };
+                    format!("{state}, {stale} stale").into()
+                }
+            },
             age(self.updated_at, now_ms),
             first_line(&self.description),
             labels(&self.labels),
@@ -339,6 +345,11 @@ pub(crate) fn age(since: Time, now_ms: u64) -> Cell {
 fn took(ended_ms: Option<u64>, started_at: Option<Time>, now_ms: u64) -> Cell {
     let so_far = started_at.map(|started_at| now_ms.saturating_sub(started_at.0.0));
     Cell::maybe(ended_ms.or(so_far).map(duration::show))
+}
+
+/// Counts the dates that need a repair, as in `2 failed, 1 stale`.
+pub(crate) fn open_dates(dates: &quorate_wire::view::OpenDates) -> String {
+    Vec::from_iter(dates.counts().map(|(state, count)| format!("{count} {state}"))).join(", ")
 }
 
 fn activity(pause: Option<&PauseView>) -> Cell {

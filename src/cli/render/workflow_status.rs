@@ -30,7 +30,7 @@ pub(crate) struct WorkflowStatus {
 ///
 /// If the cluster is unreachable.
 pub(crate) async fn fetch(client: &Client, limit: usize) -> Result<Page<WorkflowStatus>, Error> {
-    let Page { items, next_page_token, total } = client.workflows(None, limit).await?;
+    let Page { items, next_page_token, total } = client.workflows_with_dates(limit).await?;
     let mut upcoming = BTreeMap::<Name, ScheduledTimeView>::new();
     for schedule in client.schedules(None).await? {
         let Some(next) = schedule.next else { continue };

@@ -125,6 +125,9 @@ impl Config {
         if let Some(url) = &self.otlp_endpoint {
             check_url("--otlp-endpoint", url, "http://localhost:4318")?;
         }
+        if let Some(url) = &self.openlineage_url {
+            check_url("--openlineage-url", url, "http://localhost:5000")?;
+        }
         check_drain_timeout(self.drain_timeout)?;
         check_slots(self.slots.filter(|_| self.worker))?;
         super::retention::check(&self.retention())?;

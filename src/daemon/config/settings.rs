@@ -244,6 +244,8 @@ settings! {
     max_workflows: u64 = "250000";
     /// Export a trace of each run to this OTLP/HTTP endpoint, such as `http://localhost:4318`
     otlp_endpoint: String, value_name("URL"), example("http://localhost:4318");
+    /// Export OpenLineage events to this URL; use the same on every node
+    openlineage_url: String, value_name("URL"), example("http://localhost:5000");
 
     /// Delete a finished run after this long
     retention_age: Age, unset("70d; the newest 1000 runs of a workflow: 400d"), example("90d");

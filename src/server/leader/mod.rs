@@ -103,7 +103,9 @@ fn begin(
     let is_settled = stop.child_token();
     let planner =
         planner::run(node.clone(), Arc::clone(sessions), Arc::clone(caps), term, stop.clone());
+    let lineage = crate::lineage::run(sessions.lineage.clone(), node.clone(), term);
     let loops = [
+        stop.clone().run_until_cancelled_owned(lineage).map(drop).boxed(),
         conversion::run(node.clone(), term, is_settled.clone(), stop.clone()).boxed(),
         clock::run(node.clone(), term, stop.clone()).boxed(),
         is_settled.cancelled_owned().then(|()| planner).boxed(),

@@ -50,6 +50,7 @@ use super::drift::Clocks;
 use super::leases::Leases;
 use crate::credential::{Principal, is_revoked, revoked};
 use crate::keyring::Keyring;
+use crate::lineage::Exporter;
 use crate::traces::Tracer;
 use imports::ImportOrders;
 use renewals::Renewal;
@@ -68,6 +69,7 @@ pub struct Sessions {
     grace: Option<DurationMs>,
     /// Set if tracing is on. Start orders then carry the trace context.
     pub(crate) tracer: Option<Arc<Tracer>>,
+    pub(crate) lineage: Option<Arc<Exporter>>,
     open: Mutex<Open>,
     /// Incremented when a worker connects or its ability to start tasks changes.
     arrivals: watch::Sender<u64>,
@@ -159,6 +161,7 @@ impl Sessions {
             lease,
             grace: None,
             tracer: None,
+            lineage: None,
             open,
             arrivals,
             planning,
@@ -168,9 +171,9 @@ impl Sessions {
         }
     }
 
-    /// Turns tracing on, if there is a tracer.
-    pub fn with_tracer(self, tracer: Option<Arc<Tracer>>) -> Self {
-        Self { tracer, ..self }
+    /// Turns on tracing and the export of lineage, if they have a receiver.
+    pub fn with_exports(self, tracer: Option<Arc<Tracer>>, lineage: Option<Arc<Exporter>>) -> Self {
+        Self { tracer, lineage, ..self }
     }
 
     /// Returns the workers connected to this node.

@@ -13,6 +13,7 @@ use crate::artifacts::{self, Origin};
 use crate::disk_fault::{PATIENCE, patiently};
 use crate::keeper::Status;
 use crate::previews::Request;
+use crate::workspace::DBT;
 use crate::workspace::{AttemptDir, outputs};
 
 /// How long a result waits for the end of a log that it does not depend on.
@@ -91,7 +92,7 @@ impl Attempt {
     /// count. A problem is only a line in the log, because the task's work is done.
     pub(super) async fn save_previews(&mut self) -> Option<u64> {
         let tables = self.workspace.tables();
-        if self.artifacts.is_empty() && !tables.exists() {
+        if self.artifacts.is_empty() && !tables.exists() && !tables.with_file_name(DBT).exists() {
             return None;
         }
         let request = Request {

@@ -32,6 +32,10 @@ const RESULTS_BYTES_MAX: usize = 4 << 20;
 /// The same for the edges, and for the nodes that have no result.
 const GRAPH_BYTES_MAX: usize = 2 << 20;
 
+/// The most columns of a node, and the size of the columns of all nodes.
+const COLUMNS_MAX: usize = 200;
+const COLUMNS_BYTES_MAX: usize = 1 << 20;
+
 /// The memory for the entries of the manifest.
 const ENTRIES_BYTES_MAX: usize = 16 << 20;
 
@@ -56,6 +60,8 @@ struct NodeResult {
 struct Entry {
     name: Option<String>,
     depends_on: Option<DependsOn>,
+    relation_name: Option<String>,
+    columns: Option<BTreeMap<String, IgnoredAny>>,
     compiled_code: Option<String>,
 }
 
@@ -69,6 +75,8 @@ struct DependsOn {
 struct Link {
     name: Option<String>,
     parents: Vec<String>,
+    relation: Option<String>,
+    columns: Vec<String>,
     sql: Option<(u64, u32)>,
 }
 
@@ -89,6 +97,12 @@ impl Files {
         let results = files.iter().find(|(_, path)| path.ends_with(RESULTS))?.1.clone();
         let manifest = Some(results.with_file_name(MANIFEST)).filter(|path| path.is_file());
         Some(Self { results, manifest })
+    }
+
+    /// Finds the files that the template `dbt` has left beside the task's output file.
+    pub(super) fn beside(path: &Path) -> Option<Self> {
+        let results = path.with_file_name(crate::workspace::DBT).join(RESULTS);
+        Self::among(&[(String::new(), results)]).filter(|it| it.results.is_file())
     }
 
     pub(super) fn has(&self, path: &Path) -> bool {
@@ -213,7 +227,12 @@ impl Writer<'_> {
             let name = entry.name.map(|it| clip(masks.text(&it), 200));
             bytes +=
                 NODE_BYTES + 2 * id.len() + parents.iter().map(|it| it.len() + 32).sum::<usize>();
-            links.insert(id, Link { name, parents, sql });
+            let relation = entry.relation_name.filter(|_| !is_test(&id));
+            let relation = relation.map(|it| clip(masks.text(&it), 400));
+            let columns = entry.columns.unwrap_or_default().into_keys().take(COLUMNS_MAX);
+            let columns = Vec::from_iter(columns.map(|it| clip(masks.text(&it), 200)));
+            bytes += relation.iter().chain(&columns).map(|it| it.len() + 32).sum::<usize>();
+            links.insert(id, Link { name, parents, relation, columns, sql });
             Ok(())
         })?;
         Ok(links)
@@ -224,10 +243,16 @@ impl Writer<'_> {
 fn connect(nodes: &mut Vec<Model>, mut links: BTreeMap<String, Link>) {
     let mut positions: BTreeMap<String, usize> =
         nodes.iter().enumerate().map(|(at, node)| (node.id.clone(), at)).collect();
-    let (mut at, mut bytes) = (0, 0);
+    let (mut at, mut bytes, mut column_bytes) = (0, 0, 0);
     // The loop also visits the parents that it adds.
     while at < nodes.len() {
-        if let Some(Link { name, parents, sql }) = links.remove(&nodes[at].id) {
+        if let Some(Link { name, parents, relation, columns, sql }) = links.remove(&nodes[at].id) {
+            let own = columns.iter().map(|it| it.len() + 3).sum::<usize>();
+            if column_bytes + own <= COLUMNS_BYTES_MAX {
+                (nodes[at].columns, column_bytes) = (columns, column_bytes + own);
+            }
+            nodes[at].relation = relation.filter(|_| bytes <= GRAPH_BYTES_MAX);
+            bytes += nodes[at].relation.as_ref().map_or(0, |it| it.len() + 24);
             nodes[at].sql = nodes[at].sql.or(sql);
             if let Some(name) = name {
                 nodes[at].name = name;

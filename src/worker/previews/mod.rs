@@ -107,7 +107,9 @@ impl Request {
     fn add_artifacts(&self, index: &mut Index, new: &Path) -> io::Result<Option<u64>> {
         remove_all(new)?;
         let (mut files, mut dbt_rows) = (self.files(), None);
-        if let Some(project) = dbt::Files::among(&files) {
+        if let Some(project) =
+            dbt::Files::among(&files).or_else(|| dbt::Files::beside(&self.tables))
+        {
             fs::create_dir(new)?;
             if let Some(digest) = project.digest(new, &self.masks, &mut index.notes)? {
                 (index.view.has_models, dbt_rows) = (true, digest.rows);

@@ -38,6 +38,9 @@ pub(crate) use quorate_runtime::output::directory;
 /// The name of [`Workspace::tables`].
 pub(crate) const TABLES: &str = "tables";
 
+/// The folder beside it in which the template `dbt` leaves its results and its manifest.
+pub(crate) const DBT: &str = "dbt";
+
 /// The subdirectory of the worker directory that holds the virtual environments.
 pub(crate) const VENVS: &str = "venvs";
 

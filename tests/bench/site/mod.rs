@@ -68,7 +68,7 @@ pub(crate) async fn deploys(scale: Scale) -> Result<Vec<Figure>> {
             .against("tar and fsync of the repository", Some(own.tar_seconds))
             .beside(old(at).map(|cost| cost.seconds))
     };
-    let mut figures = vec![time(0), time(1).aiming(Goal::TimesYardstick(5.0)), time(2)];
+    let mut figures = vec![time(0), time(1).aiming(Goal::TimesYardstick(3.0)), time(2)];
     let mut growth = |name: &str, of: fn(Cost) -> f64, goal: f64| {
         let [first, shared, rewritten] = own.stages.map(of);
         let figure = |after: String, value| {

@@ -1,6 +1,7 @@
 //! Running and deploying a project: its files, its directories and its settings.
 
 mod accepted;
+mod assets;
 mod directories;
 mod files;
 mod missing;

@@ -283,3 +283,59 @@ fn repair_of_a_deploy_names_the_work_that_it_cannot_mend() {
     plan.prints_stderr(&format!("quorate retry {first}"))
         .prints_stderr("task trim of w no longer exists");
 }
+
+#[test]
+fn reverted_commit_takes_back_the_variable_that_it_added() {
+    let repo = shop();
+    repo.edit("sales.quorate.yaml", "vars.price | int", "vars.sale | default(vars.price) | int");
+    repo.apply().exits(0);
+    repo.edit(PROJECT, "{price", "{sale: '7', price");
+    repo.apply().exits(0);
+    repo.run_days("sales", 2, 2).exits(0);
+    repo.edit(PROJECT, "sale: '7', ", "");
+    repo.apply()
+        .exits(7)
+        .prints_stderr("no longer declares variable sale, which sales still reads");
+    repo.run("quorate apply -R . --prune").exits(0).prints_stderr("deleted variable sale");
+    repo.run("quorate repair --stale --yes --wait").exits(0);
+    assert_eq!(repo.ledger(), ["2024-01-02 7", "2024-01-02 100"]);
+}
+
+#[test]
+fn date_stays_stale_until_each_set_of_parameters_has_run_again() {
+    let repo = shop();
+    repo.edit("sales.quorate.yaml", "files:", "params: {region: eu}\nfiles:");
+    repo.apply().exits(0);
+    repo.edit("money.sh", "$1", "${1}00");
+    repo.apply().exits(0);
+    let runs = ["eu", "us"].map(|it| {
+        repo.run(&format!(
+            "quorate submit sales --logical-time 2024-01-02 -p region={it} --wait -q"
+        ))
+        .exits(0)
+        .word()
+    });
+    repo.run("quorate rollback --yes").exits(0);
+    for run in runs {
+        assert_eq!(repo.states("sales", 2), ["succeeded", "stale"]);
+        repo.run("quorate repair --stale --yes").exits(7).prints_stderr(&run);
+        repo.run(&format!("quorate retry {run} --all --version latest --wait")).exits(0);
+    }
+    assert_eq!(repo.states("sales", 2), ["succeeded"; 2]);
+}
+
+#[test]
+fn workflow_that_comes_back_does_not_run_its_day_again() {
+    // The zone in which it is about noon, so that the day has an earlier and a later time.
+    let hours = i32::from(jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).hour()) - 12;
+    let file =
+        |hour: u8| format!("timezone: Etc/GMT{hours:+}\nschedule: 0 {hour} * * *\nrun: 'true'");
+    let repo = Repo::with_server(&[("bill.quorate.yaml", &file(2))]);
+    repo.apply().exits(0);
+    repo.run("quorate schedule run bill --logical-time last --wait").exits(0);
+    repo.run("quorate delete workflow/bill --yes").exits(0);
+    repo.write("bill.quorate.yaml", &file(22));
+    repo.apply().exits(7).prints_stderr("before it was deleted, and would run again");
+    repo.write("bill.quorate.yaml", &file(3));
+    repo.apply().exits(0);
+}

@@ -63,6 +63,8 @@ fn build(failing: &str, last: u32) -> Option<(String, String)> {
     let run = rig.quorate(&format!("submit {}/w.yaml -q", project.display())).exits(0).word();
     let (state, log) = (rig.finished(&run)["state"].clone(), rig.logs(&run, "a"));
     assert_eq!(state, "succeeded", "{log}");
+    let lineage = rig.quorate("describe asset/b").exits(0);
+    lineage.prints("w/a (dbt)").prints("shop.main.a (").prints("shop.main.c (");
     let read =
         Command::new(dbt.with_file_name("python")).args(["-Ic", READ]).arg(database).output();
     Some((String::from_utf8_lossy(&read.expect("dbt has a Python").stdout).into_owned(), log))

@@ -306,6 +306,7 @@ fn term(text: &str, wanted: ExpectedResult) -> Term {
     let window = window.trim_start_matches("all_of_").to_owned();
     let decided_by = quorate_model::format::Since::default();
     Term::Runs(Dependency {
+        asset: Since(None),
         workflow: name(workflow),
         task,
         wanted,

@@ -98,7 +98,7 @@ impl Context<'_, '_> {
         document.set_nonempty("labels", offline);
         let timezone = self.timezone(schedule);
         let times = self.schedule(schedule, timezone);
-        let catch_up = self.catch_up().filter(|_| !times.is_empty());
+        let catch_up = (!times.is_empty()).then(|| self.catch_up());
         // Without a schedule or a zone, a workflow would take the zone of its parent.
         let timezone = timezone.filter(|zone| *zone != "UTC" || shares_zone && times.is_empty());
         // A backfill through the API takes the newest crontab, also for the dates before a change.
@@ -274,7 +274,7 @@ impl Context<'_, '_> {
 
     /// Quartz's rule for the times of an outage, which differs by release. A schedule that goes
     /// online never runs the times of its pause.
-    fn catch_up(&self) -> Option<Map> {
+    fn catch_up(&self) -> Map {
         let since = |minor, patch| self.workflow.since(3, minor, patch);
         let is_before_3_1 = !since(1, 0);
         let policy = if since(1, 5) || is_before_3_1 && since(0, 5) {
@@ -282,9 +282,9 @@ impl Context<'_, '_> {
         } else if is_before_3_1 && since(0, 2) {
             Map::new().with("mode", "last")
         } else {
-            return None;
+            return Map::new().with("mode", "none");
         };
-        Some(policy.with("skip_paused", true))
+        policy.with("skip_paused", true)
     }
 
     fn run_settings(&mut self, schedule: &Schedule, document: &mut Map) {

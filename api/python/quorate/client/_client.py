@@ -92,11 +92,13 @@ class Client:
         replace: bool = False,
         ignore_upstream: bool = False,
         repeat_successes: bool = False,
+        separate_date: bool = False,
         idempotency_key: str | None = None,
     ) -> str:
         """Start a stored workflow, and return the ID of the run.
 
-        A run that would append the rows of its date again needs `repeat_successes`.
+        A run that would append the rows of its date again needs `repeat_successes`, and a date
+        that is no scheduled time needs `separate_date`.
         For 24 hours, a call with the same key and arguments returns the same run.
         """
         if params and None in params.values():
@@ -111,6 +113,7 @@ class Client:
         body |= _given(logical_time=logical_time, priority=priority, version=version, note=note)
         body |= _given(replace=replace or None, ignore_upstream=ignore_upstream or None)
         body |= _given(repeat_successes=repeat_successes or None)
+        body |= _given(separate_date=separate_date or None)
         path = route("workflows", workflow, "runs")
         try:
             started = self.request("POST", path, body, idempotency_key=idempotency_key)

@@ -22,6 +22,7 @@ pub(super) mod sql_options;
 mod sql_placeholder;
 mod sql_readings;
 pub(super) mod sql_sensor;
+pub(super) mod sql_tables;
 mod sql_token;
 mod ssh;
 pub mod statement;

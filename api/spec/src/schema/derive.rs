@@ -35,6 +35,7 @@ static WORKFLOW: &[&Schema] = &[
     &crate::rules::PREREQUISITE,
     &crate::links::LINK,
     &crate::assets::GROUP,
+    &crate::assets::ADDRESS,
     &wait::WAIT,
     &wait::TERM,
     &sensor::ARRIVAL,

@@ -3,6 +3,7 @@
 //! A handler reads from the API with the caller's token and renders a file of `api/ui/templates`.
 
 pub(crate) mod approval;
+pub(crate) mod asset;
 pub(crate) mod audit;
 pub(crate) mod backfill;
 pub(crate) mod bulk;

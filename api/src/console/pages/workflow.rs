@@ -126,7 +126,8 @@ async fn newest_runs(context: &PageContext, name: &Name) -> Result<Vec<RunView>,
 pub(crate) async fn list(context: PageContext) -> PageResult {
     let pairs = ["q", "label", "page_token"].map(|name| (name, context.param(name)));
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
-    let query: Vec<_> = pairs.chain([("limit", LIMIT), ("recent_runs", LATEST)]).collect();
+    let query: Vec<_> =
+        pairs.chain([("limit", LIMIT), ("recent_runs", LATEST), ("dates", "true")]).collect();
     let found: Page<WorkflowSummary> = context.get("/v1/workflows", &query).await?;
     let mut schedules = Vec::new();
     for workflows in found.items.chunks(NAMES_PER_QUERY) {

@@ -8,7 +8,7 @@ use quorate_model::format::Since;
 use quorate_model::plan::{DateSource, Dates, Review, same_work};
 use quorate_model::workflow::Definition;
 use quorate_model::{
-    Backfill, BackfillId, BackfillStatus, BackfillTime, Date, DateState, KeptTasks, Name,
+    Backfill, BackfillId, BackfillStatus, BackfillTime, Date, DateState, Json, KeptTasks, Name,
     RepairDate, RepairMode, RunValues, State, UnixMs, Variant,
 };
 use quorate_wire::error::Code;
@@ -89,7 +89,11 @@ pub(crate) fn review(
             && segment.runs.excluded.is_empty()
             && !segment.options.replaces;
         let is_clean = repeats.iter().all(|((of, _), found)| *of != name || found.is_empty());
-        if is_plain && is_clean && Review::of_all(&source, &definition).guards_any() {
+        if is_plain
+            && is_clean
+            && segment.repair.is_none()
+            && Review::of_all(&source, &definition).guards_any()
+        {
             let plans = segment.instants.iter().map(|time| plan(&source, segment, time.at));
             segment.repair.0 = Some(plans.collect::<Result<_, _>>()?);
         }
@@ -159,6 +163,33 @@ fn keep(
         segment.instants.push(time);
     }
     segment.repair.0 = Some(plans.into());
+    Ok(())
+}
+
+/// Gives each date of a backfill its own parameters. Only the plan of a repair can hold them. Blocks.
+pub(crate) fn set_params(
+    context: &RequestContext,
+    segment: &mut BackfillSegment,
+    (params, keeps): (Vec<Json>, bool),
+) -> Result<(), ApiError> {
+    if params.iter().all(|it| *it == segment.params) {
+        return Ok(());
+    }
+    if keeps
+        || segment.runs.variant.is_some()
+        || !segment.runs.excluded.is_empty()
+        || segment.options.replaces
+    {
+        let why = "the trigger gives these dates different values, which a backfill with these options \
+                   cannot pass; set them, or use a repair";
+        return Err(invalid("params", why));
+    }
+    let source = BackendDates(&*context.app.backend);
+    let plans = segment.instants.iter().zip(params).map(|(time, params)| {
+        let whole = plan(&source, segment, time.at)?;
+        Ok(RepairDate { values: RunValues { params, ..whole.values }, ..whole })
+    });
+    segment.repair.0 = Some(plans.collect::<Result<_, ApiError>>()?);
     Ok(())
 }
 

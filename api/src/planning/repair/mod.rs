@@ -8,7 +8,9 @@ pub(crate) mod backfill;
 mod planner;
 mod reused;
 mod scope;
+mod stale;
 mod tasks;
+pub(crate) mod triggered;
 mod upstream;
 mod withdrawn;
 
@@ -19,7 +21,7 @@ use quorate_model::{Command, DEPENDENTS_MAX, Name, PARALLEL_MAX, ScheduleId};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::request::{Attribution, RepairRequest};
-use quorate_wire::view::RepairPlan;
+use quorate_wire::view::{AssetTask, RepairPlan};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -45,10 +47,10 @@ pub(crate) struct Planned {
     pub(crate) start: Option<Command>,
 }
 
-/// Plans the repair of a workflow, or else of all that a deploy has affected. Blocks.
+/// Plans the repair of a workflow, of the `producers` of an asset, or else of the namespace. Blocks.
 pub(crate) fn plan(
     context: &RequestContext,
-    name: Option<&Name>,
+    (name, producers): (Option<&Name>, &[AssetTask]),
     request: &RepairRequest,
     Attribution { by, reason }: Attribution,
 ) -> Result<Planned, ApiError> {
@@ -57,19 +59,27 @@ pub(crate) fn plan(
         return Err(invalid("parallel", format!("must be between 1 and {PARALLEL_MAX}")));
     }
     let source = BackendDates(&*context.app.backend);
-    let mut assumed = Assumed::of(context, name, request)?;
+    let mut assumed =
+        Assumed::of(context, name.or(producers.first().map(|it| &it.workflow)), request)?;
     let mut dates = Dates::assuming(&source, assumed.withdrawals.clone());
-    let mut scope = Scope::select(context, &dates, (name, &assumed), request)?;
+    let mut scope = Scope::select(context, &dates, (name, producers, &assumed), request)?;
     let kept = if request.keep_results { scope.withdrawn(&dates) } else { Default::default() };
     let (kept_dates, mut keeps) = (kept.values().map(Vec::len).sum(), Vec::new());
     if kept_dates > 0 {
         keeps = assumed.keep(&context.app, kept);
         dates = Dates::assuming(&source, assumed.withdrawals.clone());
-        scope = Scope::select(context, &dates, (name, &assumed), request)?;
+        scope = Scope::select(context, &dates, (name, producers, &assumed), request)?;
     }
     let mut planner = Planner::new(context, &dates, request.keep_results);
     let mut left_behind = std::collections::BTreeSet::new();
-    for (workflow, target) in scope.in_order() {
+    let (is_wide, mut rest) =
+        (request.stale || !producers.is_empty(), scope.in_order().into_iter());
+    // Each date follows those that it reads, so a plan for a whole namespace can end at its limits.
+    while let Some((workflow, target)) =
+        rest.as_slice().first().filter(|it| !is_wide || planner.has_room(it.0))
+    {
+        let (workflow, target) = (*workflow, *target);
+        rest.next();
         let parts = target.per_schedule(&context.app, &dates, workflow)?;
         for part in parts.iter().chain(parts.is_empty().then_some(target)) {
             planner.add(workflow, part)?;
@@ -79,7 +89,15 @@ pub(crate) fn plan(
     }
     let mut warnings = planner.warnings();
     warnings.extend(left_behind);
-    if let Some(name) = name.filter(|_| !request.downstream && !planner.steps.is_empty()) {
+    warnings.extend(rest.next().map(|(next, _)| {
+        let message =
+            format!("the plan is full before {}; when it has ended, repeat the command", next.name);
+        (message, Some(Warning::PartialRepair))
+    }));
+    warnings.extend(scope.forbidden(context, &planner.upstream.recomputed));
+    if let Some(name) =
+        name.filter(|_| !request.downstream && !request.stale && !planner.steps.is_empty())
+    {
         warnings.extend(scope.readers_left_out(&context.caller, name));
     }
     let planned = |name: &&Name| planner.steps.iter().any(|step| step.workflow == **name);

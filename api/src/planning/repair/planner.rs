@@ -100,6 +100,16 @@ impl<'a> Planner<'a> {
         self.warnings.iter().take(WARNINGS_MAX).cloned().chain(more).collect()
     }
 
+    /// Whether another date of a workflow fits in the plan.
+    pub(super) fn has_room(&self, workflow: &Workflow) -> bool {
+        let parts = || self.steps.chunk_by(|one, next| one.workflow == next.workflow).count();
+        let is_same = self.steps.last().is_some_and(|it| it.workflow == workflow.name);
+        let dates = workflow.definition.schedules.len().max(1);
+        (is_same || parts() <= quorate_model::DEPENDENTS_MAX)
+            && self.views.len() + dates <= DATES_MAX
+            && self.task_count + dates * workflow.definition.tasks.len() <= TASKS_MAX
+    }
+
     /// Plans a date. The dates that it reads must have been added before.
     pub(super) fn add(&mut self, workflow: &Workflow, target: &Target) -> Result<(), ApiError> {
         let (date, is_requested) = (&target.date, !target.requested.is_empty());

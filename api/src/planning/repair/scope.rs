@@ -12,6 +12,7 @@ use quorate_spec::Warning;
 use quorate_wire::error::Code;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::time::now;
+use quorate_wire::view::AssetTask;
 
 use super::Remark;
 use super::unreadable;
@@ -42,7 +43,12 @@ pub(super) struct Workflow {
 }
 
 impl Workflow {
-    fn new(name: Name, version: u32, definition: Arc<Definition>, zone: Option<String>) -> Self {
+    pub(super) fn new(
+        name: Name,
+        version: u32,
+        definition: Arc<Definition>,
+        zone: Option<String>,
+    ) -> Self {
         let mut links = Link::in_zone(&definition, zone.as_deref());
         links.extend(Link::of_interval(&definition, zone.as_deref()));
         Self { name, version, links, definition, taken_zone: None, zone }
@@ -127,23 +133,25 @@ impl Target {
         Ok(targets)
     }
 
-    fn whole(date: Date) -> Self {
+    pub(super) fn whole(date: Date) -> Self {
         Self { date, requested: BTreeSet::new(), is_whole: true, is_per_schedule: false }
     }
 }
 
-type Targets = BTreeMap<Name, BTreeMap<UnixMs, Target>>;
+pub(super) type Targets = BTreeMap<Name, BTreeMap<UnixMs, Target>>;
 
 pub(super) struct Scope {
     workflows: BTreeMap<Name, Workflow>,
     targets: Targets,
+    /// The workflows whose dates are left out, because the caller may not repair them or one that they read.
+    forbidden: BTreeSet<Name>,
 }
 
 impl Scope {
     pub(super) fn select(
         RequestContext { app, caller, .. }: &RequestContext,
         dates: &Dates<'_>,
-        (name, assumed): (Option<&Name>, &Assumed),
+        (name, producers, assumed): (Option<&Name>, &[AssetTask], &Assumed),
         request: &RepairRequest,
     ) -> Result<Self, ApiError> {
         let all: Vec<_> = app.with_state(|state| {
@@ -159,9 +167,17 @@ impl Scope {
         let root = name
             .map(|name| workflows.get(name).ok_or_else(|| no_such_workflow(name)))
             .transpose()?;
-        let follows_readers = request.downstream || name.is_none();
-        let mut targets = Targets::new();
-        if let Some(since) = assumed.since {
+        let follows_readers = request.downstream || name.is_none() || request.stale;
+        let (mut targets, is_wide) = (Targets::new(), request.stale || !producers.is_empty());
+        if is_wide {
+            let roots = workflows.values().filter_map(|it| {
+                let own = producers.iter().filter(|own| own.workflow == it.name);
+                let tasks = Vec::from_iter(own.flat_map(|it| &it.task));
+                let is_named = producers.is_empty() && name.is_none_or(|name| *name == it.name);
+                (is_named && caller.may_read(&it.name) || !tasks.is_empty()).then_some((it, tasks))
+            });
+            targets = super::stale::select((app, dates), &workflows, roots.collect(), request)?;
+        } else if let Some(since) = assumed.since {
             let mut names = name
                 .map_or_else(|| assumed.withdrawals.keys().collect(), |it| BTreeSet::from([it]));
             let all = workflows.values().filter(|_| follows_readers);
@@ -175,9 +191,12 @@ impl Scope {
         } else if let Some(root) = root {
             targets.insert(root.name.clone(), selected(dates, root, request)?);
         }
-        let mut scope = Self { workflows, targets };
+        let mut scope = Self { workflows, targets, forbidden: BTreeSet::new() };
         if follows_readers {
             scope.add_readers(dates, request.downstream)?;
+        }
+        if is_wide {
+            scope.drop_forbidden(|name| caller.may_read(name) && caller.may_operate(app, name));
         }
         if !scope.targets.keys().all(|reader| caller.may_read(reader)) {
             return Err(caller.read_refusal(&format!(
@@ -186,6 +205,52 @@ impl Scope {
             )));
         }
         Ok(scope)
+    }
+
+    fn drop_forbidden(&mut self, is_allowed: impl Fn(&Name) -> bool) {
+        self.targets.retain(|_, dates| !dates.is_empty());
+        let names = self.targets.keys();
+        let forbidden = names.filter(|name| !self.ancestors(name).into_iter().all(&is_allowed));
+        self.forbidden = forbidden.cloned().collect();
+        self.targets.retain(|name, _| !self.forbidden.contains(name));
+    }
+
+    /// Names the workflows that the caller may not repair, and the readers in other namespaces.
+    pub(super) fn forbidden(
+        &self,
+        context: &RequestContext,
+        repeated: &Recomputed,
+    ) -> BTreeSet<Remark> {
+        let foreign: Vec<Name> = context.app.with_state(|state| {
+            let others = state
+                .workflows()
+                .keys()
+                .filter(|it| !repeated.is_empty() && !self.workflows.contains_key(*it));
+            let waits = |it: &Definition| {
+                let awaited = it
+                    .tasks
+                    .iter()
+                    .filter_map(|task| task.action.wait())
+                    .flat_map(|it| it.dependencies());
+                awaited.into_iter().any(|it| repeated.contains_key(&it.workflow))
+            };
+            others
+                .filter(|it| state.latest_definition(it).is_some_and(|it| waits(it)))
+                .cloned()
+                .collect()
+        });
+        let shown = |name: &Name, other: &str| {
+            if context.caller.may_read(name) { name.to_string() } else { other.to_owned() }
+        };
+        let own = self.forbidden.iter().map(|name| {
+            let name = shown(name, "a workflow that you may not read");
+            format!("the plan leaves out {name}, because you may not repair it or a workflow that it reads")
+        });
+        let foreign = foreign.iter().map(|name| {
+            let name = shown(name, "a workflow");
+            format!("{name} of another namespace becomes stale; run `quorate repair --stale` there")
+        });
+        own.chain(foreign).map(|it| (it, Some(Warning::ForbiddenRepair))).collect()
     }
 
     /// Returns the dates that have withdrawn results.
@@ -332,12 +397,20 @@ fn made_since(
     (workflow, since): (&Workflow, LogIndex),
     request: &RepairRequest,
 ) -> Result<BTreeMap<UnixMs, Target>, ApiError> {
+    let found =
+        withdrawn::affected(app, dates, (&workflow.name, since), range_of(workflow, request)?)?;
+    Ok(found.into_iter().map(|date| (date.at, Target::whole(date))).collect())
+}
+
+/// Returns the range of a request in which both ends are optional.
+pub(super) fn range_of(
+    workflow: &Workflow,
+    request: &RepairRequest,
+) -> Result<Range<UnixMs>, ApiError> {
     let zone = workflow.zone();
     let from = request.from.as_ref().map(|it| point("from", it, zone.unix_ms(it))).transpose()?;
     let to = request.to.as_ref().map(|it| point("to", it, zone.end_unix_ms(it))).transpose()?;
-    let range = from.unwrap_or_default()..UnixMs(to.map_or(u64::MAX, |to| to.0.saturating_add(1)));
-    let found = withdrawn::affected(app, dates, (&workflow.name, since), range)?;
-    Ok(found.into_iter().map(|date| (date.at, Target::whole(date))).collect())
+    Ok(from.unwrap_or_default()..UnixMs(to.map_or(u64::MAX, |to| to.0.saturating_add(1))))
 }
 
 /// Returns the dates that the request names.

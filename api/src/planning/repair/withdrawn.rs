@@ -47,9 +47,11 @@ impl Assumed {
         request: &RepairRequest,
     ) -> Result<Self, ApiError> {
         let Some(id) = request.made_by else {
-            let name = name.ok_or_else(|| invalid("made_by", "name a deploy"))?;
+            if name.is_none() && !request.stale {
+                return Err(invalid("made_by", "set made_by, asset or stale"));
+            }
             return Ok(Self {
-                namespace: name.namespace(),
+                namespace: name.map_or_else(|| context.caller.namespace().clone(), Name::namespace),
                 withdrawals: BTreeMap::new(),
                 since: None,
                 uncertain: BTreeSet::new(),

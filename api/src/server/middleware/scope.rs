@@ -130,6 +130,13 @@ impl Caller {
                 || covers(patterns, workflow))
     }
 
+    /// Whether the caller may do to a workflow what the route does.
+    pub(crate) fn may_operate(&self, app: &AppState, workflow: &Name) -> bool {
+        self.required.is_none()
+            || self.is_cluster_admin()
+            || self.check_target(app, &Target::Workflow(workflow.clone()), String::new).is_ok()
+    }
+
     /// Whether the caller may read a live run.
     pub(crate) fn may_read_run(&self, state: &State, id: RunId) -> bool {
         state.runs().get(&id).is_some_and(|run| self.may_read(&run.workflow))

@@ -21,7 +21,7 @@ labels: {team: zebra}
 files: [notes.txt]
 schedule: 0 0 * * *
 tasks:
-  - {id: done, run: echo zebra, artifacts: [notes.txt]}
+  - {id: done, run: echo zebra, artifacts: [notes.txt], outlets: [notes, zebra_notes]}
   - {id: zebra_running, run: echo zebra, pool: etl}
   - {id: zebra_queued, run: echo zebra}
   - {id: zebra_stuck, run: echo zebra, runs_on: {gpu: any}}
@@ -118,6 +118,7 @@ impl Planted {
             ("{bundle}", self.bundle.as_str()),
             ("{backfill}", self.backfill.as_str()),
             ("{deploy}", "1"),
+            ("{asset}", "sales::notes"),
             ("{*path}", "notes.txt"),
             ("{worker}", self.worker.as_str()),
             ("{instant}", "2024-01-01T00:00:00Z"),

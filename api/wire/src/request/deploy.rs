@@ -46,7 +46,7 @@ pub struct DeployRequest {
     pub keep_results: bool,
     /// The paths of up to 100 project files that hold the settings.
     pub project_files: Vec<String>,
-    /// In the last part, all variables that these files declare.
+    /// All variables that these files declare. Set it only in the last part of each namespace.
     pub variables: Option<Vec<Name>>,
     /// Delete the variables that these files have created and no longer declare, if tasks read them.
     pub prune: bool,

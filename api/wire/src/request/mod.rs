@@ -36,9 +36,9 @@ pub use admin::{
 pub use bulk::{BULK_RUNS_MAX, BulkCancelOptions, BulkRequest, BulkRetryOptions};
 pub use connection::{ConnectionAccess, TestConnectionRequest};
 pub use deploy::{
-    BULK_WORKFLOWS_MAX, BundlePatch, DEPLOY_WORKFLOWS_MAX, PROJECT_FILES_MAX, DeclaredSetting, DeployRequest,
-    GetWorkflowsRequest, NextVersion, PatchFile, PutWorkflowsRequest, RestoreRequest,
-    RollbackRequest,
+    BULK_WORKFLOWS_MAX, BundlePatch, DEPLOY_WORKFLOWS_MAX, DeclaredSetting, DeployRequest,
+    GetWorkflowsRequest, NextVersion, PROJECT_FILES_MAX, PatchFile, PutWorkflowsRequest,
+    RestoreRequest, RollbackRequest,
 };
 pub use import::{
     ImportAssetEventsRequest, ImportDateRequest, ImportedAssetEvent, ResumeScheduleRequest,
@@ -151,6 +151,9 @@ pub struct BackfillTimes {
     /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_upstream: bool,
+    /// Allow a date that is no scheduled time of the workflow. It becomes a separate date.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub separate_date: bool,
     /// Keep every success of the dates, and run only the rest. The request is refused if one cannot
     /// be kept.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

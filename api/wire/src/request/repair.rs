@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The dates and tasks to repair. Set `from`, `cells` or `made_by`.
+/// The dates and tasks to repair. Set `from`, `cells`, `made_by`, `asset` or `stale`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -17,6 +17,13 @@ pub struct RepairRequest {
     /// A deploy whose results to repair. A range then limits the dates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub made_by: Option<u64>,
+    /// An asset whose failed, stale and missing dates to repair, with the stale dates that they read
+    /// and the dates that have read them. A range then limits the asset's dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub asset: Option<String>,
+    /// Select only stale dates, and the dates that have read them. A range then limits the former.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
     /// Tasks to rerun on every selected date, with their downstream tasks. By default, the failed,
     /// missing and stale tasks run.
     pub tasks: Vec<String>,

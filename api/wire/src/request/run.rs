@@ -140,6 +140,9 @@ pub struct StartOptions {
     /// Start tasks even if an upstream date is incomplete. A wait task that runs still waits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_upstream: bool,
+    /// Allow a date that is no scheduled time of the workflow. It becomes a separate date.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub separate_date: bool,
     /// Lets a `copy` append its rows again to a date that already has them. Without it, such a
     /// request is refused with `repeats-success`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -134,12 +134,17 @@ pub struct DayDatesView {
 impl DayDatesView {
     /// Counts one date.
     pub fn add(&mut self, date: &Date) {
-        *match date.state {
+        self.count(date.state, date.is_stale());
+    }
+
+    /// Counts a date, or a task on a date, that is in this state.
+    pub fn count(&mut self, state: DateState, is_stale: bool) {
+        *match state {
             DateState::Missing => &mut self.missing,
             DateState::Running => &mut self.running,
             DateState::Incomplete => &mut self.incomplete,
             DateState::Failed => &mut self.failed,
-            DateState::Succeeded if date.is_stale() => &mut self.stale,
+            DateState::Succeeded if is_stale => &mut self.stale,
             DateState::Succeeded => &mut self.succeeded,
         } += 1;
     }

@@ -5,6 +5,7 @@
 //! 3339. A duration is a string with a unit, with a second field in milliseconds.
 
 mod account;
+mod asset;
 mod attempt;
 mod audit;
 mod backfill;
@@ -63,6 +64,7 @@ mod workflow_summary;
 mod workspace;
 
 pub use account::{NewSession, SessionView, SignInMethods, UserView, read_limit};
+pub use asset::{AssetDetails, AssetTask, AssetView, MissingWait, OpenDates, RowCount};
 pub use attempt::{AttemptState, AttemptView, LimitKind, StopCause, UsageView};
 pub use audit::AuditRecordView;
 pub use backfill::{BackfillAccepted, BackfillView, BackfilledView};

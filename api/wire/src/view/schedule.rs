@@ -153,7 +153,7 @@ impl ScheduleDefinitionView {
             end,
             jitter,
             params,
-            catch_up: CatchUp { mode, window, limit, pacing, skips_paused },
+            catch_up: CatchUp { mode, window, limit, pacing, skips_paused, is_implied: _ },
             assets,
             calendar,
             paused,

@@ -479,7 +479,7 @@ impl TaskDefinitionView {
             on_master_loss, timeout, deadline, demand: Requirements { labels, resources, pool,
             job: _ }, priority, dispatch_timeout, artifacts, poll, workspace, wait_deadline,
             exit_codes, disconnect_grace, past, has_strict_script: _, has_new_action: _,
-            api_access: _, connections, links: _, conduct, outlets,
+            api_access: _, connections, links: _, conduct, outlets, addresses: _,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());

@@ -43,6 +43,9 @@ pub struct WorkflowSummary {
     /// sub-workflow runs. Runs of files that were not saved count toward `N`, but are left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent_runs: Vec<RecentRun>,
+    /// Its dates that need a repair. Present only in lists with `?dates=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dates: Option<super::OpenDates>,
     /// Names and codes in the scheduler that the workflow was imported from, without its tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<WorkflowOrigin>,
@@ -96,6 +99,7 @@ impl WorkflowSummary {
             index: version.created_index.0,
             recent_runs: Vec::new(),
             overdue: None,
+            dates: None,
             project: workflow.provenance.as_ref().and_then(|it| it.project.clone()),
             file: workflow.provenance.as_ref().and_then(|it| it.file.clone()),
             outlets: spec.tasks.iter().flat_map(|it| it.outlets.iter().cloned()).collect(),

@@ -11,6 +11,7 @@ impl State {
     /// Moves a finished run out of the live state.
     pub(crate) fn archive_run(&mut self, output: &mut Output, id: RunId) {
         let Some(run) = self.runs.remove(&id) else { return };
+        self.owe_lineage(id, run.changed.index);
         let applied = self.applied();
         if let Some(workflow) = self.workflows.get_mut(&run.workflow) {
             workflow.left = applied;

@@ -89,6 +89,7 @@ impl Command {
             | Self::CheckGate(_)
             | Self::RecordSettings(_)
             | Self::RecordRollback(_)
+            | Self::RecordLineage(_)
             | Self::RecordOverdue(_)
             | Self::SetWorkerProfile(_)
             | Self::MintNodeId(_)

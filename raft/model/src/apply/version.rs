@@ -7,6 +7,7 @@ use crate::state::State;
 use crate::types::deploy::Edit;
 use crate::types::effect::Event;
 use crate::types::id::Name;
+use crate::types::namespace_error::NamespaceError;
 use crate::types::rejection::Rejection;
 use crate::types::version_tag::VersionTag;
 use crate::types::workflow::{Definition, DefinitionId, GitCommit, Version, Workflow};
@@ -18,6 +19,12 @@ pub const VERSIONS_KEPT_MAX: usize = 100;
 pub(super) fn check(state: &State, name: &Name, definition: &Definition) -> Result<(), Rejection> {
     state.check_bundle(definition)?;
     state.check_boundary(definition)?;
+    if let Some(read) = definition.asset_reads().find(|it| it.task.is_none()) {
+        let asset = read.name_in(&definition.namespace);
+        return Err(
+            NamespaceError::Invalid(format!("asset {asset} needs exactly one producer")).into()
+        );
+    }
     import::check_origin(state, name, definition)?;
     Ok(rename::check_name(state, name, definition)?)
 }

@@ -87,6 +87,14 @@ impl Reads {
         self.under(root).any(|path| path.first().is_none_or(|first| first == name))
     }
 
+    /// Whether the logical date or the data interval is read.
+    #[must_use]
+    pub fn has_date(&self) -> bool {
+        let words = ["ds", "ds_nodash", "data_interval_start", "data_interval_end"];
+        self.names("run").any(|it| matches!(it, "logical_time" | "data_interval"))
+            || self.paths().any(|path| words.contains(&path[0].as_str()))
+    }
+
     /// Whether the result of a task is read.
     #[must_use]
     pub fn has_task(&self, task: &TaskDefinition) -> bool {

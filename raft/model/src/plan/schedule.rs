@@ -495,6 +495,7 @@ impl Policy {
             _ if is_on_time || at >= self.caught_up_from || at <= self.owed_until => None,
             CatchUpMode::None if was_paused => Some(SkipReason::Paused),
             CatchUpMode::None => Some(SkipReason::Missed),
+            CatchUpMode::Last if *self.catch_up.is_implied => Some(SkipReason::Missed),
             CatchUpMode::Last => Some(SkipReason::BeyondCatchUp),
             // The user asked for all missed times, so report that the limit dropped some.
             CatchUpMode::All => Some(SkipReason::Refused { reason: self.bounds() }),

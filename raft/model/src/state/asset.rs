@@ -2,6 +2,8 @@
 
 use crate::state::State;
 use crate::types::asset::AssetQueue;
+use crate::types::id::Name;
+use crate::types::namespace::Namespace;
 use crate::types::schedule::ScheduleId;
 
 impl State {
@@ -9,6 +11,16 @@ impl State {
     #[must_use]
     pub fn asset_queue(&self, id: &ScheduleId) -> Option<&AssetQueue> {
         self.asset_queues.get(id).map(|queue| &**queue)
+    }
+
+    /// Returns the workflows and tasks of a namespace that have an outlet. Linear in its tasks.
+    #[must_use]
+    pub fn producers(&self, namespace: &Namespace, asset: &str) -> Vec<(Name, Name)> {
+        let all = namespace.entries(&self.workflows).flat_map(|(name, found)| {
+            let outlets = self.definition(found.latest().1.definition).outlets();
+            outlets.filter(|(own, _)| *own == asset).map(|(_, task)| (name.clone(), task.clone()))
+        });
+        all.collect()
     }
 
     /// Whether a schedule's events start a run now. At the concurrency limit they stay queued.

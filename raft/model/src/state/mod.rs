@@ -216,6 +216,8 @@ pub struct State {
     pub(crate) deploys: Since<6, deploy::Deploys>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) renames: Since<6, Arc<crate::types::renames::Renames>>,
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) lineage: Since<6, Option<crate::apply::command::LineageBacklog>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Since;
 use crate::types::id::{LogIndex, Name, UnixMs};
 use crate::types::reason::Reason;
 
@@ -39,4 +40,7 @@ pub struct Overdue {
     pub source: Name,
     /// The trouble there, and its fix.
     pub cause: Reason,
+    /// The newest of all of them.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub newest: Since<6, UnixMs>,
 }

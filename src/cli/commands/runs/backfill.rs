@@ -127,6 +127,9 @@ struct StartArgs {
     /// Set a variable for every run, available as vars.NAME (repeatable)
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = key_value)]
     vars: Vec<(String, String)>,
+    /// Allow a date that is no scheduled time of the workflow; it becomes a separate date
+    #[arg(long)]
+    separate_date: bool,
     #[command(flatten)]
     date: DateArgs,
     /// Wait for all runs to finish, and fail if one fails
@@ -210,6 +213,7 @@ async fn start(global: &Global, args: StartArgs) -> anyhow::Result<Exit> {
         Some(every) => BackfillTimes::every(every),
         None => BackfillTimes::dates(args.dates),
     };
+    times.separate_date = args.separate_date;
     (times.replace, times.ignore_upstream) = (args.date.replace, args.date.ignore_upstream);
     times.keep_results = args.keep_results;
     for (name, value) in args.vars {

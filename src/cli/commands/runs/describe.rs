@@ -33,10 +33,10 @@ const FILES_SHOWN: usize = 20;
 /// Arguments of `quorate describe`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DescribeArgs {
-    /// Run ID (or a unique part of it), @last, a workflow (NAME or workflow/NAME), worker/NAME or deploy/ID
+    /// Run ID (or a unique part of it), @last, a workflow (NAME or workflow/NAME), asset/NAME, worker/NAME or deploy/ID
     #[arg(value_name = "RESOURCE", default_value = "@last")]
     what: String,
-    /// Name or ID, if the first argument is a kind: run, workflow, worker or deploy
+    /// Name or ID, if the first argument is a kind: run, workflow, asset, worker or deploy
     name: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
@@ -57,6 +57,9 @@ pub(crate) async fn describe(global: &Global, mut args: DescribeArgs) -> anyhow:
     }
     if let Some(id) = args.what.strip_prefix("deploy/") {
         return crate::commands::workflows::rollback::describe(&client, id, &args.output).await;
+    }
+    if let Some(name) = args.what.strip_prefix("asset/") {
+        return super::asset::describe(&client, name, &args.output).await;
     }
     let recovery_hint = elsewhere(&args.what);
     let id = match (target::resolve(&client, &args.what).await, recovery_hint) {

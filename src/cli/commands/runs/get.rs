@@ -85,6 +85,7 @@ async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> a
             print(output, &TaskRow::new(task, &names))
         }
         Kind::Workflows => print(output, &client.workflow(name).await?),
+        Kind::Assets => print(output, &client.asset(name, 1).await?.asset),
         Kind::Workers => print(output, &client.worker(worker::find(client, name).await?).await?),
         Kind::Schedules => print(output, &client.schedule(&name.parse()?).await?),
         Kind::Backfills => print(output, &client.get_backfill(name.parse()?).await?),
@@ -97,7 +98,7 @@ async fn show(client: &Client, kind: Kind, name: &str, output: &OutputArgs) -> a
         Kind::Environments => print(output, &client.setting::<EnvironmentDefinition>(name).await?),
         Kind::Secrets => print(output, &client.setting::<Secret>(name).await?),
         Kind::Calendars => print(output, &client.setting::<Calendar>(name).await?),
-        Kind::Queue | Kind::Tokens | Kind::Nodes => {
+        Kind::Queue | Kind::MissingWaits | Kind::Tokens | Kind::Nodes => {
             let message = format!("this kind can only be listed; omit the name {name:?}");
             Err(Failure::new(Exit::Usage, message).into())
         }

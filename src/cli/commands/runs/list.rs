@@ -26,7 +26,7 @@ pub struct LsArgs {
     /// Kind of resource to list
     #[arg(value_enum, default_value_t)]
     pub(crate) kind: Kind,
-    /// Run whose tasks to list
+    /// Run whose tasks to list, or a part of the names of assets
     #[arg(required_if_eq("kind", "tasks"))]
     pub(crate) run: Option<String>,
     #[command(flatten)]
@@ -43,6 +43,9 @@ pub(crate) struct ListOptions {
     /// Only runs that are waiting for a person
     #[arg(long)]
     asking: bool,
+    /// Only assets that are overdue, or have failed, stale or missing dates
+    #[arg(long)]
+    needs_repair: bool,
     /// List the child runs that the tasks of this run started
     #[arg(long, value_name = "RUN")]
     of: Option<String>,
@@ -107,6 +110,11 @@ pub(crate) enum Kind {
     /// Stored workflows
     #[value(alias = "workflow")]
     Workflows,
+    /// Tables and other outputs, with the state of their dates
+    #[value(alias = "asset")]
+    Assets,
+    /// Tasks that have read a table before its producer had written it
+    MissingWaits,
     /// Registered workers
     #[value(alias = "worker")]
     Workers,
@@ -194,7 +202,16 @@ pub(crate) async fn ls(global: &Global, args: LsArgs) -> anyhow::Result<Exit> {
         {
             show(client, &args, async || workflow_status::fetch(client, limit).await).await
         }
-        Kind::Workflows => show(client, &args, async || client.workflows(None, limit).await).await,
+        Kind::Workflows => {
+            show(client, &args, async || client.workflows_with_dates(limit).await).await
+        }
+        Kind::Assets => {
+            let states =
+                if args.options.needs_repair { &super::asset::OPEN_STATES[..] } else { &[] };
+            show(client, &args, async || client.assets(args.run.as_deref(), states, limit).await)
+                .await
+        }
+        Kind::MissingWaits => show(client, &args, async || client.missing_waits().await).await,
         Kind::Workers => whole(client, &args, async || client.workers().await).await,
         Kind::Queue => show(client, &args, async || client.queue(limit).await).await,
         Kind::Schedules => whole(client, &args, async || client.schedules(None).await).await,
@@ -258,7 +275,11 @@ fn check(args: &LsArgs) -> Result<(), Failure> {
     if args.options.is_filtered() && args.kind != Kind::Runs {
         return Err(Failure::new(Exit::Usage, "filters apply only to a list of runs"));
     }
+    if args.options.needs_repair && args.kind != Kind::Assets {
+        return Err(Failure::new(Exit::Usage, "--needs-repair applies only to a list of assets"));
+    }
     let message = match (&args.run, args.kind == Kind::Tasks) {
+        _ if args.kind == Kind::Assets => return Ok(()),
         (Some(name), false) => format!("unexpected argument {name:?}"),
         (None, true) => "listing tasks requires a run".to_owned(),
         (Some(_), true) | (None, false) => return Ok(()),

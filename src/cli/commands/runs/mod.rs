@@ -3,6 +3,7 @@
 pub(crate) mod amend;
 pub(crate) mod approval;
 pub(crate) mod artifacts;
+mod asset;
 mod availability;
 pub(crate) mod backfill;
 mod backfill_wait;

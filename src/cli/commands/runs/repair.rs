@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use quorate_model::Name;
 use quorate_runtime::escape;
+use quorate_spec::Warning;
 use quorate_wire::error::ValidationIssue;
 use quorate_wire::request::RepairRequest;
 use quorate_wire::view::{RepairAction, RepairDateView, RepairPlan, TriggeredView};
@@ -20,11 +21,11 @@ use crate::session::options::Global;
 /// Arguments of `quorate repair`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct RepairArgs {
-    /// Workflow to repair; with --made-by, the default is all that the deploy has affected
-    #[arg(value_parser = Name::parse_full, required_unless_present = "made_by")]
-    workflow: Option<Name>,
+    /// Workflow, or asset/NAME; with --made-by or --stale, the default is all workflows
+    #[arg(value_name = "WORKFLOW", value_parser = subject, required_unless_present_any = ["made_by", "stale"])]
+    subject: Option<Subject>,
     /// Start of the range in the workflow's time zone, such as 2026-11-01 or 2026-11-01T09:30
-    #[arg(long, value_name = "TIME", required_unless_present = "made_by")]
+    #[arg(long, value_name = "TIME")]
     from: Option<String>,
     /// End of the range; a date includes the whole day [default: now]
     #[arg(long, value_name = "TIME")]
@@ -35,6 +36,9 @@ pub struct RepairArgs {
     /// Repair the results that the code or the settings of this deploy have made
     #[arg(long, value_name = "DEPLOY", conflicts_with = "tasks")]
     made_by: Option<u64>,
+    /// Repair only the stale dates, and the dates that have read them
+    #[arg(long, conflicts_with_all = ["tasks", "made_by"])]
+    stale: bool,
     /// Keep the results of successful tasks, even if their values have changed or were withdrawn
     #[arg(long)]
     keep_results: bool,
@@ -56,17 +60,52 @@ pub struct RepairArgs {
     output: OutputArgs,
 }
 
+#[derive(Clone, Debug)]
+enum Subject {
+    Workflow(Name),
+    Asset(String),
+}
+
+fn subject(text: &str) -> Result<Subject, String> {
+    match text.strip_prefix("asset/") {
+        Some(name) => Ok(Subject::Asset(name.to_owned())),
+        None => Name::parse_full(text).map(Subject::Workflow).map_err(|error| error.to_string()),
+    }
+}
+
+impl RepairArgs {
+    /// Returns the request, and the workflow that it is sent to.
+    fn request(&self) -> Result<(Option<&Name>, RepairRequest), Failure> {
+        let (mut request, mut workflow) = (RepairRequest::default(), None);
+        match &self.subject {
+            Some(Subject::Asset(name)) => request.asset = Some(name.clone()),
+            Some(Subject::Workflow(_))
+                if self.from.is_none() && self.made_by.is_none() && !self.stale =>
+            {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "the repair of a workflow needs --from <TIME>, or --stale",
+                ));
+            }
+            Some(Subject::Workflow(name)) => workflow = Some(name),
+            None => {}
+        }
+        (request.from, request.to, request.tasks) =
+            (self.from.clone(), self.to.clone(), self.tasks.clone());
+        (request.downstream, request.parallel) = (self.downstream, Some(self.parallel));
+        (request.keep_results, request.made_by, request.stale) =
+            (self.keep_results, self.made_by, self.stale);
+        Ok((workflow, request))
+    }
+}
+
 /// Shows the plan of a repair, confirms it and starts it.
 ///
 /// # Errors
 ///
 /// If the selection is invalid, the user does not confirm, or a date is blocked.
 pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<Exit> {
-    let (workflow, output) = (args.workflow.as_ref(), &args.output);
-    let mut request = RepairRequest::default();
-    (request.from, request.to, request.tasks) = (args.from, args.to, args.tasks);
-    (request.downstream, request.parallel) = (args.downstream, Some(args.parallel));
-    (request.keep_results, request.made_by) = (args.keep_results, args.made_by);
+    let ((workflow, mut request), output) = (args.request()?, &args.output);
     let client = connect::client(global).await?;
     let plan = client.plan_repair(workflow, &request).await?;
     let (is_empty, count) = (plan.repairable() == 0, counted(plan.repairable(), "date"));
@@ -75,7 +114,12 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
     if plan.kept_dates > 0 {
         eprint_line(format_args!("this keeps the withdrawn results of {kept}"));
     } else if plan.dates.is_empty() {
-        eprint_line("nothing to repair: no date is failed, missing or stale; --task reruns a task");
+        if plan.named_warnings.iter().any(|it| it.warning() == Some(Warning::ForbiddenRepair)) {
+            return Err(Failure::new(Exit::Denied, "you may repair none of these dates").into());
+        }
+        let states =
+            if args.stale { "stale" } else { "failed, missing or stale; --task reruns a task" };
+        eprint_line(format_args!("nothing to repair: no date is {states}"));
         return Ok(Exit::Done);
     }
     if args.dry_run {
@@ -91,7 +135,7 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
         if is_empty { format!("keep the results of {kept}") } else { format!("repair {count}") };
     confirm(global, &format!("{work}{repeats}?"))?;
     request.digest = Some(plan.digest.clone());
-    let Some(accepted) = client.repair(workflow, &request, &args.why.words()).await? else {
+    let Some(accepted) = client.repair(workflow, &request, &args.why.clone().words()).await? else {
         return check_blocked(&plan);
     };
     let id = accepted.id;

@@ -73,6 +73,9 @@ pub struct SubmitArgs {
     /// Run only this task and its upstream tasks
     #[arg(long, value_name = "TASK")]
     until: Option<String>,
+    /// Allow a date that is no scheduled time of the workflow; it becomes a separate date
+    #[arg(long)]
+    separate_date: bool,
     #[command(flatten)]
     date: DateArgs,
     #[command(flatten)]
@@ -126,6 +129,7 @@ pub(crate) async fn submit(global: &Global, args: SubmitArgs) -> anyhow::Result<
         None => None,
     };
     start.save = !(args.no_save && file.is_some());
+    start.options.separate_date = args.separate_date;
     start.options.replace = args.date.replace;
     start.options.ignore_upstream = args.date.ignore_upstream;
     // A changed file becomes a new version, and its schedules take effect.

@@ -481,6 +481,7 @@ pub(crate) fn load_all(
         }
         workflows.push(workflow);
     }
+    upstreams::bind_assets(&mut workflows);
     Ok(workflows)
 }
 

@@ -6,7 +6,7 @@ use std::iter::repeat;
 use quorate_client::{Client, Error};
 use quorate_expression::Zone;
 use quorate_model::workflow::{Action, Definition, Dependency};
-use quorate_model::{Name, Settings, UnixMs};
+use quorate_model::{Name, Namespace, Settings, UnixMs};
 use quorate_spec::idle_wait::is_always_empty;
 use quorate_spec::{Parsed, Warning};
 use quorate_wire::view::forecast;
@@ -14,6 +14,7 @@ use quorate_wire::view::forecast;
 use super::workflow;
 use crate::session::accepted::{Mistakes, warn_about};
 use crate::session::connect::now_ms;
+use crate::session::project::LocalWorkflow;
 
 /// The longest chain of triggers that is followed to a schedule.
 const CHAIN_MAX: usize = 16;
@@ -92,13 +93,31 @@ impl Known<'_> {
     }
 }
 
+/// Binds waits and triggers to the assets that these files produce, as the cluster is going to. An
+/// unchanged file then equals its stored version.
+pub(super) fn bind_assets(workflows: &mut [LocalWorkflow]) {
+    let mut producers = BTreeMap::new();
+    for Parsed { name, definition, .. } in workflows.iter().map(|it| &it.parsed) {
+        for (asset, task) in definition.outlets() {
+            let entry = producers.entry((name.namespace(), asset.to_owned()));
+            entry.and_modify(|it| *it = None).or_insert_with(|| Some((name.clone(), task.clone())));
+        }
+    }
+    let find = |namespace: &Namespace, asset: &str| {
+        producers.get(&(namespace.clone(), asset.to_owned()))?.clone()
+    };
+    workflows.iter_mut().for_each(|it| it.parsed.definition.bind_assets(find));
+}
+
 /// Refuses the triggers that can never fire, and the waits that would end too early or never.
 pub(crate) async fn check(client: &Client, files: &[&Parsed]) -> anyhow::Result<()> {
     let local = files.iter().map(|it| (&it.name, &it.definition)).collect();
     let mut known = Known { client, local, stored: BTreeMap::new() };
     let mut mistakes = Mistakes::default();
     for Parsed { name, definition, .. } in files {
-        for spec in &definition.triggers {
+        // The cluster finds the producers of the assets that are not among these files.
+        for spec in definition.triggers.iter().filter(|it| it.asset.is_none() || it.task.is_some())
+        {
             for upstream in spec.source.upstreams() {
                 known.fetch(upstream).await?;
                 let lacks_task = |task: &&Name| {
@@ -135,7 +154,8 @@ async fn check_waits(
     let waits = definition.tasks.iter().filter_map(|task| Some((&task.id, task.wait()?)));
     let all = Vec::from_iter(waits.flat_map(|(id, it)| it.dependencies().zip(repeat(id))));
     let mut seen = BTreeSet::from([name]);
-    for (Dependency { workflow, task, window, .. }, id) in all {
+    let bound = all.into_iter().filter(|(it, _)| it.asset.is_none() || it.task.is_some());
+    for (Dependency { workflow, task, window, .. }, id) in bound {
         known.fetch(workflow).await?;
         let Some(upstream) = known.get(workflow) else { continue };
         let waits = format!("task {id} of {name} waits for");

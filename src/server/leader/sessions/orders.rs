@@ -127,6 +127,7 @@ impl Sessions {
         if self.tracer.is_some() {
             traces::propagate(&self.node, &mut task);
         }
+        self.lineage.iter().for_each(|it| it.propagate(&self.node, &mut task));
         ToWorker::Start(Box::new(task))
     }
 

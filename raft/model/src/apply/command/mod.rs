@@ -55,6 +55,7 @@ mod record_calls;
 mod record_clock_drift;
 mod record_condition;
 mod record_delivery;
+mod record_lineage;
 mod record_overdue;
 mod record_rollback;
 mod record_settings;
@@ -161,6 +162,7 @@ pub use record_calls::{CallChange, RecordCalls};
 pub use record_clock_drift::RecordClockDrift;
 pub use record_condition::RecordCondition;
 pub use record_delivery::RecordDelivery;
+pub use record_lineage::{LINEAGE_BACKLOG_MAX, LineageBacklog, RecordLineage};
 pub use record_overdue::RecordOverdue;
 pub use record_rollback::RecordRollback;
 pub use record_settings::RecordSettings;
@@ -441,6 +443,9 @@ pub enum Command {
     /// See [`KeepResults`].
     #[serde(serialize_with = "crate::format::since::<6, _, _>")]
     KeepResults(KeepResults),
+    /// See [`RecordLineage`].
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    RecordLineage(RecordLineage),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -556,6 +561,7 @@ impl Command {
             Self::CheckGate(c) => c.apply(state, output),
             Self::RecordSettings(c) => c.apply(state),
             Self::RecordRollback(c) => Ok(c.apply(state)),
+            Self::RecordLineage(c) => Ok(c.apply(state)),
             Self::RecordOverdue(c) => Ok(c.apply(state, output)),
             Self::SetWorkerProfile(c) => c.apply(state, output),
             Self::ExpireRuns(c) => c.apply(output),

@@ -64,7 +64,7 @@ impl Dates<'_> {
         self.read(|state| state.zone_of(state.latest_definition(name)?).map(str::to_owned))
     }
 
-    fn local(&self, name: &Name, at: UnixMs) -> String {
+    pub(super) fn local(&self, name: &Name, at: UnixMs) -> String {
         self.zone(name).as_deref().and_then(Zone::named).unwrap_or_default().date_time(at.0)
     }
 
@@ -101,7 +101,7 @@ impl Dates<'_> {
         Ok(None)
     }
 
-    fn trouble(&self, workflow: &Name, date: &Date, now: UnixMs) -> Reason {
+    pub(super) fn trouble(&self, workflow: &Name, date: &Date, now: UnixMs) -> Reason {
         let local = self.local(workflow, date.at);
         let (is_paused, resting) = self.read(|state| {
             let mut ids = state.schedules_of(workflow).into_iter();

@@ -14,6 +14,7 @@ mod moves;
 mod overdue;
 mod previous;
 mod sequence;
+mod silence;
 mod sources;
 mod staleness;
 mod timetable;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Dates;
 use super::timetable::INHERITED_DEPTH_MAX;
 use crate::apply::command::RecordOverdue;
+use crate::format::{Feature, Since};
 use crate::types::date::{Date, DateState, Staleness};
 use crate::types::freshness::{Freshness, OVERDUE_DATES_KEPT_MAX, Overdue};
 use crate::types::id::{DurationMs, LogIndex, Name, UnixMs};
@@ -80,7 +81,9 @@ impl Dates<'_> {
         }
         let (mut late, mut green_until) = (Vec::new(), end);
         let mut next = self.next_deadline(name, end, (now, within))?;
-        for date in self.with_staleness(name, &times)?.into_iter().filter(|it| !it.is_green()) {
+        let (green, open): (Vec<_>, Vec<_>) =
+            self.with_staleness(name, &times)?.into_iter().partition(Date::is_green);
+        for date in open {
             green_until = green_until.min(date.at);
             let deadline = self.broken_since(&date)?.max(date.at).after(within);
             if deadline <= now || recorded.contains(&date.at) {
@@ -89,13 +92,41 @@ impl Dates<'_> {
                 next = next.min(deadline);
             }
         }
-        let count = late.len() as u64;
-        let dates: Vec<_> = late.into_iter().rev().take(OVERDUE_DATES_KEPT_MAX).collect();
-        let cause = dates.first().map(|&at| self.first_cause(name, at, now)).transpose()?;
-        let overdue = cause.map(|(source, cause)| Overdue { dates, count, source, cause });
-        let change =
-            (overdue != known).then(|| RecordOverdue { workflow: name.clone(), as_of, overdue });
+        let mut overdue = self.overdue(name, &late, now)?;
+        if self.is_fed_by_events(name) {
+            next = next.min(now.after(DurationMs((within.0 / 10).clamp(500, 60_000))));
+            overdue = overdue.or(self.silence(name, since..end, now)?);
+        }
+        let last_known =
+            known.as_ref().and_then(|it| it.dates.last().copied().max(Some(*it.newest)));
+        let mut green =
+            green.iter().map(|it| it.at).filter(|&at| last_known.is_some_and(|it| at > it));
+        let resumed = green.next_back().unwrap_or(UnixMs(u64::MAX));
+        late.retain(|&at| at > resumed);
+        let new_stop = self.overdue(name, &late, now)?.filter(|it| *it.newest > resumed);
+        let new_stop = Since(new_stop.map(Box::new));
+        let change = (overdue != known).then(|| RecordOverdue {
+            workflow: name.clone(),
+            as_of,
+            overdue,
+            new_stop,
+        });
         Ok(Some(FreshnessCheck { change, next, green_until, cost: self.records_read.get() }))
+    }
+
+    /// Describes the dates at `late`, which must be sorted newest first.
+    fn overdue(
+        &self,
+        name: &Name,
+        late: &[UnixMs],
+        now: UnixMs,
+    ) -> Result<Option<Overdue>, String> {
+        let [.., oldest] = *late else { return Ok(None) };
+        let dates = late.iter().rev().take(OVERDUE_DATES_KEPT_MAX).copied().collect();
+        let (source, cause) = self.first_cause(name, oldest, now)?;
+        let newest = late.first().filter(|_| self.read(|it| it.has(Feature::AssetDates)));
+        let newest = Since(newest.copied().unwrap_or_default());
+        Ok(Some(Overdue { dates, count: late.len() as u64, source, cause, newest }))
     }
 
     /// Whether a workflow, or one that it reads, has changed since `at`. A moved schedule can add a

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use super::{Dates, instant, is_previous, window_ranges};
 use crate::types::date::{Date, DateState, Staleness};
 use crate::types::date_record::{Part, RunRecord};
-use crate::types::id::{LogIndex, Name, RunId, UnixMs};
+use crate::types::id::{LogIndex, Name, UnixMs};
 use crate::types::run::RunEnd;
 use crate::types::standing::Standing;
 use crate::types::task::TaskEnd;

@@ -285,8 +285,8 @@ reasons! {
     paused_by_file() => "the workflow file has `paused: true`",
         frozen Pause "the workflow file has `paused: true`";
     schedules_off() => "schedules are off in this namespace";
-    time_missed() => "the cluster had no leader, and catchup is none";
-    time_paused() => "the schedule was paused, and catchup is none";
+    time_missed() => "the cluster had no leader, and catchup leaves the time out";
+    time_paused() => "the schedule was paused, and catchup leaves the time out";
     time_beyond_catch_up() => "it is outside the catch-up window or limit";
     time_has_run() => "the date already has a run";
     time_excluded(calendar: Word) => "calendar {calendar} excludes it";
@@ -319,6 +319,8 @@ reasons! {
         "nothing has started {workflow} for {date}; run `quorate backfill {workflow} --at {date}`";
     overdue_too_soon(workflow: Word, date: Word) =>
         "it reads {workflow}, which is not due until {date}; raise `fresh_within`";
+    overdue_no_update(workflow: Word, date: Word) =>
+        "the assets of {workflow} have started no run since {date}; see `quorate ls assets`";
     overdue_no_workflow(workflow: Word) => "it reads {workflow}, which does not exist; apply that workflow";
     overdue_elsewhere(workflow: Word, date: Word) =>
         "{workflow} is not complete for {date}; ask the owners of that namespace";

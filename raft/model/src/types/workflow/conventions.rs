@@ -64,6 +64,8 @@ impl Definition {
     /// Removes the defaults of 0.6.0, which a cluster of the previous version cannot store.
     pub fn omit_safe_defaults(&mut self) {
         self.has_safe_defaults.0 = false;
+        let implied = self.schedules.iter_mut().filter(|it| *it.catch_up.is_implied);
+        implied.for_each(|it| it.catch_up = super::CatchUp::default());
         for task in &mut self.tasks {
             task.conduct.0.allows_background.0 = false;
             if std::mem::take(&mut task.conduct.0.holds_by_default.0) {

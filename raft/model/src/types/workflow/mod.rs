@@ -4,6 +4,7 @@
 //! source positions. The `params` of a task are opaque here; the worker interprets them.
 
 mod action;
+mod asset;
 mod commit;
 mod concurrency;
 mod conventions;
@@ -46,6 +47,7 @@ use crate::types::trigger::TriggerState;
 use crate::types::version_tag::VersionTag;
 
 pub use action::{Action, Approval, Arm, Call, OnTimeout, Switch};
+pub use asset::{Address, AssetRead};
 pub use commit::GitCommit;
 pub use concurrency::{Concurrency, LIMIT_MAX, OnConflict};
 pub(crate) use conventions::INTERVAL_WINDOWS;
@@ -448,6 +450,9 @@ pub struct TaskDefinition {
     /// The assets that each success of the task, or of one of its items, updates.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub outlets: Since<5, Box<[String]>>,
+    /// The addresses of those outlets that have one.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub addresses: Since<6, Box<[(String, Address)]>>,
 }
 
 impl TaskDefinition {
@@ -504,6 +509,7 @@ impl TaskDefinition {
             links: Since::default(),
             conduct: Since::default(),
             outlets: Since::default(),
+            addresses: Since::default(),
         }
     }
 

@@ -61,7 +61,8 @@ impl Definition {
 
     /// Returns the workflows that the tasks call or wait for, and those that the triggers follow.
     pub fn used_workflows(&self) -> impl Iterator<Item = (Access, &Name)> {
-        let followed = self.triggers.iter().flat_map(|trigger| trigger.source.upstreams());
+        let bound = self.triggers.iter().filter(|it| it.asset.is_none() || it.task.is_some());
+        let followed = bound.flat_map(|trigger| trigger.source.upstreams());
         let of_tasks = self.tasks.iter().flat_map(TaskDefinition::used_workflows);
         of_tasks.chain(followed.map(|workflow| (Access::Wait, workflow)))
     }
@@ -81,6 +82,7 @@ impl TaskDefinition {
     /// Returns the workflows that the task calls or waits for.
     pub(crate) fn used_workflows(&self) -> impl Iterator<Item = (Access, &Name)> {
         let awaited = self.wait().into_iter().flat_map(Wait::dependencies);
+        let awaited = awaited.filter(|it| it.asset.is_none() || it.task.is_some());
         let called = self.callee().map(|workflow| (Access::Call, workflow));
         awaited.map(|dependency| (Access::Wait, &dependency.workflow)).chain(called)
     }

@@ -152,6 +152,9 @@ pub struct CatchUp {
     /// Whether only outages are caught up, and the times of a pause are skipped.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub skips_paused: Since<5, bool>,
+    /// Whether the times that it leaves out raise an alert, because no author has chosen the policy.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_implied: Since<6, bool>,
 }
 
 /// The options of a paced catch-up.
@@ -166,6 +169,13 @@ pub struct Pacing {
 impl CatchUp {
     /// The default catch-up limit: about three months of daily runs.
     pub const LIMIT_DEFAULT: u32 = 100;
+
+    /// Returns the policy of a file without `catchup`: the newest time of an outage runs late.
+    #[must_use]
+    pub fn implied() -> Self {
+        let (skips_paused, is_implied) = (Since(true), Since(true));
+        Self { mode: CatchUpMode::Last, skips_paused, is_implied, ..Self::default() }
+    }
 
     /// See [`Pacing::from_start`].
     #[must_use]
@@ -182,6 +192,7 @@ impl Default for CatchUp {
             limit: Self::LIMIT_DEFAULT,
             pacing: Since(None),
             skips_paused: Since(false),
+            is_implied: Since(false),
         }
     }
 }

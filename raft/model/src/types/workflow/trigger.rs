@@ -33,6 +33,9 @@ pub struct TriggerDefinition {
     /// the end of its run.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub task: Since<5, Option<Name>>,
+    /// The asset whose producer `source` and `task` name; see [`AssetRead`](super::AssetRead).
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub asset: Since<6, Option<String>>,
 }
 
 impl TriggerDefinition {
@@ -49,6 +52,7 @@ impl TriggerDefinition {
             ignores_overrides: Since(false),
             s3: Since(None),
             task: Since(None),
+            asset: Since(None),
         }
     }
 }

@@ -81,6 +81,9 @@ pub struct Dependency {
     /// Whether the whole date or only its last run decides the dependency.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub decided_by: Since<4, DecidedBy>,
+    /// The asset whose producer `workflow` and `task` name; see [`AssetRead`](super::AssetRead).
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub asset: Since<6, Option<String>>,
 }
 
 /// The source of the result that decides a [`Dependency`].

@@ -122,6 +122,7 @@ impl Script {
             "defer" => Command::DeferTask(self.defer(args)?),
             "call" => Command::RecordCalls(self.record_call(args)?),
             "flowstep" => Command::StartStep(Box::new(self.start_step(args)?)),
+            "lineage" => Command::RecordLineage(watch::lineage(args)?),
             "overdue" => Command::RecordOverdue(watch::overdue(&self.replicas.state, args)?),
             "condition" => Command::RecordCondition(watch::condition(args)?),
             "exchange" => Command::ExchangeToken(token::exchange(args)?),

@@ -334,6 +334,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::CheckGate(_)
         | Command::RecordSettings(_)
         | Command::RecordRollback(_)
+        | Command::RecordLineage(_)
         | Command::RecordOverdue(_)
         | Command::SetWorkerProfile(_)
         | Command::MintNodeId(_)

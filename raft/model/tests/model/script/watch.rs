@@ -1,7 +1,7 @@
 //! The verbs for what the leader observes: overdue dates, conditions, stores and the calls of flows.
 
 use quorate_model::command::{
-    CallChange, DeferTask, RecordCalls, RecordCondition, RecordOverdue, StartStep,
+    CallChange, DeferTask, RecordCalls, RecordCondition, RecordLineage, RecordOverdue, StartStep,
 };
 use quorate_model::{CallSpec, Condition, DurationMs, Name, Overdue, Reason, State, UnixMs};
 
@@ -16,12 +16,20 @@ pub(super) fn overdue(state: &State, args: &mut Args<'_>) -> Outcome<RecordOverd
         count: 1,
         source: workflow.clone(),
         cause: Reason::text("no run".to_owned()),
+        newest: Default::default(),
     });
     Ok(RecordOverdue {
         workflow,
         as_of: take(args, "as_of")?.unwrap_or_else(|| state.applied()),
         overdue,
+        new_stop: Default::default(),
     })
+}
+
+/// `lineage [POSITION]`
+pub(super) fn lineage(args: &mut Args<'_>) -> Outcome<RecordLineage> {
+    let position = args.next_pos().map(str::parse).transpose()?;
+    Ok(RecordLineage { position: position.map(quorate_model::LogIndex) })
 }
 
 /// `condition NODE [DETAIL]`, for the node's certificate.

@@ -93,6 +93,10 @@ results=$target/run_results.json
 if [[ -f $results ]] && command -v python3 > /dev/null; then
   results_py | python3 -I - "$results" "$scratch" "$code" > "$scratch/steps" || :
 fi
+# The worker reads the models and their lineage from these copies.
+if [[ -n ${QUORATE_OUTPUT-} && -s $scratch/names && $INPUT_COMMAND != source* ]]; then
+  { mkdir -p "${QUORATE_OUTPUT%/*}/dbt" && cp "$results" "$target/manifest.json" "${QUORATE_OUTPUT%/*}/dbt"; } 2> /dev/null || :
+fi
 if [[ $code != 0 && $INPUT_RETRY_FAILED == true && -s $scratch/left ]]; then
   { cksum < "$scratch/left"; cat "$scratch/left"; } | sed 's/^/::resume /'
 fi
