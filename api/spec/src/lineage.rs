@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use percent_encoding::percent_decode_str;
 use quorate_expression::is_template;
 use quorate_model::workflow::{Action, Address, Definition, TaskDefinition, WorkKind};
 use quorate_model::{SettingValue, Settings};
@@ -101,9 +102,12 @@ impl Database {
             (_, "hive2") => ("hive", "10000", None),
             _ => (scheme, "", None),
         };
-        prefix.extend(
-            schema.map(|usual| option(&["currentSchema"]).unwrap_or_else(|| usual.to_owned())),
-        );
+        let decoded = percent_decode_str(options).decode_utf8_lossy();
+        let path =
+            ["search_path=", "search_path]=", "currentSchema="].map(|it| decoded.split_once(it));
+        let path =
+            path.into_iter().flatten().find_map(|it| it.1.split(['&', ';', ' ', '+']).next());
+        prefix.extend(schema.map(|usual| path.unwrap_or(usual).to_owned()));
         let port = if port.is_empty() { usual_port } else { port };
         let server = format!("{scheme}://{}:{port}", host.to_lowercase());
         Some(Self {
@@ -118,14 +122,18 @@ impl Database {
         all.filter_map(|it| Self::of_url(url_of(it)?)).collect()
     }
 
-    fn dataset(&self, mut table: Table) -> Dataset {
+    /// Only the database knows which of several schemas has a bare name.
+    fn dataset(&self, mut table: Table) -> Option<Dataset> {
+        if table.len() == 1 && self.prefix.last().is_some_and(|it| it.contains(',')) {
+            return None;
+        }
         if self.dialect == Some(Dialect::Sqlite) && table.len() == 2 && table[0] == "main" {
             table.remove(0);
         }
         let lacking = (self.prefix.len() + 1).saturating_sub(table.len()).min(self.prefix.len());
         let lacking = if self.dialect.is_none() { self.prefix.len() } else { lacking };
         table.splice(..0, self.prefix[..lacking].iter().cloned());
-        Dataset { server: self.server.clone(), name: table.join(".") }
+        Some(Dataset { server: self.server.clone(), name: table.join(".") })
     }
 
     /// Names a relation of dbt, whose manifest has no address. It belongs to a server only if no other
@@ -165,11 +173,14 @@ pub struct Lineage {
     pub columns: BTreeMap<Dataset, Vec<String>>,
     /// The databases that it uses.
     pub databases: Vec<Database>,
+    /// Whether its row count is not that of one dataset.
+    pub is_uncounted: bool,
     /// Why it may have other tables.
     pub unknown: Option<&'static str>,
 }
 
 const COMPUTED: &str = "an expression chooses its connection or its table";
+const SCHEMAS: &str = "its `search_path` has several schemas";
 
 impl Lineage {
     /// Finds the datasets of a task. `connections` are the stored ones.
@@ -188,7 +199,7 @@ impl Lineage {
                 Address::Path(path) => Some(Dataset::of_path(path)),
                 Address::Table { connection, table } => {
                     let database = database(&mut found, Some(connection))?;
-                    Some(database.dataset(sql_tables::table(table, database.dialect)?))
+                    database.dataset(sql_tables::table(table, database.dialect)?)
                 }
             });
             found.outlets.push((name.clone(), dataset));
@@ -204,7 +215,7 @@ impl Lineage {
                 found.unknown =
                     found.unknown.or(texts.is_none().then_some("its SQL cannot be parsed"));
                 let effects = sql_tables::effects(&texts.unwrap_or_default(), database.dialect);
-                found.follow(database, effects);
+                found.is_uncounted = !found.follow(database, effects) && !is_copy;
             }
             let file = side["csv"].as_str().filter(|it| it.starts_with('/') && !is_template(it));
             found.reads.extend(file.map(Dataset::of_path));
@@ -218,6 +229,11 @@ impl Lineage {
         {
             *address = found.writes.keys().next().cloned();
         }
+        let other = found
+            .outlets
+            .iter()
+            .filter(|it| it.1.as_ref().is_none_or(|it| !found.writes.contains_key(it)));
+        found.is_uncounted |= found.writes.len() + other.count() > 1;
         found
     }
 
@@ -227,7 +243,10 @@ impl Lineage {
             self.unknown = Some(COMPUTED);
             return;
         };
-        let (target, columns) = (database.dataset(table), to["columns"].as_array());
+        let (Some(target), columns) = (database.dataset(table), to["columns"].as_array()) else {
+            self.unknown = Some(SCHEMAS);
+            return;
+        };
         let columns = columns.map(|all| all.iter().filter_map(Value::as_str).map(str::to_owned));
         self.columns.extend(columns.map(|it| (target.clone(), it.collect())));
         self.reads.remove(&target);
@@ -235,12 +254,22 @@ impl Lineage {
     }
 
     /// Follows the statements in their order. A table that they make and drop again stands for its sources.
-    fn follow(&mut self, mut database: Database, effects: Vec<Effect>) {
-        let mut passing = BTreeSet::new();
-        for Effect { reads, writes, passing: own, creates, columns, schema, unknown } in effects {
-            let [reads, writes, own] = [reads, writes, own]
-                .map(|all| BTreeSet::from_iter(all.into_iter().map(|it| database.dataset(it))));
+    /// Returns whether only the last one that names a table has counted rows, and these have stayed.
+    fn follow(&mut self, mut database: Database, effects: Vec<Effect>) -> bool {
+        let (mut passing, mut filled) = (BTreeSet::new(), None);
+        let is_single = effects.iter().filter(|it| it.fills).count() == 1;
+        for Effect { reads, writes, passing: own, creates, fills, columns, schema, unknown } in
+            effects
+        {
             self.unknown = self.unknown.or(unknown);
+            let [reads, writes, own] = [reads, writes, own].map(|all| {
+                let all = Vec::from_iter(all.into_iter().map(|it| database.dataset(it)));
+                self.unknown = self.unknown.or(all.contains(&None).then_some(SCHEMAS));
+                BTreeSet::from_iter(all.into_iter().flatten())
+            });
+            if !reads.is_empty() || !writes.is_empty() {
+                filled = writes.first().filter(|_| fills).cloned();
+            }
             for target in writes {
                 self.writes.entry(target.clone()).or_default().extend(reads.iter().cloned());
                 if !columns.is_empty() {
@@ -277,6 +306,9 @@ impl Lineage {
             }
         }
         self.writes.iter_mut().for_each(|(target, sources)| _ = sources.remove(target));
+        is_single
+            && self.unknown.is_none()
+            && filled.is_some_and(|it| self.writes.contains_key(&it))
     }
 }
 

@@ -229,9 +229,7 @@ impl Request<'_> {
                     Ok(if found.is_empty() { vec![day.from] } else { found })
                 };
                 let mut named = parse_times(("dates", &body.instants), &zone, horizon, of_day)?;
-                named.extend(parse_times(("dates", &times.dates), &zone, horizon, |it, _| {
-                    Ok(vec![it.from])
-                })?);
+                named.extend(parse_times(("dates", &times.dates), &zone, horizon, of_day)?);
                 named
             }
             (None, None, false) if is_triggered => {

@@ -161,6 +161,7 @@ pub(super) async fn inline(write: WriteRequest) -> ApiResult {
     let Document { name, definition, warnings } = document;
     let RequestContext { app, caller, .. } = &write.context;
     app.with_state(|state| match is_saved {
+        _ if body.dry_run => Ok(()),
         true => assets::check_alone(state, caller, (&name, &definition)),
         false => assets::check_reads(state, caller, (&name, &definition), |it| it.reader.is_some()),
     })?;

@@ -71,7 +71,8 @@ fn id(found: &ArchivedRun, position: Option<usize>, attempt: u32, start: UnixMs)
 
 /// The items of a loop share the name of their task.
 fn job(found: &ArchivedRun, task: Option<&TaskDefinition>) -> String {
-    let looping = found.run.parent.as_ref().filter(|it| it.items.is_some()).map(|it| &it.name);
+    let looping = found.run.parent.as_ref().filter(|it| it.items.is_some() && !*it.is_step);
+    let looping = looping.map(|it| &it.name);
     let task = task.map(|it| format!(".{}", looping.unwrap_or(&it.id)));
     format!("{}{}", found.run.workflow, task.unwrap_or_default())
 }
@@ -160,17 +161,26 @@ impl Events<'_> {
             executions.retain(|(_, _, end)| {
                 end.as_ref().is_none_or(|(mark, _)| mark.index > self.window.0)
             });
-            let lineage =
-                (!executions.is_empty()).then(|| Lineage::of(definition, spec, &self.connections));
-            let lineage = lineage.unwrap_or_default();
-            tasks.extend(
-                executions
-                    .into_iter()
-                    .map(|it| (it.1, self.pair(Some((at, spec)), Some(owner), it, &lineage))),
-            );
+            let looping = run.parent.as_ref().filter(|it| is_items && !*it.is_step);
+            let looping = looping.and_then(|it| owner.definition.position(it.name.as_str()));
+            let (of, declared) = looping
+                .map_or((definition, spec), |at| (&owner.definition, &owner.definition.tasks[at]));
+            tasks.extend(executions.into_iter().map(|it| {
+                let lineage = Lineage::of(of, declared, &self.connections_at(it.1));
+                (it.1, self.pair(Some((at, spec)), Some(owner), it, &lineage))
+            }));
         }
         tasks.sort_by_key(|(start, _)| *start);
         all.extend(tasks.into_iter().flat_map(|(_, events)| events).chain(last));
+        all
+    }
+
+    /// Leaves out the connections that have changed since, whose earlier address is unknown.
+    fn connections_at(&self, start: UnixMs) -> Settings {
+        let mut all = Settings::clone(&self.connections);
+        if all.values().any(|it| it.changed.at > start) {
+            Settings::make_mut(&mut all).retain(|_, it| it.changed.at <= start);
+        }
         all
     }
 
@@ -243,7 +253,7 @@ impl Events<'_> {
                 let fields = Vec::from_iter(columns.iter().map(|name| json!({"name": name})));
                 output["facets"] = json!({"schema": facet("SchemaDatasetFacet", "1-2-0", json!({"fields": fields}))});
             }
-            if let Some(rows) = rows.filter(|_| written.len() == 1) {
+            if let Some(rows) = rows.filter(|_| !lineage.is_uncounted) {
                 let counts = facet("OutputStatisticsOutputDatasetFacet", "1-0-2", json!({"rowCount": rows}));
                 output["outputFacets"] = json!({"outputStatistics": counts});
             }

@@ -105,7 +105,7 @@ fn readers_follow_an_outlet_and_keep_it_from_vanishing() {
         .prints_stderr("totals-job would read asset orders");
     repo.edit("orders-job.quorate.yaml", "id: make, outlets: order", "id: load, outlets: orders");
     repo.run("quorate apply orders-job.quorate.yaml").exits(0);
-    assert_eq!(json(&repo, "get asset/orders")["latest_date"], "2024-01-04T02:00:00+00:00");
+    assert_eq!(json(&repo, "get asset/orders")["latest_date"], "2024-01-04T02:00:00Z");
     repo.run_days("totals-job", 2, 2).exits(0);
     repo.write("twin.quorate.yaml", "tasks: [{id: a, run: 'true', outlets: orders}]");
     repo.apply().exits(1).prints_stderr("needs one producer but has 2");
@@ -235,4 +235,51 @@ fn every_new_stop_raises_an_alert() {
         until(stop, || (alerts("dated") > before[0] && alerts("events") > before[1]).then_some(()));
         repo.run("quorate schedule resume load");
     }
+}
+
+#[test]
+fn asset_trigger_has_the_dates_that_its_producer_does_not_skip() {
+    let repo = Repo::with_server(&[]);
+    let make = "{id: make, when: \"ds != '2024-01-02'\", run: 'true', outlets: orders}";
+    repo.write("orders.quorate.yaml", &format!("{DAILY}\ntasks: [{make}]"));
+    repo.apply().exits(0);
+    repo.run_days("orders", 1, 3).exits(0);
+    repo.write_with_ledger(
+        "sum.quorate.yaml",
+        "triggers: {asset: orders}\nrun: echo ${{ ts }} >> $LEDGER",
+    );
+    repo.apply().exits(0);
+    let dates = json(&repo, "dates sum --from 2024-01-01 --to 2024-01-03");
+    assert_eq!(dates["items"].as_array().unwrap().len(), 2, "{dates}");
+    repo.run("quorate backfill sum --dates 2024-01-03 --wait").exits(0);
+    assert!(repo.ledger()[0].starts_with("2024-01-03T02:00"), "{:?}", repo.ledger());
+    repo.run("quorate run sum.quorate.yaml").exits(0);
+}
+
+#[test]
+fn table_is_neither_guessed_nor_given_the_rows_of_another() {
+    let repo = Repo::with_server(&[]);
+    let sql = |id: &str, url: &str, query: &str| {
+        format!("  - {{id: {id}, sql: {{connection: '{url}', query: '{query}'}}}}\n")
+    };
+    let paths = [
+        sql("a", "postgres://db/dw?options=-csearch_path%3Dstage", "insert into a values (1)"),
+        sql(
+            "b",
+            "postgres://db/dw",
+            "set search_path to stage, public; insert into x.b select * from c",
+        ),
+    ];
+    repo.write("paths.quorate.yaml", &format!("tasks:\n{}", paths.concat()));
+    let fill = "create table one (n); insert into one values (1), (2)";
+    let temp = "create temp table t (n); insert into t values (1), (2); create table two (n); \
+                insert into two select max(n) from t";
+    let rows = [sql("one", "sqlite:$LEDGER", fill), sql("two", "sqlite:$LEDGER.b", temp)];
+    repo.write_with_ledger("rows.quorate.yaml", &format!("tasks:\n{}", rows.concat()));
+    repo.apply().exits(0);
+    repo.run("quorate submit rows --wait").exits(0);
+    assert_eq!(json(&repo, "describe asset/one")["row_counts"][0]["rows"], 2);
+    assert_eq!(json(&repo, "describe asset/two")["row_counts"][0], Value::Null);
+    let names = repo.run("quorate ls assets -q").exits(0).out;
+    assert!(names.contains("dw.stage.a") && !names.contains(".c\n"), "{names}");
 }

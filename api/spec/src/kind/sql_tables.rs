@@ -33,7 +33,9 @@ pub(crate) struct Effect {
     pub(crate) creates: bool,
     /// The columns that it names for the table that it writes.
     pub(crate) columns: Vec<String>,
-    /// The schema or database of the bare names from here on.
+    /// Whether the database counts the rows that it puts into a table or changes there.
+    pub(crate) fills: bool,
+    /// The schemas or the database of the bare names from here on, with commas between them.
     pub(crate) schema: Option<String>,
     /// Why its tables are not all known.
     pub(crate) unknown: Option<&'static str>,
@@ -99,7 +101,16 @@ fn effect(text: &str, dialect: Option<Dialect>) -> Effect {
         {
             let mut search = Search { dialect, found: Effect::default(), aliases: Vec::new() };
             _ = statements.visit(&mut search);
-            return search.found;
+            let fills = match statements.first() {
+                Some(Statement::CreateTable(it)) => {
+                    it.query.is_some() && dialect != Some(Dialect::Sqlite)
+                }
+                first => matches!(
+                    first,
+                    Some(Statement::Insert(_) | Statement::Update(_) | Statement::Merge(_))
+                ),
+            };
+            return Effect { fills, ..search.found };
         }
     }
     Effect::unknown("its SQL cannot be parsed")
@@ -247,8 +258,9 @@ impl Visitor for Search {
         } else if let Statement::Set(Set::SingleAssignment { variable, values, .. }) = statement
             && self.parts(variable) == ["search_path"]
         {
-            let first = values.first().map(|it| it.to_string().replace('\'', "\""));
-            self.found.schema = first.and_then(|it| table(&it, self.dialect)?.pop());
+            let schema =
+                |it: &Expr| table(&it.to_string().replace('\'', "\""), self.dialect)?.pop();
+            self.found.schema = Some(Vec::from_iter(values.iter().filter_map(schema)).join(","));
         }
         // The body of a routine does not run now.
         let is_routine = matches!(

@@ -193,7 +193,7 @@ impl Scope {
         }
         let mut scope = Self { workflows, targets, forbidden: BTreeSet::new() };
         if follows_readers {
-            scope.add_readers(dates, request.downstream)?;
+            scope.add_readers(dates, |link| request.downstream || is_wide && link.is_trigger())?;
         }
         if is_wide {
             scope.drop_forbidden(|name| caller.may_read(name) && caller.may_operate(app, name));
@@ -266,7 +266,11 @@ impl Scope {
 
     /// Adds the dates that read the selected ones, directly or indirectly. A date without a run has
     /// read nothing yet, so it needs `with_missing`.
-    fn add_readers(&mut self, dates: &Dates<'_>, with_missing: bool) -> Result<(), ApiError> {
+    fn add_readers(
+        &mut self,
+        dates: &Dates<'_>,
+        with_missing: impl Fn(&Link) -> bool,
+    ) -> Result<(), ApiError> {
         let times =
             self.targets.iter().map(|(name, it)| (name.clone(), it.keys().copied().collect()));
         let mut open: BTreeMap<Name, BTreeSet<UnixMs>> = times.collect();
@@ -277,7 +281,7 @@ impl Scope {
                 let known = self.targets.entry(reader.name.clone()).or_default();
                 let mut found = readers(dates, reader, link, times.clone())?;
                 found.retain(|date| {
-                    !known.contains_key(&date.at) && (with_missing || !date.runs.is_empty())
+                    !known.contains_key(&date.at) && (with_missing(link) || !date.runs.is_empty())
                 });
                 for date in with_staleness(dates, &reader.name, found)? {
                     open.entry(reader.name.clone()).or_default().insert(date.at);

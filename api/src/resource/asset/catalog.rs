@@ -32,8 +32,8 @@ pub(crate) struct Asset {
     pub(super) columns: Option<(Name, Vec<String>)>,
     /// The rows that dbt has reported.
     pub(super) rows: Option<u64>,
-    /// Whether a producer writes other tables too, so that its row count is not the asset's.
-    pub(super) is_one_of_many: bool,
+    /// Whether the row count of a producer is not that of the asset.
+    pub(super) is_uncounted: bool,
 }
 
 /// The assets, ordered by namespace and name.
@@ -105,16 +105,14 @@ impl Catalog {
         let runs = super::read(app, |_, summaries| {
             let (workflows, inputs) = Workflows::read(summaries.app);
             let each = workflows.dbt.iter().map(|(workflow, task)| {
-                Ok(summaries.of(workflow)?.tasks.get(task).and_then(|it| it.last_run))
+                Ok(summaries.of(workflow)?.tasks.get(task).map(|it| it.selections.clone()))
             });
             Ok((each.collect::<Result<Vec<_>, String>>()?, workflows, inputs))
         });
         let (runs, workflows, inputs) = runs.await?;
-        let each = workflows
-            .dbt
-            .iter()
-            .zip(runs)
-            .map(|((workflow, task), run)| dbt::relations(app, (workflow, task), run));
+        let each = workflows.dbt.iter().zip(runs).map(|((workflow, task), run)| {
+            dbt::relations(app, (workflow, task), run.unwrap_or_default())
+        });
         let found: Vec<_> = stream::iter(Vec::from_iter(each)).buffered(READS_MAX).collect().await;
         let inputs = digest((inputs, Vec::from_iter(found.iter().map(|it| it.1))));
         if let Some(kept) = app.assets.get((), inputs) {
@@ -261,17 +259,16 @@ impl Builder {
         let (namespace, mut lineage) = (workflow.namespace(), lineage.clone());
         let this = user(workflow, Some(&task.id), dbt.map_or(task.action.kind(), |_| "dbt"));
         if let Some((Ok(relations), known)) = dbt {
-            let datasets =
-                Vec::from_iter(relations.iter().map(|it| Database::of_relation(&it.name, known)));
-            for (relation, dataset) in
-                relations.iter().zip(&datasets).filter_map(|(it, at)| Some((it, at.as_ref()?)))
-            {
+            let dataset = |name: &String| Database::of_relation(name, known);
+            let datasets = relations.keys().filter_map(|name| Some((name, dataset(name)?)));
+            let datasets = BTreeMap::from_iter(datasets);
+            for (relation, dataset) in datasets.iter().map(|(&name, it)| (&relations[name], it)) {
                 if let Some(sources) = &relation.sources {
-                    let sources = sources.iter().filter_map(|&at| datasets[at].clone());
+                    let sources = sources.iter().filter_map(|name| datasets.get(name).cloned());
                     lineage.writes.insert(dataset.clone(), sources.collect());
                     lineage.columns.insert(dataset.clone(), relation.columns.clone());
                     let at = self.stored_at(&namespace, dataset);
-                    (self.assets[at].rows, self.assets[at].is_one_of_many) = (relation.rows, true);
+                    (self.assets[at].rows, self.assets[at].is_uncounted) = (relation.rows, true);
                 } else {
                     lineage.reads.insert(dataset.clone());
                 }
@@ -282,7 +279,7 @@ impl Builder {
         for (dataset, sources) in &lineage.writes {
             let at = self.stored_at(&namespace, dataset);
             self.produce(at, this.clone());
-            self.assets[at].is_one_of_many |= lineage.writes.len() > 1;
+            self.assets[at].is_uncounted |= lineage.is_uncounted;
             if let Some(columns) = lineage.columns.remove(dataset).filter(|it| !it.is_empty()) {
                 self.assets[at].columns = Some((workflow.clone(), columns));
             }
@@ -291,6 +288,7 @@ impl Builder {
         }
         for (outlet, dataset) in &lineage.outlets {
             let at = self.named(&namespace, outlet);
+            self.assets[at].is_uncounted |= lineage.is_uncounted;
             // The tables that a task reads say more than the waits before it.
             let is_written = dataset.as_ref().is_some_and(|it| lineage.writes.contains_key(it));
             let sources = if reads.is_empty() {

@@ -1,9 +1,10 @@
-//! The tables of a dbt task, from the models that its worker stored at its last success.
+//! The tables of a dbt task, from the models that its worker stored at its last successes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_model::workflow::{Action, TaskDefinition};
 use quorate_model::{DurationMs, Name, RunId, TaskId};
 use quorate_wire::previews::{FOLDER, MODELS, MODELS_BYTES_MAX, Model, ModelOutcome, Models};
@@ -21,16 +22,14 @@ const RETRY_AFTER_MS: u64 = 30_000;
 /// A table that dbt has built or read.
 #[derive(Debug)]
 pub(super) struct Relation {
-    /// As in SQL.
-    pub(super) name: String,
-    /// The positions of the relations from which it was built. `None` if it was only read.
-    pub(super) sources: Option<BTreeSet<usize>>,
+    /// The relations from which it was built. `None` if it was only read.
+    pub(super) sources: Option<BTreeSet<String>>,
     pub(super) columns: Vec<String>,
     pub(super) rows: Option<u64>,
 }
 
-/// The relations of an invocation, or why they are not known.
-pub(super) type Relations = Result<Vec<Relation>, &'static str>;
+/// The relations of a task by their names in SQL, or why they are not known.
+pub(super) type Relations = Result<BTreeMap<String, Relation>, &'static str>;
 
 /// Whether a task has the template `dbt`, or keeps dbt's results as an artifact.
 pub(super) fn is_dbt(task: &TaskDefinition) -> bool {
@@ -38,26 +37,37 @@ pub(super) fn is_dbt(task: &TaskDefinition) -> bool {
         || task.artifacts.iter().any(|it| it.ends_with("run_results.json"))
 }
 
-/// Returns the relations of a task's result in a run, and a hash that changes when they do.
+/// Returns the relations of a task in some runs, newest first, and a hash that changes when they do.
+/// Each run may have selected other models.
 pub(super) async fn relations(
     app: &AppState,
     task: (&Name, &Name),
-    run: Option<RunId>,
+    runs: Vec<RunId>,
 ) -> (Arc<Relations>, u128) {
-    let (lasting, passing) = (digest(run), digest((run, now().0 / RETRY_AFTER_MS)));
-    let kept = [lasting, passing].into_iter().find_map(|it| Some((app.assets.get(task, it)?, it)));
+    let (mut inputs, passing) = (digest(&runs), digest((&runs, now().0 / RETRY_AFTER_MS)));
+    let kept = [inputs, passing].into_iter().find_map(|it| Some((app.assets.get(task, it)?, it)));
     if let Some(kept) = kept {
         return kept;
     }
-    let found = match run {
-        Some(run) => {
-            tokio::time::timeout(READ_TIMEOUT, models(app, run, task.1)).await.ok().flatten()
+    let each = runs.iter().map(|&run| tokio::time::timeout(READ_TIMEOUT, models(app, run, task.1)));
+    let mut all: Relations = Err("dbt has not succeeded yet");
+    for (at, found) in join_all(each).await.into_iter().enumerate() {
+        let found = found.ok().flatten().unwrap_or_else(|| {
+            inputs = passing;
+            Err("the models of its last run cannot be reached")
+        });
+        match (&mut all, found.and_then(|it| of_models(&it.nodes))) {
+            (_, newest) if at == 0 => all = newest,
+            (Ok(all), Ok(mut older)) => {
+                older.retain(|name, _| all.get(name).is_none_or(|it| it.sources.is_none()));
+                all.extend(
+                    older.into_iter().map(|(name, it)| (name, Relation { rows: None, ..it })),
+                );
+            }
+            (Err(_), _) | (_, Err(_)) => {}
         }
-        None => Some(Err("dbt has not succeeded yet")),
-    };
-    let inputs = if found.is_some() { lasting } else { passing };
-    let found = found.unwrap_or(Err("the models of its last run cannot be reached"));
-    (app.assets.put(task, inputs, found.map(|it| of_models(&it.nodes))), inputs)
+    }
+    (app.assets.put(task, inputs, all), inputs)
 }
 
 /// Returns `None` if a later try may succeed.
@@ -88,27 +98,27 @@ async fn models(app: &AppState, run: RunId, task: &Name) -> Option<Result<Models
 }
 
 /// An ephemeral model has no relation, so it stands for its own sources.
-fn of_models(nodes: &[Model]) -> Vec<Relation> {
-    let named = Vec::from_iter(nodes.iter().enumerate().filter(|(_, it)| it.relation.is_some()));
+fn of_models(nodes: &[Model]) -> Relations {
     let sources = |node: &Model| {
         let (mut open, mut seen, mut found) =
             (node.parents.clone(), BTreeSet::new(), BTreeSet::new());
-        while let Some(at) = open.pop() {
-            match named.binary_search_by_key(&at, |it| it.0) {
-                Ok(position) => _ = found.insert(position),
-                Err(_) if seen.insert(at) => {
-                    open.extend(nodes.get(at).iter().flat_map(|it| &it.parents))
-                }
-                Err(_) => {}
+        while let Some(parent) = open.pop().and_then(|at| Some((at, nodes.get(at)?))) {
+            match &parent.1.relation {
+                Some(name) => _ = found.insert(name.clone()),
+                None if seen.insert(parent.0) => open.extend(&parent.1.parents),
+                None => {}
             }
         }
         found
     };
-    let relation = |&(_, node): &(usize, &Model)| Relation {
-        name: node.relation.clone().unwrap_or_default(),
-        sources: (node.outcome != ModelOutcome::NotRun).then(|| sources(node)),
-        columns: node.columns.clone(),
-        rows: node.rows,
-    };
-    named.iter().map(relation).collect()
+    let named = nodes.iter().filter_map(|node| Some((node.relation.clone()?, node)));
+    let relations = named.map(|(name, node)| {
+        // Only a command that has run a model gives it the database's message.
+        if node.outcome == ModelOutcome::Succeeded && node.message.is_empty() {
+            return Err("its last dbt command built no model");
+        }
+        let sources = (node.outcome != ModelOutcome::NotRun).then(|| sources(node));
+        Ok((name, Relation { sources, columns: node.columns.clone(), rows: node.rows }))
+    });
+    relations.collect()
 }

@@ -40,7 +40,8 @@ pub(crate) fn details(
         truncated,
         ..AssetDetails::default()
     };
-    let Some(AssetTask { workflow, task: Some(task), .. }) = asset.producers_for(caller).next()
+    let Some(AssetTask { workflow, task: Some(task), .. }) =
+        &details.asset.producers.first().cloned()
     else {
         return Ok(details);
     };
@@ -59,7 +60,7 @@ pub(crate) fn details(
     details.latest_run = results.first().map(|it| it.1);
     let last = summaries.of(workflow)?.tasks.get(task).and_then(|it| it.last_run);
     for (date, run) in results.into_iter().take(ROW_COUNTS_MAX) {
-        let rows = match asset.is_one_of_many {
+        let rows = match asset.is_uncounted {
             true => asset.rows.filter(|_| Some(run) == last),
             false => rows(summaries.app, run, task)?,
         };

@@ -52,12 +52,14 @@ impl Asset {
         summaries: &mut Summaries<'_>,
     ) -> Result<AssetView, String> {
         let (mut dates, mut latest, mut updated_at) = (OpenDates::default(), None, None);
-        let (producers, mut is_overdue) =
+        let (mut producers, mut is_overdue) =
             (Vec::from_iter(self.producers_for(caller).cloned()), false);
-        for AssetTask { workflow, task, .. } in &producers {
+        let mut first_open = None;
+        for (at, AssetTask { workflow, task, .. }) in producers.iter().enumerate() {
             let summary = summaries.of(workflow)?;
             let Some(own) = task.as_ref().and_then(|id| summary.tasks.get(id)) else { continue };
             let OpenDates { failed, stale, missing, oldest } = own.open.clone();
+            first_open = first_open.or(oldest.is_some().then_some(at));
             let oldest = dates.oldest.into_iter().chain(oldest).min();
             dates = OpenDates {
                 failed: dates.failed + failed,
@@ -70,6 +72,8 @@ impl Asset {
                 own.newest_open >= Some(at) || own.latest.as_ref().is_none_or(|it| it.0 <= at)
             });
         }
+        // The calendar and the repair of an asset are those of its first producer.
+        producers[..first_open.map_or(0, |at| at + 1)].reverse();
         let state = match dates.counts().next() {
             _ if self.unknown.is_some() => "unknown",
             _ if producers.is_empty() => "source",

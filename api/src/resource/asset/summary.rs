@@ -1,10 +1,11 @@
 //! Counts the dates of a workflow and of each of its tasks, and remembers the counts.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::plan::Dates;
-use quorate_model::{Date, DateState, DateTask, Name, RunId, State, TaskEnd, UnixMs};
+use quorate_model::{Date, DateState, Name, RunId, RunRecord, State, TaskEnd, UnixMs};
 use quorate_wire::time::now;
 use quorate_wire::view::OpenDates;
 
@@ -14,6 +15,9 @@ use crate::server::memory::digest;
 
 /// How many of the newest dates are counted.
 pub(super) const DATES_MAX: usize = 1_000;
+
+/// How many sets of parameters give a dbt task its tables.
+const SELECTIONS_MAX: usize = 8;
 
 /// How long counts are kept while a paused schedule may add missing dates, and otherwise. A few
 /// changes of finished runs leave no trace in the state.
@@ -36,6 +40,8 @@ pub(super) struct TaskDates {
     pub(super) latest: Option<(UnixMs, String, RunId)>,
     /// The run that succeeded last, on any date.
     pub(super) last_run: Option<RunId>,
+    /// For a dbt task, that run and the last successes that may have selected other models.
+    pub(super) selections: Vec<RunId>,
     pub(super) updated_at: Option<UnixMs>,
 }
 
@@ -58,11 +64,27 @@ fn count(open: &mut OpenDates, state: (DateState, bool), local: &str) -> bool {
     true
 }
 
+/// Of a task's successes, each with whether its date is scheduled, returns the last for each set of
+/// parameters in the newest version, and the last scheduled one.
+fn selections(mut all: Vec<(RunRecord, bool)>) -> Vec<RunId> {
+    all.sort_by_key(|(run, _)| Reverse(ended_at(run)));
+    let (version, mut seen) = (all.first().map(|it| it.0.version), BTreeSet::new());
+    let current =
+        all.iter().filter(|it| Some(it.0.version) == version && seen.insert(it.0.inputs()));
+    let mut runs = Vec::from_iter(current.take(SELECTIONS_MAX).map(|it| it.0.run));
+    let scheduled = all.iter().find(|it| it.1).map(|it| it.0.run);
+    runs.extend(scheduled.filter(|it| !runs.contains(it)));
+    runs
+}
+
+fn ended_at(run: &RunRecord) -> UnixMs {
+    run.ended.map_or(run.created, |it| it.1).at
+}
+
 impl TaskDates {
-    fn add_success(&mut self, date: &Date, cell: &DateTask, local: &str) {
-        let Some(run) = date.runs.iter().find(|it| Some(it.run) == cell.run) else { return };
+    fn add_success(&mut self, date: &Date, run: &RunRecord, local: &str) {
         self.latest.get_or_insert_with(|| (date.at, local.to_owned(), run.run));
-        let at = Some(run.ended.map_or(run.created, |it| it.1).at);
+        let at = Some(ended_at(run));
         if at > self.updated_at {
             (self.updated_at, self.last_run) = (at, Some(run.run));
         }
@@ -144,6 +166,8 @@ impl<'a> Summaries<'a> {
         let ids = latest.tasks.iter().filter(|it| it.hook.is_none()).map(|it| it.id.clone());
         let tasks = ids.map(|id| (id, TaskDates::default())).collect();
         let mut summary = Summary { open: OpenDates::default(), tasks, overdue };
+        let dbt = latest.tasks.iter().filter(|it| super::dbt::is_dbt(it));
+        let mut successes = BTreeMap::from_iter(dbt.map(|it| (&it.id, Vec::new())));
         self.visit(name, |date, local| {
             count(&mut summary.open, (date.state, date.is_stale()), local);
             if date.state == DateState::Missing {
@@ -158,11 +182,19 @@ impl<'a> Summaries<'a> {
                 if count(&mut own.open, (cell.state, cell.stale.is_some()), local) {
                     own.newest_open.get_or_insert(date.at);
                 }
-                if cell.end == Some(TaskEnd::Succeeded) {
-                    own.add_success(date, cell, local);
+                if cell.end == Some(TaskEnd::Succeeded)
+                    && let Some(run) = date.runs.iter().find(|it| Some(it.run) == cell.run)
+                {
+                    own.add_success(date, run, local);
+                    if let Some(all) = successes.get_mut(id) {
+                        all.push((run.clone(), date.schedule.is_some()));
+                    }
                 }
             }
         })?;
+        for (id, own) in &mut summary.tasks {
+            own.selections = successes.remove(id).map(selections).unwrap_or_default();
+        }
         Ok(summary)
     }
 }

@@ -154,6 +154,12 @@ impl TaskRecord {
 }
 
 impl RunRecord {
+    /// Returns hashes of the run's parameters and of the variables that it overrides.
+    #[must_use]
+    pub const fn inputs(&self) -> (u64, Option<u64>) {
+        (self.params_hash, self.vars_hash)
+    }
+
     /// Like [`Run::decides_date`].
     pub(crate) fn decides_date(&self) -> bool {
         self.counts() && self.tasks.iter().all(|task| task.part == Part::Executed)

@@ -63,9 +63,9 @@ pub(super) async fn describe(
     }
     out.flush()?;
     if asset.dates.counts().next().is_some() {
-        eprint_line(
-            "`quorate repair asset/NAME` reruns its open dates, and those that have read them",
-        );
+        eprint_line(&format!(
+            "`quorate repair asset/{name}` reruns its open dates, and those that have read them"
+        ));
     }
     Ok(Exit::Done)
 }

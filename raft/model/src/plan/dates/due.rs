@@ -129,8 +129,25 @@ impl Dates<'_> {
         Ok(times.into_iter().rev().take(limit).collect())
     }
 
-    /// Leaves out the dates that have skipped the task, or are older than it, because they fire no
-    /// trigger. The dates that lack a task which has been removed are due.
+    /// Returns the dates that have skipped a task, or are older than it, and so fire no trigger. The
+    /// dates that lack a task which has been removed are not among them.
+    pub(super) fn passed_over(
+        &self,
+        (workflow, task): (&Name, &Name),
+        range: Range<UnixMs>,
+    ) -> Result<BTreeSet<UnixMs>, String> {
+        let exists = self.latest(workflow).is_some_and(|it| it.position(task.as_str()).is_some());
+        let mut passed = BTreeSet::new();
+        self.scan(workflow, range, false, |date| {
+            let is_passed =
+                date.task(task.as_str()).map_or(exists && !date.runs.is_empty(), |cell| {
+                    matches!(cell.end, Some(TaskEnd::Skipped | TaskEnd::Disabled))
+                });
+            passed.extend(is_passed.then_some(date.at));
+        })?;
+        Ok(passed)
+    }
+
     fn due_by_task(
         &self,
         (workflow, task): (&Name, &Name),
@@ -138,15 +155,10 @@ impl Dates<'_> {
         limit: usize,
         walk: &mut Walk,
     ) -> Result<Vec<UnixMs>, String> {
-        let exists = self.latest(workflow).is_some_and(|it| it.position(task.as_str()).is_some());
         let mut times = Vec::new();
         for at in self.due_through(workflow, range, limit + PASSED_OVER_MAX, walk)? {
-            let date = self.get(workflow, at)?;
-            let is_passed =
-                date.task(task.as_str()).map_or(exists && !date.runs.is_empty(), |cell| {
-                    matches!(cell.end, Some(TaskEnd::Skipped | TaskEnd::Disabled))
-                });
-            times.extend((!is_passed).then_some(at));
+            let passed = self.passed_over((workflow, task), super::instant(at))?;
+            times.extend(passed.is_empty().then_some(at));
             if times.len() == limit {
                 break;
             }

@@ -160,6 +160,8 @@ struct Live {
     timetable: Option<Timetable>,
     /// The workflow that has the schedules of `timetable`.
     owner: Option<Name>,
+    /// The tasks upstream whose skipped dates are no scheduled times of this workflow.
+    producers: Vec<(Name, Name)>,
     exists: bool,
     resets: Vec<Reset>,
     withdrawals: Vec<Withdrawal>,
@@ -251,10 +253,30 @@ impl<'a> Dates<'a> {
     ) -> Result<Vec<ScheduledTime>, String> {
         let live = self.live(workflow);
         let Some(timetable) = &live.timetable else { return Ok(Vec::new()) };
-        let mut times = timetable.times(within, limit, |day| {
-            let dates = self.with_runs(workflow, day, PAGE_DATES)?;
-            Ok(dates.into_iter().map(|date| date.since..date.at).collect())
-        })?;
+        let ((mut range, expected), mut times) = (within, Vec::new());
+        while times.len() < limit {
+            let wanted = limit - times.len();
+            let mut page = timetable.times((range.clone(), expected), wanted, |day| {
+                let dates = self.with_runs(workflow, day, PAGE_DATES)?;
+                Ok(dates.into_iter().map(|date| date.since..date.at).collect())
+            })?;
+            let ends = page.iter().map(|it| it.at);
+            let (is_last, Some(first), Some(last)) =
+                (page.len() < wanted, ends.clone().min(), ends.max())
+            else {
+                break;
+            };
+            for producer in &live.producers {
+                let passed =
+                    self.passed_over((&producer.0, &producer.1), first..instant(last).end)?;
+                page.retain(|it| !passed.contains(&it.at));
+            }
+            times.append(&mut page);
+            if is_last {
+                break;
+            }
+            range.end = first;
+        }
         for time in &mut times {
             // Without shared intervals, the next run takes over the interval of a lost time.
             if let Some(next) = time.lost_before
@@ -445,6 +467,7 @@ impl<'a> Dates<'a> {
                 resets: state.resets.to_vec(),
                 timetable: owner.map(|owner| Timetable::of(state, owner)),
                 owner: owner.cloned(),
+                producers: sources::producers(state, workflow),
                 exists: stored.is_some(),
                 withdrawals: stored.map(|it| it.withdrawals.to_vec()).unwrap_or_default(),
                 zones: RefCell::default(),

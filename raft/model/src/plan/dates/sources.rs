@@ -8,12 +8,24 @@ use crate::types::workflow::{EventSource, ExpectedResult, ScheduleDefinition, Tr
 /// Schedules, each with the time from which they apply, oldest first.
 pub(super) type History<'s> = Vec<(UnixMs, &'s [ScheduleDefinition])>;
 
-/// Returns the workflow whose every date starts a run through these triggers.
+/// Returns the workflow whose every date starts a run through these triggers, unless it skips one of
+/// the [`producers`].
 pub(super) fn followed(triggers: &[TriggerDefinition]) -> Option<&Name> {
     let [trigger] = triggers else { return None };
     let EventSource::Runs { workflow, wanted } = &trigger.source else { return None };
-    let is_certain = trigger.when.is_none() && trigger.task.is_none();
+    let is_certain = trigger.when.is_none() && (trigger.task.is_none() || trigger.asset.is_some());
     (is_certain && *wanted != ExpectedResult::Failed).then_some(workflow)
+}
+
+/// Returns the producing tasks of the asset triggers that lead from a schedule to a workflow.
+pub(super) fn producers(state: &State, workflow: &Name) -> Vec<(Name, Name)> {
+    let trigger = |name: &Name| {
+        let latest = state.latest_definition(name).filter(|it| it.schedules.is_empty())?;
+        followed(&latest.triggers).zip(latest.triggers.first())
+    };
+    let chain = std::iter::successors(trigger(workflow), |(upstream, _)| trigger(upstream));
+    let chain = chain.take(INHERITED_DEPTH_MAX);
+    chain.filter_map(|(upstream, spec)| Some((upstream.clone(), spec.task.0.clone()?))).collect()
 }
 
 /// Returns when a workflow with today's intervals last changed between its own schedules and triggers, or
