@@ -30,7 +30,7 @@ async fn fill(
         )?;
     }
     let name = format!("w{number}");
-    client.put_workflow(&name, &source, None).await?;
+    client.put_workflow(&name, &source, None, None).await?;
     let request = json!({"schedule": name, "from": "2025-01-01", "to": last_day, "parallel": 400});
     let id = client.backfill(&from_value(request)?, &from_value(json!({}))?).await?.id;
     while client.get_backfill(id).await?.succeeded < client.get_backfill(id).await?.instants {

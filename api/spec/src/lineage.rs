@@ -189,7 +189,7 @@ impl Lineage {
         let mut found = Self::default();
         let database = |found: &mut Self, name: Option<&str>| {
             let named = Database::named(definition, task, name?, connections);
-            found.unknown = found.unknown.or(named.is_none().then_some(COMPUTED));
+            found.unknown = found.unknown.or_else(|| named.is_none().then_some(COMPUTED));
             found.databases.extend(named.clone());
             named
         };
@@ -213,7 +213,7 @@ impl Lineage {
             if let Some(database) = database(&mut found, side["connection"].as_str()) {
                 let texts = statements(side, &params["params"], database.dialect);
                 found.unknown =
-                    found.unknown.or(texts.is_none().then_some("its SQL cannot be parsed"));
+                    found.unknown.or_else(|| texts.is_none().then_some("its SQL cannot be parsed"));
                 let effects = sql_tables::effects(&texts.unwrap_or_default(), database.dialect);
                 found.is_uncounted = !found.follow(database, effects) && !is_copy;
             }
@@ -264,7 +264,7 @@ impl Lineage {
             self.unknown = self.unknown.or(unknown);
             let [reads, writes, own] = [reads, writes, own].map(|all| {
                 let all = Vec::from_iter(all.into_iter().map(|it| database.dataset(it)));
-                self.unknown = self.unknown.or(all.contains(&None).then_some(SCHEMAS));
+                self.unknown = self.unknown.or_else(|| all.contains(&None).then_some(SCHEMAS));
                 BTreeSet::from_iter(all.into_iter().flatten())
             });
             if !reads.is_empty() || !writes.is_empty() {

@@ -108,7 +108,9 @@ fn executions(task: &Task, spec: &TaskDefinition) -> Vec<Execution> {
             TaskEnd::Cancelled | TaskEnd::Skipped | TaskEnd::Disabled | TaskEnd::UpstreamFailed => {
                 return None;
             }
-            other => End::Fail(other.to_string().replace('_', " ")),
+            TaskEnd::Failed | TaskEnd::TimedOut | TaskEnd::Lost => {
+                End::Fail(end.to_string().replace('_', " "))
+            }
         };
         Some((0, task.ready.unwrap_or(mark).at, Some((mark, end))))
     });

@@ -327,7 +327,8 @@ fn date_stays_stale_until_each_set_of_parameters_has_run_again() {
 #[test]
 fn workflow_that_comes_back_does_not_run_its_day_again() {
     // The zone in which it is about noon, so that the day has an earlier and a later time.
-    let hours = i32::from(jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).hour()) - 12;
+    let hours =
+        i32::from(jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC).hour()) - 12;
     let file =
         |hour: u8| format!("timezone: Etc/GMT{hours:+}\nschedule: 0 {hour} * * *\nrun: 'true'");
     let repo = Repo::with_server(&[("bill.quorate.yaml", &file(2))]);

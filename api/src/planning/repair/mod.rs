@@ -60,7 +60,7 @@ pub(crate) fn plan(
     }
     let source = BackendDates(&*context.app.backend);
     let mut assumed =
-        Assumed::of(context, name.or(producers.first().map(|it| &it.workflow)), request)?;
+        Assumed::of(context, name.or_else(|| producers.first().map(|it| &it.workflow)), request)?;
     let mut dates = Dates::assuming(&source, assumed.withdrawals.clone());
     let mut scope = Scope::select(context, &dates, (name, producers, &assumed), request)?;
     let kept = if request.keep_results { scope.withdrawn(&dates) } else { Default::default() };
@@ -71,29 +71,8 @@ pub(crate) fn plan(
         scope = Scope::select(context, &dates, (name, producers, &assumed), request)?;
     }
     let mut planner = Planner::new(context, &dates, request.keep_results);
-    let mut left_behind = std::collections::BTreeSet::new();
-    let (is_wide, mut rest) =
-        (request.stale || !producers.is_empty(), scope.in_order().into_iter());
-    // Each date follows those that it reads, so a plan for a whole namespace can end at its limits.
-    while let Some((workflow, target)) =
-        rest.as_slice().first().filter(|it| !is_wide || planner.has_room(it.0))
-    {
-        let (workflow, target) = (*workflow, *target);
-        rest.next();
-        let parts = target.per_schedule(&context.app, &dates, workflow)?;
-        for part in parts.iter().chain(parts.is_empty().then_some(target)) {
-            planner.add(workflow, part)?;
-            let latest = (&workflow.name, &*workflow.definition);
-            left_behind.extend(withdrawn::left_behind(&dates, latest, &part.date));
-        }
-    }
-    let mut warnings = planner.warnings();
-    warnings.extend(left_behind);
-    warnings.extend(rest.next().map(|(next, _)| {
-        let message =
-            format!("the plan is full before {}; when it has ended, repeat the command", next.name);
-        (message, Some(Warning::PartialRepair))
-    }));
+    let is_wide = request.stale || !producers.is_empty();
+    let mut warnings = add_dates(context, (&dates, &scope), &mut planner, is_wide)?;
     warnings.extend(scope.forbidden(context, &planner.upstream.recomputed));
     if let Some(name) =
         name.filter(|_| !request.downstream && !request.stale && !planner.steps.is_empty())
@@ -137,6 +116,38 @@ pub(crate) fn plan(
     });
     let plan = RepairPlan { digest, dates: planner.views, warnings, named_warnings, kept_dates };
     Ok(Planned { plan, keeps, start })
+}
+
+/// Plans the dates of the scope in their order, and returns the warnings about them.
+fn add_dates<'a>(
+    context: &RequestContext,
+    (dates, scope): (&Dates<'_>, &'a Scope),
+    planner: &mut Planner<'a>,
+    is_wide: bool,
+) -> Result<Vec<Remark>, ApiError> {
+    let mut left_behind = std::collections::BTreeSet::new();
+    let mut rest = scope.in_order().into_iter();
+    // Each date follows those that it reads, so a plan for a whole namespace can end at its limits.
+    while let Some((workflow, target)) =
+        rest.as_slice().first().filter(|it| !is_wide || planner.has_room(it.0))
+    {
+        let (workflow, target) = (*workflow, *target);
+        rest.next();
+        let parts = target.per_schedule(&context.app, dates, workflow)?;
+        for part in parts.iter().chain(parts.is_empty().then_some(target)) {
+            planner.add(workflow, part)?;
+            let latest = (&workflow.name, &*workflow.definition);
+            left_behind.extend(withdrawn::left_behind(dates, latest, &part.date));
+        }
+    }
+    let mut warnings = planner.warnings();
+    warnings.extend(left_behind);
+    warnings.extend(rest.next().map(|(next, _)| {
+        let message =
+            format!("the plan is full before {}; when it has ended, repeat the command", next.name);
+        (message, Some(Warning::PartialRepair))
+    }));
+    Ok(warnings)
 }
 
 fn segments(steps: &[Step]) -> Result<Vec<BackfillSegment>, ApiError> {

@@ -167,6 +167,22 @@ impl Builder {
         }
     }
 
+    fn declare(
+        &mut self,
+        (workflow, task): (&Name, &Name),
+        outlet: &str,
+        dataset: Option<&Dataset>,
+    ) {
+        let namespace = workflow.namespace();
+        let at = self.named(&namespace, outlet);
+        self.assets[at].is_declared = true;
+        self.produce(at, user(workflow, Some(task), "outlet"));
+        if let Some(dataset) = dataset {
+            self.assets[at].dataset.get_or_insert_with(|| dataset.clone());
+            self.by_dataset.entry((namespace, dataset.clone())).or_insert(at);
+        }
+    }
+
     fn build(
         mut self,
         workflows: &Workflows,
@@ -186,13 +202,7 @@ impl Builder {
                     known.extend((!known.contains(database)).then(|| database.clone()));
                 }
                 for (outlet, dataset) in &lineage.outlets {
-                    let at = self.named(namespace, outlet);
-                    self.assets[at].is_declared = true;
-                    self.produce(at, user(name, Some(&task.id), "outlet"));
-                    if let Some(dataset) = dataset {
-                        self.assets[at].dataset.get_or_insert_with(|| dataset.clone());
-                        self.by_dataset.entry((namespace.clone(), dataset.clone())).or_insert(at);
-                    }
+                    self.declare((name, &task.id), outlet, dataset.as_ref());
                 }
             }
         }
@@ -205,7 +215,7 @@ impl Builder {
                 self.add_task(
                     (&stored.name, task),
                     lineage,
-                    declared,
+                    &declared,
                     relations.map(|it| (it, &known[..])),
                 );
             }
@@ -253,11 +263,12 @@ impl Builder {
         &mut self,
         (workflow, task): (&Name, &TaskDefinition),
         lineage: &Lineage,
-        declared: BTreeSet<usize>,
+        declared: &BTreeSet<usize>,
         dbt: Option<(&Relations, &[Database])>,
     ) {
         let (namespace, mut lineage) = (workflow.namespace(), lineage.clone());
-        let this = user(workflow, Some(&task.id), dbt.map_or(task.action.kind(), |_| "dbt"));
+        let this =
+            user(workflow, Some(&task.id), if dbt.is_some() { "dbt" } else { task.action.kind() });
         if let Some((Ok(relations), known)) = dbt {
             let dataset = |name: &String| Database::of_relation(name, known);
             let datasets = relations.keys().filter_map(|name| Some((name, dataset(name)?)));
@@ -292,7 +303,7 @@ impl Builder {
             // The tables that a task reads say more than the waits before it.
             let is_written = dataset.as_ref().is_some_and(|it| lineage.writes.contains_key(it));
             let sources = if reads.is_empty() {
-                Vec::from_iter(&declared)
+                Vec::from_iter(declared)
             } else {
                 Vec::from_iter(reads.iter().filter(|_| !is_written))
             };

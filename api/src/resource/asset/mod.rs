@@ -59,7 +59,7 @@ impl Asset {
             let summary = summaries.of(workflow)?;
             let Some(own) = task.as_ref().and_then(|id| summary.tasks.get(id)) else { continue };
             let OpenDates { failed, stale, missing, oldest } = own.open.clone();
-            first_open = first_open.or(oldest.is_some().then_some(at));
+            first_open = first_open.or_else(|| oldest.is_some().then_some(at));
             let oldest = dates.oldest.into_iter().chain(oldest).min();
             dates = OpenDates {
                 failed: dates.failed + failed,

@@ -167,7 +167,7 @@ impl<'a> Summaries<'a> {
         let tasks = ids.map(|id| (id, TaskDates::default())).collect();
         let mut summary = Summary { open: OpenDates::default(), tasks, overdue };
         let dbt = latest.tasks.iter().filter(|it| super::dbt::is_dbt(it));
-        let mut successes = BTreeMap::from_iter(dbt.map(|it| (&it.id, Vec::new())));
+        let mut successes = BTreeMap::from_iter(dbt.map(|it| (it.id.clone(), Vec::new())));
         self.visit(name, |date, local| {
             count(&mut summary.open, (date.state, date.is_stale()), local);
             if date.state == DateState::Missing {
@@ -186,9 +186,9 @@ impl<'a> Summaries<'a> {
                     && let Some(run) = date.runs.iter().find(|it| Some(it.run) == cell.run)
                 {
                     own.add_success(date, run, local);
-                    if let Some(all) = successes.get_mut(id) {
-                        all.push((run.clone(), date.schedule.is_some()));
-                    }
+                    successes
+                        .entry(id.clone())
+                        .and_modify(|all| all.push((run.clone(), date.schedule.is_some())));
                 }
             }
         })?;

@@ -63,7 +63,7 @@ pub(super) async fn describe(
     }
     out.flush()?;
     if asset.dates.counts().next().is_some() {
-        eprint_line(&format!(
+        eprint_line(format!(
             "`quorate repair asset/{name}` reruns its open dates, and those that have read them"
         ));
     }

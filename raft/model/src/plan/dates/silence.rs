@@ -70,9 +70,8 @@ impl Dates<'_> {
             (None, Some(date)) => self.trouble(name, date, now),
             (None, None) => Reason::overdue_no_update(name, &self.local(name, at)),
         };
-        let newest = Since(
-            Some(at).filter(|_| self.read(|it| it.has(Feature::AssetDates))).unwrap_or_default(),
-        );
+        let has_newest = self.read(|it| it.has(Feature::AssetDates));
+        let newest = Since(if has_newest { at } else { UnixMs::default() });
         Ok(Some(Overdue { dates: vec![at], count: 1, source: name.clone(), cause, newest }))
     }
 

@@ -310,10 +310,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         Command::TakeOverJob(take) => format!("take-over {} on {}\n", take.task, take.worker),
         Command::StartChild(child) => child_line(child),
         Command::TakeOutputs(TakeOutputs { task, outputs }) => format!("take {task}: {outputs}\n"),
-        Command::BeginWait(BeginWait { task, terms, .. }) => {
-            let terms: Vec<String> = terms.iter().map(progress).collect();
-            format!("await {task}: {}\n", terms.join("; "))
-        }
+        Command::BeginWait(begin) => wait_line(begin),
         Command::PutWorkflow(_)
         | Command::DeleteWorkflow(_)
         | Command::Deploy(_)
@@ -400,6 +397,10 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::ReturnWorker(_)
         | Command::ForgetWorker(_) => unreachable!("the planner proposes nothing else"),
     }
+}
+
+fn wait_line(BeginWait { task, terms, .. }: &BeginWait) -> String {
+    format!("await {task}: {}\n", Vec::from_iter(terms.iter().map(progress)).join("; "))
 }
 
 /// Formats the start of a child run.
