@@ -339,12 +339,13 @@ fn call_from_another_namespace_counts_for_no_date_and_replaces_no_run() {
 }
 
 #[test]
-fn date_beside_the_schedule_gets_a_warning() {
+fn date_beside_the_schedule_needs_a_choice() {
     let team = Team::new();
     team.apply("up", &format!("{DAILY}\ntimezone: Asia/Shanghai\nrun: 'true'"));
     for words in ["submit up --logical-time 2024-01-02T00:00", "backfill up --at 2024-01-02T09:00"]
     {
-        team.run(words).exits(0).prints_stderr("use 2024-01-02T02:00:00+08:00");
+        team.run(words).exits(7).prints_stderr("use 2024-01-02T02:00:00+08:00");
+        team.run(&format!("{words} --separate-date")).exits(0);
     }
     for words in ["submit up --logical-time 2024-01-03", "backfill up --at 2024-01-04"] {
         assert!(!team.run(words).exits(0).err.contains("warning"), "{words}");
@@ -385,9 +386,9 @@ fn results_that_a_trigger_passes_are_data_of_the_date() {
     assert!(retried.err.contains("the trigger has fired again"), "{retried:?}");
     assert_eq!(team.read("log"), "in 10\nin 20\nin 20\n");
     for words in [format!("submit down {DATE}"), "backfill down --at 2024-01-01".to_owned()] {
-        team.run(&words).exits(7).prints_stderr("parameter rows would get its default");
-        team.run(&format!("{words} -p rows=20")).exits(0);
+        team.run(&format!("{words} --wait")).exits(0);
     }
+    assert_eq!(team.read("log"), format!("in 10\n{}", "in 20\n".repeat(4)));
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn run_without_an_interval_cannot_read_one() {
 
     apply(&user, "new", &format!("{BERLIN}\n{SHOW}"));
     user.run("quorate submit new --wait").exits(1).prints_stderr("--logical-time last");
-    user.run("quorate backfill new --at 2025-06-01T12:00")
+    user.run("quorate backfill new --at 2025-06-01T12:00 --separate-date")
         .exits(1)
         .prints_stderr("would have none");
     assert_eq!(json(&user, "ls --workflow new")["items"], serde_json::json!([]));
@@ -305,7 +305,7 @@ fn past_date_keeps_the_zone_and_the_interval_of_its_schedule() {
         format!("timezone: {zone}\nschedule: {{cron: 0 2 * * *, end: 2025-12-31}}\n{SHOW}")
     };
     apply(&user, "load", &daily("UTC"));
-    let parts = "--every 12h --from 2025-03-01T14:00 --to 2025-03-02T02:00";
+    let parts = "--every 12h --from 2025-03-01T14:00 --to 2025-03-02T02:00 --separate-date";
     user.run(&format!("quorate backfill load {parts} --wait")).exits(0);
     take(&user, 2);
     apply(&user, "load", &daily("America/New_York"));

@@ -41,6 +41,12 @@ Arrival = TypedDict("Arrival", {
     "ca": str,
 }, total=False)
 
+AssetAddress = TypedDict("AssetAddress", {
+    "connection": str,
+    "table": str,
+    "path": str,
+}, total=False)
+
 Call = TypedDict("Call", {
     "name": Required[str],
     "version": Literal['latest'] | int,
@@ -247,7 +253,7 @@ FunctionKeys = TypedDict("FunctionKeys", {
     "teardown_of": object,
     "may_skip": object,
     "links": Sequence[Link],
-    "outlets": str | Sequence[str],
+    "outlets": str | Sequence[str] | Mapping[str, None | AssetAddress],
     "when": str | int,
     "depends_on_past": bool | Literal['last_run'],
     "renamed_from": str,
@@ -517,7 +523,7 @@ StepKeys = TypedDict("StepKeys", {
     "teardown_of": object,
     "may_skip": object,
     "links": Sequence[Link],
-    "outlets": str | Sequence[str],
+    "outlets": str | Sequence[str] | Mapping[str, None | AssetAddress],
     "when": str | int,
     "depends_on_past": bool | Literal['last_run'],
     "renamed_from": str,
@@ -583,6 +589,7 @@ Term = TypedDict("Term", {
     "for": Duration,
     "until": str,
     "workflow": str,
+    "asset": str,
     "task": str,
     "logical_time": str,
     "require": Literal['every', 'latest', 'latest_run', 'latest_task'],
@@ -605,6 +612,7 @@ Trigger = TypedDict("Trigger", {
     "name": str,
     "webhook": str,
     "workflow": str,
+    "asset": str,
     "task": str,
     "state": Literal['succeeded', 'failed', 'ended'],
     "all": Sequence[str],
@@ -619,6 +627,7 @@ Wait = TypedDict("Wait", {
     "for": Duration,
     "until": str,
     "workflow": str,
+    "asset": str,
     "task": str,
     "logical_time": str,
     "require": Literal['every', 'latest', 'latest_run', 'latest_task'],

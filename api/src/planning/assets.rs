@@ -9,6 +9,7 @@ use quorate_model::{Access, Content, Name, Namespace, State, WorkflowChange};
 use quorate_wire::error::Code;
 use quorate_wire::suggest::nearest;
 
+use super::asset_day;
 use super::deploy::next_definitions;
 use crate::server::caller::Caller;
 use crate::server::error::ApiError;
@@ -79,11 +80,12 @@ impl<'a> Outlets<'a> {
                 let known =
                     self.own.iter().filter(|(_, all)| all.iter().all(|it| caller.may_read(&it.0)));
                 let near = nearest(read.asset, &Vec::from_iter(known.map(|it| *it.0)));
-                let near = Some(near).filter(|it| it.contains("did you mean")).unwrap_or_default();
+                let near = Some(near).filter(|it| it.contains("did you mean"));
+                let near = near.unwrap_or_else(|| "; add it to the task that writes it".to_owned());
                 Some(format!("asset {asset}, which no task has in its `outlets`{near}"))
             }
             0 => Some(format!(
-                "asset {asset}, which does not exist, or whose workflow has no grant for {reader} to wait"
+                "asset {asset}, which does not exist, or whose producing workflow has no `wait` grant for {reader}"
             )),
             count => Some(format!(
                 "asset {asset} by date, which needs one producer but has {count}: {}",
@@ -158,6 +160,8 @@ pub(crate) fn check_alone(
     (name, definition): (&Name, &Definition),
 ) -> Result<(), ApiError> {
     check_reads(state, caller, (name, definition), |_| true)?;
+    let problem = asset_day::problem(definition, |it| state.latest_definition(it).map(|it| &**it));
+    problem.map_or(Ok(()), |it| refuse(format!("{name} reads {it}")))?;
     let stored = state.latest_definition(name).into_iter().flat_map(|it| it.outlets());
     if stored.map(|(asset, id)| (asset, definition.own_id(id))).eq(definition.outlets()) {
         return Ok(());
@@ -231,6 +235,14 @@ pub(crate) fn bind_all(state: &State, caller: &Caller, part: &mut Deploy) -> Res
             outlets.check_stored(caller, name, definition)?;
         }
         let mut bound = outlets.bound(definition);
+        let find = |it: &Name| next.get(it).copied().or_else(|| state.latest_definition(it));
+        let is_new =
+            |it: &Name| changes.get(it).is_some_and(|it| matches!(it.content, Content::Whole(_)));
+        if (is_new(name) || bound.asset_reads().any(|it| is_new(it.workflow)))
+            && let Some(problem) = asset_day::problem(&bound, |it| find(it).map(|it| &**it))
+        {
+            return refuse(format!("{} reads {problem}", named(caller, name)));
+        }
         if bound == **definition {
             continue;
         }

@@ -4,6 +4,7 @@
 //! in `v1` parse the request and call it.
 
 pub(crate) mod approver;
+mod asset_day;
 pub(crate) mod assets;
 pub(crate) mod backfill_check;
 pub(crate) mod backfill_dates;

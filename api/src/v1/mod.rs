@@ -911,9 +911,9 @@ mod tests {
     /// A wrong owner lets a role in one namespace change the cluster, so each is stated twice.
     #[test]
     fn owner_of_a_path_follows_its_resource() {
-        let owned = "audit backfills bulk bundles calendars channels connections dependencies deploys \
-                     environments events pools queue repairs runs schedules search secrets shares \
-                     tokens variables workflows";
+        let owned = "assets audit backfills bulk bundles calendars channels connections dependencies \
+                     deploys environments events missing-waits pools queue repairs runs schedules \
+                     search secrets shares tokens variables workflows";
         for rule in PATHS {
             let wanted = match rule.path.split('/').nth(2).unwrap_or_default() {
                 resource if owned.split(' ').any(|it| it == resource) => Owner::Namespace,

@@ -556,3 +556,18 @@ impl Backend for Bare {
         self.inner().attendance.clone()
     }
 }
+
+/// A workflow with a task that reads a table, and one that writes it.
+pub(crate) const EARLY_READER: &str = "{name: NAME, tasks: [{id: read, sql: {connection: 'sqlite:/x.db', query: select * from t}}, \
+     {id: write, sql: {connection: 'sqlite:/x.db', query: delete from t}}]}";
+
+impl Bare {
+    /// Lets the tasks of a run of [`EARLY_READER`] succeed in their order.
+    pub(crate) fn read_too_early(&self, run: &str) {
+        let holder = self.worker();
+        for task in 0..2 {
+            self.succeed(holder, run.parse().unwrap(), task, "{}");
+            self.pass(DurationMs(10));
+        }
+    }
+}

@@ -212,6 +212,10 @@ async fn no_get_route_reveals_another_team() {
             .await
             .is(200);
     }
+    let early =
+        json!({"workflow": crate::bare::EARLY_READER.replace("NAME", &format!("{THEIRS}-early"))});
+    let early = send(&teams.site, OWN, Method::POST, "/v1/runs", &early).await.is(201);
+    teams.site.bare.read_too_early(early["id"].as_str().unwrap());
     // The event stream never ends, and has its own test.
     let reads = ROUTES.iter().filter(|route| route.method == "get" && route.path != "/v1/events");
     for &Route { path, role, read_check, .. } in reads.filter(|route| route.role.is_some()) {

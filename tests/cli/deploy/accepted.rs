@@ -51,12 +51,13 @@ fn warning_of_the_server_is_named_and_can_be_accepted() {
     repo.run("quorate apply .").exits(0);
     let submit = |name: &str, day: u8| {
         let line = format!("quorate submit {name} --logical-time 2026-01-0{day}T05:00:00Z -o json");
-        repo.run(&line).exits(0)
+        repo.run(&line)
     };
-    submit("b", 1).prints("\"name\": \"unscheduled-date\"").prints_stderr("[unscheduled-date]");
-    assert!(!submit("a", 1).has_no_remark().out.contains("unscheduled-date"));
+    submit("b", 1).exits(7).prints_stderr("add unscheduled-date to the workflow's");
+    assert!(!submit("a", 1).exits(0).has_no_remark().out.contains("unscheduled-date"));
     repo.write(PROJECT, list);
-    submit("b", 2).has_no_remark();
+    repo.run("quorate apply .").exits(0);
+    submit("b", 2).exits(0).has_no_remark();
 }
 
 #[test]

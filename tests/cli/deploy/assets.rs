@@ -164,15 +164,18 @@ fn tables_come_from_copies_and_syntax_trees() {
     assert_eq!(Vec::from_iter(BTreeSet::from_iter(edges)), expected);
     repo.run("quorate describe asset/raw.orders").prints("id, amount").prints("w/build (sql)");
     repo.run("quorate describe asset/orders")
-        .exits(4)
+        .exits(6)
         .prints_stderr("several assets end in orders");
 }
 
 #[test]
 fn reader_that_came_too_early_gets_its_wait() {
     let repo = Repo::with_server(&[]);
-    let sql =
-        |query: &str| format!("{DAILY}\nsql: {{connection: 'sqlite:$LEDGER', query: '{query}'}}");
+    let sql = |query: &str| {
+        format!(
+            "{DAILY}\ntasks: [{{id: main, sql: {{connection: 'sqlite:$LEDGER', query: '{query}'}}}}]"
+        )
+    };
     repo.write_with_ledger(
         "load.quorate.yaml",
         &sql("create table if not exists orders (n); insert into orders values (1)"),
@@ -188,6 +191,16 @@ fn reader_that_came_too_early_gets_its_wait() {
     repo.run("quorate ls missing-waits")
         .prints("1 of 3 dates")
         .prints("wait: {workflow: load, task: main}");
+    let wait = "{id: ready, wait: {workflow: load, task: main}}, {needs: ready, id: main,";
+    repo.edit("report.quorate.yaml", "{id: main,", wait);
+    repo.apply().exits(0);
+    assert_eq!(json(&repo, "ls missing-waits")["items"], Value::Array(Vec::new()));
+    let plan = json(&repo, "repair --stale --dry-run");
+    let days =
+        plan["dates"].as_array().unwrap().iter().map(|it| &it["local"].as_str().unwrap()[..10]);
+    assert_eq!(Vec::from_iter(days), ["2024-01-01", "2024-01-03"]);
+    repo.run("quorate repair --stale --yes --wait").exits(0);
+    repo.run("quorate repair --stale").exits(0).prints_stderr("no date is stale");
 }
 
 #[test]
@@ -216,17 +229,17 @@ fn date_gets_the_values_of_its_trigger_and_is_a_scheduled_time() {
 fn every_new_stop_raises_an_alert() {
     let load = "schedule: '*/2 * * * * *'\ntasks: [{id: load, run: 'true', outlets: orders}]";
     let repo = Repo::with_server(&[
+        ("quorate.project.yaml", "accept_warnings: workflow-in-use"),
         ("load.quorate.yaml", load),
         ("dated.quorate.yaml", "triggers: {asset: orders}\nfresh_within: 4s\nrun: 'true'"),
         ("events.quorate.yaml", "schedule: {assets: orders}\nfresh_within: 4s\nrun: 'true'"),
     ]);
     repo.run("quorate channel set ops log --when overdue --every 1s").exits(0);
     repo.apply().exits(0);
-    let log = || fs::read_to_string(repo.user.home.path().join("server.out")).unwrap();
+    let log = || repo.user.log.tail().unwrap();
     let alerts =
-        |name: &str| log().lines().filter(|it| it.contains("overdue") && it.contains(name)).count();
-    for stop in ["schedule pause load", "schedule pause load", "delete workflow/load --yes --force"]
-    {
+        |name: &str| log().lines().filter(|it| it.contains(&format!("{name} is overdue"))).count();
+    for stop in ["schedule pause load", "schedule pause load", "delete workflow/load"] {
         let runs = || repo.run("quorate ls -q -W dated --state succeeded").out.lines().count();
         let first = runs();
         until("the readers run", || (runs() >= first + 4).then_some(()));
@@ -246,7 +259,7 @@ fn asset_trigger_has_the_dates_that_its_producer_does_not_skip() {
     repo.run_days("orders", 1, 3).exits(0);
     repo.write_with_ledger(
         "sum.quorate.yaml",
-        "triggers: {asset: orders}\nrun: echo ${{ ts }} >> $LEDGER",
+        "triggers: {asset: orders}\nrun: echo ${{ run.logical_time }} >> $LEDGER",
     );
     repo.apply().exits(0);
     let dates = json(&repo, "dates sum --from 2024-01-01 --to 2024-01-03");
@@ -282,4 +295,43 @@ fn table_is_neither_guessed_nor_given_the_rows_of_another() {
     assert_eq!(json(&repo, "describe asset/two")["row_counts"][0], Value::Null);
     let names = repo.run("quorate ls assets -q").exits(0).out;
     assert!(names.contains("dw.stage.a") && !names.contains(".c\n"), "{names}");
+}
+
+#[test]
+fn wait_must_choose_its_window_if_the_day_does_not_select_a_date() {
+    let reader = "schedule: 0 6 * * *\ntasks: [{id: ready, wait: {asset: orders}}]";
+    let repo = Repo::with_server(&[("r.quorate.yaml", reader)]);
+    let apply = |head: &str| {
+        repo.write(
+            "p.quorate.yaml",
+            &format!("{head}\ntasks: [{{id: a, noop: true, outlets: orders}}]"),
+        );
+        repo.apply()
+    };
+    apply("schedule: 0 2 * * 1").exits(1).prints_stderr("which has no date on");
+    apply("schedule: 0 5 * * *\ntimezone: Europe/Berlin").exits(0);
+    let east = "schedule: 0 2 * * *\ntimezone: Asia/Shanghai";
+    apply(east).exits(1).prints_stderr("set `timezone: Asia/Shanghai`");
+    repo.edit("r.quorate.yaml", "asset: orders", "asset: orders, logical_time: yesterday");
+    apply(east).exits(0);
+}
+
+#[test]
+fn reader_is_not_fresh_after_its_asset_has_moved_and_changed() {
+    let repo = chain();
+    repo.edit("orders-job.quorate.yaml", "outlets: orders,", "");
+    repo.write(
+        "next.quorate.yaml",
+        &format!("{DAILY}\ntasks: [{{id: a, noop: true, outlets: orders}}]"),
+    );
+    repo.apply().exits(0);
+    assert_eq!(json(&repo, "get asset/totals")["dates"]["stale"], 0);
+    repo.run_days("next", 2, 2).exits(0);
+    assert_eq!(json(&repo, "get asset/totals")["dates"]["stale"], 1);
+    repo.run("quorate pause workflow/revenue-job").exits(0);
+    repo.run_days("totals-job", 2, 2).exits(0);
+    until("the trigger fires", || {
+        (json(&repo, "get asset/revenue")["dates"]["stale"] == 0).then_some(())
+    });
+    assert_ne!(json(&repo, "get asset/revenue")["state"], "fresh");
 }

@@ -280,7 +280,7 @@ fn repair_of_a_deploy_names_the_work_that_it_cannot_mend() {
     repo.run(&format!("quorate cancel {slow}")).exits(0);
     repo.run(&format!("quorate wait {slow}"));
     let plan = repo.run("quorate repair --made-by 2 --dry-run").exits(0);
-    plan.prints_stderr(&format!("quorate retry {first}"))
+    plan.prints(&format!("--all --version latest` for each of {first}"))
         .prints_stderr("task trim of w no longer exists");
 }
 
@@ -333,8 +333,8 @@ fn workflow_that_comes_back_does_not_run_its_day_again() {
         |hour: u8| format!("timezone: Etc/GMT{hours:+}\nschedule: 0 {hour} * * *\nrun: 'true'");
     let repo = Repo::with_server(&[("bill.quorate.yaml", &file(2))]);
     repo.apply().exits(0);
-    repo.run("quorate schedule run bill --logical-time last --wait").exits(0);
-    repo.run("quorate delete workflow/bill --yes").exits(0);
+    repo.run("quorate submit bill --logical-time last --wait").exits(0);
+    repo.run("quorate delete workflow/bill").exits(0);
     repo.write("bill.quorate.yaml", &file(22));
     repo.apply().exits(7).prints_stderr("before it was deleted, and would run again");
     repo.write("bill.quorate.yaml", &file(3));

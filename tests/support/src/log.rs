@@ -22,7 +22,8 @@ impl Log {
         self.0.try_clone().unwrap().into()
     }
 
-    fn tail(&self) -> Option<String> {
+    /// Returns the end of the log, unless it is empty.
+    pub fn tail(&self) -> Option<String> {
         let length = self.0.metadata().ok()?.len();
         let start = length.saturating_sub(SHOWN_BYTES);
         let mut bytes = vec![0; usize::try_from(length - start).ok()?];

@@ -104,6 +104,7 @@ fn icon(asset: &AssetView) -> &'static str {
         "failed" => "failed",
         "stale" => "stale",
         "missing" | "unknown" => "missing",
+        "running" => "running",
         "fresh" => "succeeded",
         _ => "waiting",
     }

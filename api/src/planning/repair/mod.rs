@@ -73,7 +73,9 @@ pub(crate) fn plan(
     let mut planner = Planner::new(context, &dates, request.keep_results);
     let is_wide = request.stale || !producers.is_empty();
     let mut warnings = add_dates(context, (&dates, &scope), &mut planner, is_wide)?;
-    warnings.extend(scope.forbidden(context, &planner.upstream.recomputed));
+    if is_wide {
+        warnings.extend(scope.forbidden(context, &planner.upstream.recomputed));
+    }
     if let Some(name) =
         name.filter(|_| !request.downstream && !request.stale && !planner.steps.is_empty())
     {

@@ -28,8 +28,8 @@ pub(crate) use missing::missing_waits;
 pub(crate) use summary::{Summaries, state_on};
 
 /// The states of an asset.
-pub(crate) const STATES: [&str; 8] =
-    ["overdue", "failed", "stale", "missing", "fresh", "empty", "source", "unknown"];
+pub(crate) const STATES: [&str; 9] =
+    ["overdue", "failed", "stale", "missing", "running", "fresh", "empty", "source", "unknown"];
 
 impl Asset {
     /// Whether a task that the caller may read uses the asset in its own namespace.
@@ -54,11 +54,12 @@ impl Asset {
         let (mut dates, mut latest, mut updated_at) = (OpenDates::default(), None, None);
         let (mut producers, mut is_overdue) =
             (Vec::from_iter(self.producers_for(caller).cloned()), false);
-        let mut first_open = None;
+        let (mut first_open, mut is_running) = (None, false);
         for (at, AssetTask { workflow, task, .. }) in producers.iter().enumerate() {
             let summary = summaries.of(workflow)?;
             let Some(own) = task.as_ref().and_then(|id| summary.tasks.get(id)) else { continue };
-            let OpenDates { failed, stale, missing, oldest } = own.open.clone();
+            let OpenDates { failed, stale, missing, oldest, newest } = own.open.clone();
+            is_running |= own.is_running;
             first_open = first_open.or_else(|| oldest.is_some().then_some(at));
             let oldest = dates.oldest.into_iter().chain(oldest).min();
             dates = OpenDates {
@@ -66,10 +67,15 @@ impl Asset {
                 stale: dates.stale + stale,
                 missing: dates.missing + missing,
                 oldest,
+                newest: dates.newest.max(newest),
             };
             (latest, updated_at) = (latest.max(own.latest.clone()), updated_at.max(own.updated_at));
             is_overdue |= summary.overdue.is_some_and(|at| {
-                own.newest_open >= Some(at) || own.latest.as_ref().is_none_or(|it| it.0 <= at)
+                own.newest_open >= Some(at)
+                    || own
+                        .latest
+                        .as_ref()
+                        .is_none_or(|it| it.0 < at || it.0 == at && summary.open.oldest.is_none())
             });
         }
         // The calendar and the repair of an asset are those of its first producer.
@@ -79,6 +85,7 @@ impl Asset {
             _ if producers.is_empty() => "source",
             _ if is_overdue => "overdue",
             Some((state, _)) => state,
+            None if is_running => "running",
             None if latest.is_some() => "fresh",
             None => "empty",
         };

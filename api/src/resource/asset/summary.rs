@@ -36,6 +36,7 @@ pub(crate) struct Summary {
 pub(super) struct TaskDates {
     pub(super) open: OpenDates,
     pub(super) newest_open: Option<UnixMs>,
+    pub(super) is_running: bool,
     /// The newest date with a success: its time, that time in its zone, and the run.
     pub(super) latest: Option<(UnixMs, String, RunId)>,
     /// The run that succeeded last, on any date.
@@ -61,6 +62,7 @@ fn count(open: &mut OpenDates, state: (DateState, bool), local: &str) -> bool {
         (DateState::Succeeded, false) | (DateState::Running, _) => return false,
     } += 1;
     open.oldest = Some(local.to_owned());
+    open.newest.get_or_insert_with(|| local.to_owned());
     true
 }
 
@@ -182,6 +184,7 @@ impl<'a> Summaries<'a> {
                 if count(&mut own.open, (cell.state, cell.stale.is_some()), local) {
                     own.newest_open.get_or_insert(date.at);
                 }
+                own.is_running |= cell.state == DateState::Running;
                 if cell.end == Some(TaskEnd::Succeeded)
                     && let Some(run) = date.runs.iter().find(|it| Some(it.run) == cell.run)
                 {

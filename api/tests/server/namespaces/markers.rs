@@ -179,6 +179,8 @@ impl Planted {
 async fn no_read_route_reveals_a_marker() {
     let planted = Planted::new().await;
     let cluster = &planted.cluster;
+    let early = json!({"workflow": crate::bare::EARLY_READER.replace("NAME", "zebra-early")});
+    cluster.site.bare.read_too_early(&plant(cluster, "POST /v1/runs", early).await);
     let reads = ROUTES.iter().filter(|route| route.method == "get" && route.role.is_some());
     let mut reads: Vec<_> = reads.filter(|route| route.path != "/v1/events").collect();
     // After a minute, the audit log also has the refused requests of this test, with full names.

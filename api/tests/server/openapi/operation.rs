@@ -35,9 +35,8 @@ fn path_type(name: &str) -> &'static str {
         "attempt" => "AttemptSelector",
         "backfill" | "deploy" | "member" | "worker" => "u64",
         "bundle" => "BundleId",
-        "instant" | "kind" | "namespace" | "path" | "schedule" | "session" | "task" | "who" => {
-            "String"
-        }
+        "asset" | "instant" | "kind" | "namespace" | "path" | "schedule" | "session" | "task"
+        | "who" => "String",
         "name" | "trigger" => "Name",
         "run" => "RunId",
         "version" => "u32",

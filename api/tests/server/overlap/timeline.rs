@@ -217,6 +217,8 @@ impl World {
         let (bare, leader) = (&self.site.bare, Leader(&self.site.bare));
         let is_overdue = || leader.read(|state| state.overdue(&copy).is_some());
         let was_overdue = is_overdue();
+        let known =
+            leader.read(|state| state.overdue(&copy).and_then(|it| it.dates.last().copied()));
         if let Some(command) = self.repeated.take().filter(|_| is_new_leader) {
             bare.commit(Command::RecordOverdue(command));
         }
@@ -224,7 +226,12 @@ impl World {
         let check = Dates::new(&leader).check_freshness(&copy, from, now).unwrap().unwrap();
         (self.green_until, self.repeated) = (check.green_until, check.change);
         self.repeated.iter().for_each(|it| _ = bare.commit(Command::RecordOverdue(it.clone())));
-        self.overdue_periods += u64::from(is_overdue() && !was_overdue);
+        // A date that is late after one that was complete begins another stop.
+        let newest =
+            leader.read(|state| state.overdue(&copy).and_then(|it| it.dates.last().copied()));
+        let is_between = |it: &Date| known < Some(it.at) && Some(it.at) < newest && it.is_green();
+        let has_resumed = self.dates("copy").iter().any(is_between);
+        self.overdue_periods += u64::from(is_overdue() && (!was_overdue || has_resumed));
         self.seen.extend((was_overdue && !is_overdue()).then_some("recovery"));
         let alerts: u64 = leader.read(|state| {
             state.outboxes().values().flat_map(|it| it.messages()).map(|it| it.count).sum()

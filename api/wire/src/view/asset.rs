@@ -14,8 +14,8 @@ pub struct AssetView {
     pub name: String,
     /// The namespace of its tasks.
     pub namespace: Namespace,
-    /// The first that applies of `overdue`, `failed`, `stale`, `missing`, `fresh` and `empty`. A
-    /// `source` has no producer, and `unknown` stands for the tables of a task that are not known.
+    /// The first that applies of `overdue`, `failed`, `stale`, `missing`, `running`, `fresh` and
+    /// `empty`. A `source` has no producer, and `unknown` stands for tables that are not known.
     pub state: String,
     /// The server and the name there.
     pub address: Option<String>,
@@ -53,6 +53,8 @@ pub struct OpenDates {
     pub missing: u32,
     /// The oldest of all these, in its time zone.
     pub oldest: Option<String>,
+    /// The newest of them.
+    pub newest: Option<String>,
 }
 
 impl OpenDates {

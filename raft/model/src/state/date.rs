@@ -107,7 +107,7 @@ fn outline(definition: &Definition) -> Outline {
         id: spec.id.clone(),
         is_hook: spec.hook.is_some(),
         needs: spec.needs.iter().copied().filter(is_task).collect(),
-        inputs: inputs(spec).into_iter().chain(call(spec)).chain(links(spec)).collect(),
+        inputs: wait_inputs(spec).into_iter().chain(call(spec)).chain(links(spec)).collect(),
         aliases: Vec::new(),
     };
     let tasks = definition.tasks.iter().map(task).collect();
@@ -118,7 +118,7 @@ fn outline(definition: &Definition) -> Outline {
 }
 
 /// A wait for a failure reads no data, so it has no input.
-fn inputs(spec: &TaskDefinition) -> Vec<DateInput> {
+pub(crate) fn wait_inputs(spec: &TaskDefinition) -> Vec<DateInput> {
     let Some(wait) = spec.wait() else { return Vec::new() };
     let is_optional = wait.condition.iter().any(|node| matches!(node, Node::Any(2..)));
     let read = wait.dependencies().filter(|found| found.wanted != ExpectedResult::Failed);

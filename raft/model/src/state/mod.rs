@@ -70,6 +70,7 @@ use crate::types::bundle::{Bundle, BundleId};
 use crate::types::effect::{Dispatch, Effect};
 use crate::types::freshness::Watchlist;
 use crate::types::id::{BackfillId, Epoch, LogIndex, Name, RunId, TaskId, UnixMs, WorkerId};
+use crate::types::lineage::LineageBacklog;
 use crate::types::namespace::Namespace;
 use crate::types::namespace_record::NamespaceRecord;
 use crate::types::pool::Pool;
@@ -89,6 +90,7 @@ use crate::types::worker_credential::WorkerCredential;
 use crate::types::workflow::{
     Definition, DefinitionId, Graph, RetentionSettings, TaskDefinition, Workflow,
 };
+pub(crate) use date::wait_inputs;
 
 /// The replicated state of a cluster.
 ///
@@ -217,7 +219,7 @@ pub struct State {
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) renames: Since<6, Arc<crate::types::renames::Renames>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
-    pub(crate) lineage: Since<6, Option<crate::apply::command::LineageBacklog>>,
+    pub(crate) lineage: Since<6, Option<LineageBacklog>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -40,6 +40,7 @@ pub(crate) mod intervention;
 pub(crate) mod job;
 pub(crate) mod journal;
 pub(crate) mod late_result;
+pub(crate) mod lineage;
 pub(crate) mod namespace;
 pub(crate) mod namespace_error;
 pub(crate) mod namespace_record;

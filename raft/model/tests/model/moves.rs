@@ -62,8 +62,8 @@ fn each_day_week_or_month_has_one_time_and_the_intervals_join() {
         let mut dates =
             Dates::new(&source).list(&name, UnixMs(40 * DAY)..UnixMs(300 * DAY), 1_000).unwrap();
         dates.reverse();
-        // From 10 February to 27 October, only seven months are whole.
-        assert!(dates.len() >= [260, 36, 7][usize::try_from(kind).unwrap()], "kind {kind}");
+        // From 10 February to 27 October, only 259 days of Tokyo and seven months are whole.
+        assert!(dates.len() >= [259, 36, 7][usize::try_from(kind).unwrap()], "kind {kind}");
         for [one, next] in dates.array_windows() {
             let [first, second] = [one, next].map(|it| unit_of(kind, (it.at.0 + offset) / DAY));
             assert_eq!((second, next.since), (first + 1, one.at), "kind {kind}");

@@ -117,8 +117,13 @@ pub(crate) async fn repair(global: &Global, args: RepairArgs) -> anyhow::Result<
         if plan.named_warnings.iter().any(|it| it.warning() == Some(Warning::ForbiddenRepair)) {
             return Err(Failure::new(Exit::Denied, "you may repair none of these dates").into());
         }
-        let states =
-            if args.stale { "stale" } else { "failed, missing or stale; --task reruns a task" };
+        let states = match (args.stale, &request.asset) {
+            (true, _) => "stale",
+            (_, Some(_)) => {
+                "failed, missing or stale; `quorate repair --stale` repairs its readers"
+            }
+            (_, None) => "failed, missing or stale; --task reruns a task",
+        };
         eprint_line(format_args!("nothing to repair: no date is {states}"));
         return Ok(Exit::Done);
     }

@@ -107,6 +107,7 @@ use crate::types::reply::Reply;
 use crate::types::run::Trigger;
 
 pub use super::version::VERSIONS_KEPT_MAX;
+pub use crate::types::lineage::LineageBacklog;
 pub use abandon_job::AbandonJob;
 pub use adjust_lease::AdjustLease;
 pub use advance_backfill::AdvanceBackfill;
@@ -162,7 +163,7 @@ pub use record_calls::{CallChange, RecordCalls};
 pub use record_clock_drift::RecordClockDrift;
 pub use record_condition::RecordCondition;
 pub use record_delivery::RecordDelivery;
-pub use record_lineage::{LINEAGE_BACKLOG_MAX, LineageBacklog, RecordLineage};
+pub use record_lineage::{LINEAGE_BACKLOG_MAX, RecordLineage};
 pub use record_overdue::RecordOverdue;
 pub use record_rollback::RecordRollback;
 pub use record_settings::RecordSettings;

@@ -1,26 +1,14 @@
 //! Record how far the export of lineage has come.
 
-use std::collections::VecDeque;
-
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;
 use crate::types::id::{LogIndex, RunId};
+use crate::types::lineage::LineageBacklog;
 use crate::types::reply::Reply;
 
 /// The most finished runs that wait for the export. Beyond that, the oldest are dropped.
 pub const LINEAGE_BACKLOG_MAX: usize = 100_000;
-
-/// The events that have not been exported. The runs themselves hold them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct LineageBacklog {
-    /// The events up to this entry have been delivered.
-    pub position: LogIndex,
-    /// The runs that have left the state with later events, each with the entry of its last change.
-    pub archived: VecDeque<(LogIndex, RunId)>,
-    /// How many runs were dropped.
-    pub dropped: u64,
-}
 
 /// Moves the position of the export, so that another leader continues there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

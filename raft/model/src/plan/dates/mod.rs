@@ -3,6 +3,7 @@
 //! No date is stored in the [`State`], so memory does not grow with past dates. Each query folds the
 //! [`RunRecord`]s of the dates that it needs, and gives the same answer on every node.
 
+mod added_waits;
 mod baseline;
 mod cause;
 mod due;
@@ -167,6 +168,8 @@ struct Live {
     withdrawals: Vec<Withdrawal>,
     /// The zones of the old versions that were looked up.
     zones: RefCell<BTreeMap<u32, Option<String>>>,
+    /// By the old versions that were looked up.
+    added_waits: RefCell<BTreeMap<u32, added_waits::AddedWaits>>,
 }
 
 impl<'a> Dates<'a> {
@@ -471,6 +474,7 @@ impl<'a> Dates<'a> {
                 exists: stored.is_some(),
                 withdrawals: stored.map(|it| it.withdrawals.to_vec()).unwrap_or_default(),
                 zones: RefCell::default(),
+                added_waits: RefCell::default(),
             }
         });
         live.runs.sort_by_key(|found| found.run.logical_time);

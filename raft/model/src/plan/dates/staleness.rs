@@ -279,6 +279,9 @@ fn reads_of(
         cell.end == Some(TaskEnd::Succeeded) || has_failed && (it.is_call || cell.read < cell.ended)
     });
     let waits = waits.map(|it| (it, if it.is_call { cell.ended } else { cell.read }));
+    let added = dates.added_waits(own, run);
+    let added = added.get(&spec.id).filter(|_| cell.end == Some(TaskEnd::Succeeded));
+    let waits = waits.chain(added.into_iter().flatten().map(|it| (it, cell.ended)));
     let inputs = triggers.map(|it| (it, run.created.index)).chain(waits);
     for (input, index) in inputs {
         let expected_until = (!input.is_optional).then_some(run.created.at);
