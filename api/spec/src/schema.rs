@@ -169,6 +169,8 @@ mod tests {
                 .filter(|found| !found.pointer.starts_with("/catchup"))
                 // The schema does not know which parameters are declared.
                 .filter(|found| !found.pointer.starts_with("/triggers"))
+                // The schema cannot parse the SQL name in an asset's address.
+                .filter(|found| !found.pointer.contains("/outlets/"))
                 // The schema cannot check the type of a condition.
                 .filter(|found| !found.message.contains("cannot be used as a condition"))
                 .filter(|found| !BEYOND.contains(&found.code))

@@ -239,7 +239,7 @@ fn every_new_stop_raises_an_alert() {
     let log = || repo.user.log.tail().unwrap();
     let alerts =
         |name: &str| log().lines().filter(|it| it.contains(&format!("{name} is overdue"))).count();
-    for stop in ["schedule pause load", "schedule pause load", "delete workflow/load"] {
+    for stop in ["schedule pause load", "schedule pause load", "delete workflow/load --yes"] {
         let runs = || repo.run("quorate ls -q -W dated --state succeeded").out.lines().count();
         let first = runs();
         until("the readers run", || (runs() >= first + 4).then_some(()));

@@ -334,7 +334,7 @@ fn workflow_that_comes_back_does_not_run_its_day_again() {
     let repo = Repo::with_server(&[("bill.quorate.yaml", &file(2))]);
     repo.apply().exits(0);
     repo.run("quorate submit bill --logical-time last --wait").exits(0);
-    repo.run("quorate delete workflow/bill").exits(0);
+    repo.run("quorate delete workflow/bill --yes").exits(0);
     repo.write("bill.quorate.yaml", &file(22));
     repo.apply().exits(7).prints_stderr("before it was deleted, and would run again");
     repo.write("bill.quorate.yaml", &file(3));
