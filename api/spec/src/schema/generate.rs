@@ -126,8 +126,8 @@ fn text(node: &Value) -> BoxedStrategy<Value> {
     let pattern = pattern.replace("\u{aa}-\u{ffdc}", "é日");
     // The schema counts the characters of a namespace, but its limit is in bytes.
     let pattern = pattern.replace("{0,62}::", "{0,20}::");
-    // The limit of a namespace's name is in bytes, which the schema cannot count.
-    let pattern = pattern.replace("{0,62}::", "{0,20}::");
+    // A document cannot hold control characters.
+    let pattern = pattern.replace("[^@]", "[a-z/]");
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let longest = usize::try_from(node["maxLength"].as_u64().unwrap_or(u64::MAX)).unwrap_or(0);
     let reserved = |text: &str| text.starts_with("QUORATE_") || text.starts_with("LD_");

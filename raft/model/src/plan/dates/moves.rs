@@ -172,7 +172,7 @@ impl Dates<'_> {
     ) -> Result<Option<(String, UnixMs)>, String> {
         let past = UnixMs(now.0.saturating_sub(32 * 24 * 3_600_000))..now;
         let dates = self.with_runs(workflow, past, super::USED_DATES_MAX)?;
-        let is_scheduled = |it: &RunRecord| it.schedule.as_ref() == Some(&spec.name);
+        let is_scheduled = |it: &RunRecord| it.schedule.as_ref().is_none_or(|it| *it == spec.name);
         let last = dates.iter().find(|it| it.since < it.at && it.runs.iter().any(is_scheduled));
         let Some((last, own)) = last.zip(Ticks::of(spec, None).ok().map(|it| (spec, it))) else {
             return Ok(None);
