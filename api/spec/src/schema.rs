@@ -171,8 +171,8 @@ mod tests {
                 .filter(|found| !found.pointer.starts_with("/triggers"))
                 // The schema cannot parse the SQL name in an asset's address.
                 .filter(|found| !found.pointer.contains("/outlets/"))
-                // The schema cannot check the type of a condition.
-                .filter(|found| !found.message.contains("cannot be used as a condition"))
+                // The schema cannot check the types in an expression.
+                .filter(|found| !found.message.contains("cannot be used as a "))
                 .filter(|found| !BEYOND.contains(&found.code))
                 .collect();
             prop_assert!(wrong.is_empty(), "{}", render_text(&wrong, "generated", &text));
