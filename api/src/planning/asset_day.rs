@@ -57,7 +57,7 @@ fn mismatch((ours, reader): Source<'_>, (theirs, producer): Source<'_>) -> Optio
         match Vec::from_iter(coming.iter().filter(|it| range.contains(it)))[..] {
             [] if !coming.is_empty() => Some(format!(
                 "which has no date on {here}; set the wait's `logical_time`, such as `this_week`, or \
-                 `today` to go on without a date"
+                 `today` to continue without a date"
             )),
             [&only] if day(theirs, only) != here => Some(format!(
                 "whose day {} lies in the reader's day {here}; set `timezone: {}`, or the wait's \

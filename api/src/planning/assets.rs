@@ -17,7 +17,7 @@ use crate::server::error::ApiError;
 /// A workflow and its task.
 type Producer = (Name, Name);
 
-/// The outlets of one namespace as it is going to be. Those of the others are the stored ones.
+/// The outlets of one namespace after a change. Other namespaces have their stored outlets.
 struct Outlets<'a> {
     state: &'a State,
     namespace: &'a Namespace,
@@ -153,7 +153,7 @@ pub(crate) fn check_reads(
     problem.map_or(Ok(()), |it| refuse(format!("{name} reads {it}")))
 }
 
-/// Checks a workflow that is stored by itself. Only a deploy can bind the readers of its assets anew.
+/// Checks a workflow that is stored by itself. Only a deploy can rebind the readers of its assets.
 pub(crate) fn check_alone(
     state: &State,
     caller: &Caller,

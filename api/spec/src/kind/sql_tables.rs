@@ -22,7 +22,7 @@ const STACK_BYTES: usize = 512 << 20;
 /// The parts of a table's name, without quotes.
 pub(crate) type Table = Vec<String>;
 
-/// What one statement does.
+/// The tables that one statement reads and writes.
 #[derive(Debug, Default)]
 pub(crate) struct Effect {
     pub(crate) reads: Vec<Table>,

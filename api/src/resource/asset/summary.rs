@@ -66,8 +66,8 @@ fn count(open: &mut OpenDates, state: (DateState, bool), local: &str) -> bool {
     true
 }
 
-/// Of a task's successes, each with whether its date is scheduled, returns the last for each set of
-/// parameters in the newest version, and the last scheduled one.
+/// Returns a task's last success for each set of parameters in the newest version, and its last
+/// scheduled success. The flag says whether a run's date is scheduled.
 fn selections(mut all: Vec<(RunRecord, bool)>) -> Vec<RunId> {
     all.sort_by_key(|(run, _)| Reverse(ended_at(run)));
     let (version, mut seen) = (all.first().map(|it| it.0.version), BTreeSet::new());
