@@ -96,6 +96,7 @@ pub fn router_with(
     let proxy = (Arc::new(options.proxy), requires_https);
     let app =
         Arc::new(AppState::new(backend, auth_mode, options.node_tls, options.sign_in, directory));
+    tokio::spawn(planning::repair::automatic::run(Arc::downgrade(&app)));
     let finalize = middleware::from_fn_with_state(Arc::clone(&app), response::finalize);
     let forward = middleware::from_fn_with_state(Arc::clone(&app), forward::forward);
     let api = v1::routes(&app).layer(forward).layer(finalize).with_state(Arc::clone(&app));

@@ -9,8 +9,8 @@ use crate::commands::runs::{
     list, logs, repair, retry, submit, top, why,
 };
 use crate::commands::workflows::{
-    apply, calendar, diff, format, graph, import, init, retention, schedule, schema, template,
-    validate, workflow,
+    apply, calendar, cursor, diff, format, graph, import, init, retention, schedule, schema,
+    template, validate, workflow,
 };
 use crate::render::output;
 use crate::session::executor::block_on;
@@ -86,6 +86,9 @@ pub enum ClientVerb {
     /// Manage calendars, which restrict schedules to certain days
     #[command(subcommand)]
     Calendar(calendar::CalendarVerb),
+    /// Show and reset the cursors of incremental tasks
+    #[command(subcommand)]
+    Cursor(cursor::CursorVerb),
     /// Show the state of each logical date of a workflow
     Dates(dates::DatesArgs),
     /// Run a workflow for past dates
@@ -203,6 +206,7 @@ impl ClientVerb {
             Self::MarkSuccess(args) => block_on(decision::mark_success(global, args)),
             Self::Schedule(verb) => block_on(schedule::schedule(global, verb)),
             Self::Calendar(verb) => block_on(calendar::calendar(global, verb)),
+            Self::Cursor(verb) => block_on(cursor::cursor(global, verb)),
             Self::Dates(args) => block_on(dates::dates(global, args)),
             Self::Backfill(args) => block_on(backfill::backfill(global, *args)),
             Self::Repair(args) => block_on(repair::repair(global, *args)),

@@ -15,6 +15,7 @@
 
 pub mod authority;
 pub mod bucket;
+pub mod csv;
 pub mod database_url;
 pub mod escape;
 pub mod glob;
@@ -23,4 +24,5 @@ mod log_filter;
 pub mod logging;
 pub mod output;
 pub mod protocol;
+pub mod task;
 pub mod text_file;

@@ -133,6 +133,7 @@ fn name_in<'a>(users: &'a str, uid: &str) -> Option<&'a str> {
 /// `QUORATE_*` identifies the attempt, both to the task and to the keeper that must kill it.
 fn check(name: &str, value: &str) -> Result<(), String> {
     let is_from_leader = name.starts_with(quorate_spec::connection::VARIABLE_PREFIX)
+        || quorate_model::CURSOR_VARIABLES.contains(&name)
         || quorate_wire::token::ATTEMPT_VARIABLES.contains(&name);
     if name.starts_with("LD_") || (name.starts_with("QUORATE_") && !is_from_leader) {
         return Err(format!("cannot set {name} in `env`: LD_* and QUORATE_* are reserved"));

@@ -11,8 +11,7 @@ use quorate_runtime::protocol::lease::EXTENSION;
 
 use super::sys::BootNs;
 
-/// The longest time between SIGTERM and SIGKILL at the end of a lease or a grace.
-pub(crate) const WARNING_MAX: DurationMs = DurationMs(4_000);
+pub(crate) use quorate_runtime::task::WARNING_MAX;
 
 /// How long before the lease expires tasks receive SIGTERM. Most tasks exit at that signal, so this
 /// time is lost to a restart or an election. Short leases use a shorter period.

@@ -39,9 +39,10 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "src/runtime/",
         &[
-            &["authority", "database_url", "escape", "log_filter", "text_file"],
+            &["authority", "csv", "database_url", "escape", "log_filter", "text_file"],
             &["glob", "logging", "http", "protocol"],
             &["bucket", "output"],
+            &["task"],
         ],
     ),
     (
@@ -353,6 +354,7 @@ fn templates_and_python_files_recompile_only_their_users() {
     let mut problems = Vec::new();
     for (folder, never) in [
         ("src/runtime", &["quorate-api", "quorate-python"][..]),
+        ("src/sql", &["quorate-api", "quorate-python"]),
         ("src/worker", &["quorate-api", "quorate-python"]),
         ("src/cli", &["quorate-api"]),
         ("src/server", &["quorate-python"]),

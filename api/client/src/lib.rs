@@ -37,6 +37,7 @@ mod channel;
 mod cluster;
 mod connection;
 mod control;
+mod cursor;
 mod date;
 mod demand;
 mod deploy;

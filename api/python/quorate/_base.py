@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from typing import Any
 
 RESULT = "_result"
+# The file in which a copy reads a result.
+TABLE = f"{RESULT}/table.parquet"
 INPUTS = "_inputs"
 VALUE = "value.json"
 JOURNAL = "QUORATE_JOURNAL"

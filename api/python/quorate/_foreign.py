@@ -88,6 +88,20 @@ def _write(value: Any, name: str, path: str) -> None:
             file.write(table)
 
 
+def write_parquet(value: Any, path: str) -> None:
+    """Write a table for a copy. The levels of a pandas index that have names become columns."""
+    try:
+        if hasattr(value, "write_parquet"):
+            value.write_parquet(path)
+        elif hasattr(value, "to_parquet"):
+            value.to_parquet(path, index=any(value.index.names) or None)
+        else:
+            table = importlib.import_module("pyarrow").table(value)
+            importlib.import_module("pyarrow.parquet").write_table(table, path)
+    except (ImportError, ValueError, TypeError, NotImplementedError) as error:
+        raise Refused(f"a copy needs a table of pandas, Polars or Arrow: {error}") from None
+
+
 def decode(name: str, text: str, extra: Any, folder: str) -> Any:
     package, cls = name.split(".")
     if library_class(package, cls) is None:

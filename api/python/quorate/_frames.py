@@ -77,6 +77,9 @@ class Writer:
         if isinstance(column.dtype, pandas.CategoricalDtype):
             categories = self.axis(column.cat.categories)
             return ["category", categories, bool(column.cat.ordered)], column.cat.codes
+        if isinstance(column.dtype, (pandas.Float32Dtype, pandas.Float64Dtype)):
+            # pandas would read a NaN back as a missing value.
+            return ["masked"], arrow.array(column.array)
         types = set(map(type, column)) - {type(None)} if column.dtype == "object" else None
         if types is None:
             return (["typed"], column) if _is_kept(column) else self.converted(column)
@@ -188,7 +191,7 @@ def _axis(layout: list[Any], folder: str) -> Any:
 def _columns(layout: list[Any], folder: str) -> list[Any]:
     path, forms = layout
     table = arrow.ipc.open_file(arrow.memory_map(f"{folder}/{path}")).read_all()
-    own = [str(at) for at, form in enumerate(forms) if form[0] in ("arrow", "string")]
+    own = [str(at) for at, form in enumerate(forms) if form[0] in ("arrow", "string", "masked")]
     frame = table.select([it for it in table.column_names if it not in own]).to_pandas()
     return [_column(form, str(at), table, frame, folder) for at, form in enumerate(forms)]
 
@@ -204,6 +207,9 @@ def _column(form: list[Any], name: str, table: Any, frame: Any, folder: str) -> 
         return pandas.Series(pandas.Categorical.from_codes(frame[name], categories, rest[1]))
     if kind == "arrow":
         return pandas.Series(pandas.arrays.ArrowExtensionArray(table[name]))
+    if kind == "masked":
+        values, mask = table[name].fill_null(0).to_numpy(), table[name].is_null().to_numpy()
+        return pandas.Series(pandas.arrays.FloatingArray(values, mask, copy=True))
     if kind == "string":
         missing = {} if rest[1] else {"na_value": float("nan")}
         return pandas.Series(table[name].to_pylist(), dtype=pandas.StringDtype(rest[0], **missing))

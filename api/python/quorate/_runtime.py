@@ -15,6 +15,7 @@ from ._base import (
     JOURNAL,
     RESULT,
     START,
+    TABLE,
     VALUE,
     Refused,
     append,
@@ -250,8 +251,13 @@ def run(name: str, read: Any, returns: Any = None, flow: bool = False, **storage
             from ._tables import Previews
 
             Previews().add("result", value, counts_rows=True)
+        is_copied = storage.pop("copied", False)
         if returns:
             store(conform(value, returns, f"the result of {name}"), returns, **storage)
+        if is_copied:
+            from ._foreign import write_parquet
+
+            write_parquet(value, f"{START}/{TABLE}")
     except Refused as error:
         sys.exit(f"error: {error}")
 

@@ -156,7 +156,8 @@ fn can_inject(params: &BTreeMap<Name, Param>, reference: &Reference) -> bool {
         Some(Root::Vars) => true,
         Some(Root::Env | Root::Params | Root::Tasks) => !is_state,
         Some(Root::Workflow) => reference.fields.first().is_some_and(|field| field == "labels"),
-        Some(Root::Run | Root::Secrets) | None => false,
+        Some(Root::Run | Root::Secrets) => false,
+        None => quorate_model::CURSOR_NAMES.contains(&reference.root.as_str()),
     }
 }
 

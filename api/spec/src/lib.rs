@@ -42,6 +42,7 @@ mod assets;
 pub mod connection;
 mod conventions;
 mod cron_hash;
+mod cursor;
 mod date_formats;
 mod default;
 mod diagnostic;

@@ -12,6 +12,7 @@ use quorate_model::{SettingValue, Settings};
 use serde_json::Value;
 
 use crate::connection::Parts;
+use crate::kind::copy_file;
 use crate::kind::sql_tables::{self, Effect, Table};
 use crate::sql::{Dialect, Scanner};
 
@@ -210,16 +211,17 @@ impl Lineage {
         {
             let params = params.value();
             let side = if is_copy { &params["from"] } else { &params };
-            if let Some(database) = database(&mut found, side["connection"].as_str()) {
+            if let Some(database) = database(&mut found, database_of(side)) {
                 let texts = statements(side, &params["params"], database.dialect);
                 found.unknown =
                     found.unknown.or_else(|| texts.is_none().then_some("its SQL cannot be parsed"));
                 let effects = sql_tables::effects(&texts.unwrap_or_default(), database.dialect);
                 found.is_uncounted = !found.follow(database, effects) && !is_copy;
             }
-            let file = side["csv"].as_str().filter(|it| it.starts_with('/') && !is_template(it));
-            found.reads.extend(file.map(Dataset::of_path));
-            if let Some(database) = database(&mut found, params["to"]["connection"].as_str()) {
+            found.reads.extend(file_of(side).map(Dataset::of_path));
+            if let Some(path) = file_of(&params["to"]) {
+                found.writes.entry(Dataset::of_path(path)).or_default();
+            } else if let Some(database) = database(&mut found, database_of(&params["to"])) {
                 found.copy_to(&database, &params["to"]);
             }
         }
@@ -334,4 +336,15 @@ fn statements(side: &Value, values: &Value, dialect: Option<Dialect>) -> Option<
         Vec::from_iter(pieces.iter().step_by(2).map(String::as_str)).join("(NULL)")
     };
     Some(all.iter().map(|it| text(&it.pieces)).collect())
+}
+
+/// Returns the connection of a task or of a copy's side, unless it is that of a bucket.
+fn database_of(side: &Value) -> Option<&str> {
+    side["connection"].as_str().filter(|_| copy_file::path_of(side).is_none())
+}
+
+/// Returns the file of a copy's side, if its whole address is known.
+fn file_of(side: &Value) -> Option<&str> {
+    let start = if side.get("connection").is_some() { crate::s3::SCHEME } else { "/" };
+    copy_file::path_of(side).filter(|it| it.starts_with(start) && !is_template(it))
 }

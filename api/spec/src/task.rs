@@ -145,6 +145,7 @@ pub(crate) fn read<'n>(
     if let (Some(item), Action::Switch(_)) = (fields.get("for_each"), &task.action) {
         reader.bad_value(item, Code::Conflict, "a `switch` cannot have `for_each`".to_owned());
     }
+    crate::cursor::read(reader, &fields, &mut task);
     let needs = fields.get("needs").map(|item| needs::ids(reader, item));
     let has_explicit_needs = needs.is_some();
     let needs = needs.unwrap_or_default();

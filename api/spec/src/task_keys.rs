@@ -292,6 +292,8 @@ pub(crate) static TASK: Schema = Schema {
         /// Maximum number of attempts of this task that run at once, over all runs and items.
         /// Unlimited by default.
         "max_active" [Work]: {"type": "integer", "minimum": 1, "maximum": 1000000},
+        /// The output that the next run gets as `${{ cursor }}` and `QUORATE_CURSOR`.
+        "cursor" [Work]: {"type": "string", "minLength": 1, "examples": ["last_id"]},
         /// How long the task may wait for a worker before it fails. Unlimited by default.
         "dispatch_timeout" [Hook, Single, Defaults, Work]: {"$ref": "#/$defs/timeout"},
         /// Whether the task's page shows the start of its data frames, query result and artifacts.

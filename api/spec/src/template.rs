@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 
 use quorate_expression::syntax::Kind;
 use quorate_expression::{FILTERS, SyntaxError, is_template};
-use quorate_model::Name;
 use quorate_model::workflow::{Hook, Param, ParamKind, TaskDefinition};
+use quorate_model::{CURSOR_NAMES, Name};
 
 use self::output::check_output;
 use crate::ancestors::Ancestors;
@@ -332,6 +332,7 @@ fn check_one(
         }
         (root, _) if AIRFLOW_WORDS.contains(&root) => Ok(()),
         (root, _) if is_item_variable(scope, template.role, root) => Ok(()),
+        (root, _) if CURSOR_NAMES.contains(&root) => check_cursor(scope, template.role, root),
         ("secrets", _) => {
             let message = "a secret cannot be used in an expression: only the worker has its value";
             let help = "use the secret on its own: `${{ secrets.NAME }}`".to_owned();
@@ -361,6 +362,16 @@ fn check_one(
     } else if let Role::Script(task) = template.role {
         injection::check(reader, scope, template, reference, task);
     }
+}
+
+fn check_cursor(scope: &Scope<'_>, role: Role, root: &str) -> Result<(), BadReference> {
+    let cursor = role.task_with_item().and_then(|at| scope.tasks.get(at)?.cursor.as_ref());
+    if cursor.is_some_and(|it| !it.is_in_target) {
+        return Ok(());
+    }
+    let message =
+        format!("`{root}` exists only in the action and the `env` of a task with a cursor");
+    Err(BadReference::new(message, Some("add `cursor: OUTPUT` to the task".to_owned())))
 }
 
 /// Whether the template is evaluated after the run has a result.

@@ -7,7 +7,7 @@ use quorate_model::workflow::{Definition, EventSource, ExpectedResult, TriggerDe
 use crate::diagnostic::Code;
 use crate::section::{Fields, Reader};
 
-/// Reads `fresh_within`, `share_intervals` and `allow_empty_interval`.
+/// Reads `fresh_within`, `repair_stale`, `share_intervals` and `allow_empty_interval`.
 pub(crate) fn resolve<'n>(
     reader: &mut Reader<'n>,
     fields: &Fields<'n, '_>,
@@ -22,6 +22,8 @@ pub(crate) fn resolve<'n>(
             reader.report.error_with_help(Code::Conflict, place, &item.path, message.into(), help);
         }
     }
+    definition.repairs_stale.0 = fields.get("repair_stale").is_some_and(|item| reader.flag(item));
+    crate::cursor::resolve(definition);
     let reads_interval = reader.templates.iter().any(|it| mentions_interval(it.text));
     definition.conventions.0.hides_empty_interval =
         !fields.get("allow_empty_interval").is_some_and(|item| reader.flag(item));

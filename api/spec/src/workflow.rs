@@ -94,7 +94,7 @@ pub(crate) fn read<'n>(
         description, labels, params, vars, environment, env, timezone, timeout, deadline,
         on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
         source: source.into(), bundle: Since(None), retention: Since(retention.unwrap_or_default()),
-        keeps_types: Since(true), namespace: Since::default(),
+        keeps_types: Since(true), namespace: Since::default(), repairs_stale: Since(false),
         origin: Since(fields.get("origin").and_then(|item| crate::origin::read(reader, item))),
         folder: Since::default(), result_from: Since::default(), decides_early: Since(false),
         conventions: Since(conventions), fresh_within: Since(None), converted_from: Since(None),

@@ -54,6 +54,8 @@ pub(crate) static FILE: Schema = Schema {
         "allow_empty_interval": {"type": "boolean", "default": false},
         /// How long a date may be incomplete or stale before it raises the `overdue` alert.
         "fresh_within": {"$ref": "#/$defs/timeout", "examples": ["5h"]},
+        /// Whether dates run again by themselves after a copy with `dated_by` has changed their rows.
+        "repair_stale": {"type": "boolean", "default": false},
         /// Events that start runs: a webhook request, a finished run of another workflow, or a
         /// file. One trigger or a list.
         "triggers": {

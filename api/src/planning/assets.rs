@@ -9,8 +9,8 @@ use quorate_model::{Access, Content, Name, Namespace, State, WorkflowChange};
 use quorate_wire::error::Code;
 use quorate_wire::suggest::nearest;
 
-use super::asset_day;
 use super::deploy::next_definitions;
+use super::{asset_day, dated_rows};
 use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 
@@ -162,6 +162,12 @@ pub(crate) fn check_alone(
     check_reads(state, caller, (name, definition), |_| true)?;
     let problem = asset_day::problem(definition, |it| state.latest_definition(it).map(|it| &**it));
     problem.map_or(Ok(()), |it| refuse(format!("{name} reads {it}")))?;
+    let stored = state.workflows().keys().filter(|_| has_dated_load(definition));
+    let stored = stored.filter_map(|it| Some((it, &**state.latest_definition(it)?)));
+    let find = |it: &Name| {
+        if it == name { Some(definition) } else { state.latest_definition(it).map(|it| &**it) }
+    };
+    check_rows(caller, stored.filter(|it| it.0 != name).chain([(name, definition)]), find)?;
     let stored = state.latest_definition(name).into_iter().flat_map(|it| it.outlets());
     if stored.map(|(asset, id)| (asset, definition.own_id(id))).eq(definition.outlets()) {
         return Ok(());
@@ -178,6 +184,19 @@ pub(crate) fn check_alone(
         }
     }
     Ok(())
+}
+
+fn has_dated_load(definition: &Definition) -> bool {
+    definition.tasks.iter().any(|it| *it.is_dated)
+}
+
+fn check_rows<'a>(
+    caller: &Caller,
+    mut readers: impl Iterator<Item = (&'a Name, &'a Definition)>,
+    find: impl Fn(&Name) -> Option<&'a Definition>,
+) -> Result<(), ApiError> {
+    let problem = readers.find_map(|it| Some((it.0, dated_rows::problem(it, &find)?)));
+    problem.map_or(Ok(()), |(name, it)| refuse(format!("{} reads {it}", named(caller, name))))
 }
 
 /// Whether an asset gets a producer that is not its present one under a new name. `changed` has the
@@ -199,6 +218,13 @@ fn is_moved(
 
 /// Binds all workflows of a deploy's namespace as they are after its last part, which gets the changes.
 pub(crate) fn bind_all(state: &State, caller: &Caller, part: &mut Deploy) -> Result<(), ApiError> {
+    bind(state, caller, part)?;
+    let next = next_definitions(state, part);
+    let find = |it: &Name| next.get(it).copied().or_else(|| state.latest_definition(it));
+    check_rows(caller, next.iter().map(|(&name, &it)| (name, &**it)), |it| find(it).map(|it| &**it))
+}
+
+fn bind(state: &State, caller: &Caller, part: &mut Deploy) -> Result<(), ApiError> {
     let is_reader = |it: &Definition| it.asset_reads().next().is_some();
     let foreign = state.workflows().keys().filter(|it| !it.is_in(&part.namespace));
     let foreign = foreign

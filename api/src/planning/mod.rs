@@ -13,6 +13,7 @@ pub(crate) mod bypass;
 pub(crate) mod consent;
 pub(crate) mod conversion;
 pub(crate) mod date_check;
+mod dated_rows;
 pub(crate) mod deletion;
 pub(crate) mod deploy;
 pub(crate) mod document;

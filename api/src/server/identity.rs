@@ -126,6 +126,7 @@ macro_rules! plain_command {
             | Command::RecordCalls(_)
             | Command::StartStep(_)
             | Command::KeepResults(_)
+            | Command::ResetCursor(_)
             | Command::DeferTask(_)
             | Command::RecordCondition(_)
             | Command::ExchangeToken(_)

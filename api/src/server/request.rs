@@ -86,6 +86,12 @@ impl FromRequestParts<Arc<AppState>> for RequestContext {
 }
 
 impl RequestContext {
+    /// Returns the context of work that the server starts by itself.
+    pub(crate) fn internal(app: Arc<AppState>, caller: Caller) -> Self {
+        let (headers, uri, pairs) = Default::default();
+        Self { app, headers, caller, method: Method::POST, uri, pairs }
+    }
+
     /// Returns the query, or an error if it has a parameter that is not in `known`.
     pub(crate) fn query(&self, known: &[&str]) -> Result<Query<'_>, ApiError> {
         let is_known = |name: &str| name == selection::PARAMETER || known.contains(&name);

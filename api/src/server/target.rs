@@ -89,6 +89,7 @@ impl Target {
             Command::SetBundle(set) => workflow(&set.name),
             Command::DeleteWorkflow(delete) => workflow(&delete.name),
             Command::KeepResults(keep) => workflow(&keep.workflow),
+            Command::ResetCursor(reset) => workflow(&reset.workflow),
             Command::PauseWorkflow(pause) => workflow(&pause.workflow),
             Command::ResumeWorkflow(resume) => workflow(&resume.workflow),
             Command::StartRun(start) => workflow(start.source.name()),

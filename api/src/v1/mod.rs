@@ -14,6 +14,7 @@ mod channel;
 mod clock;
 mod cluster;
 mod connection;
+mod cursor;
 mod date;
 mod date_import;
 mod decision;
@@ -192,6 +193,12 @@ routes! {
         /// or trigger. A date that has run in this cluster is refused.
         import_workflow_date: post AUTHOR [Workflow] date_import::post(ImportDateRequest)
             => 201 Started;
+    "/v1/workflows/{name}/cursors" Namespace:
+        /// List the cursors of a workflow's tasks
+        list_cursors: get VIEWER [Workflow] cursor::list => 200 Page<CursorView>,
+        /// Reset the cursor of a task
+        reset_cursor: post OPERATOR [Workflow] cursor::reset(ResetCursorRequest)
+            => 200 WorkflowAccepted;
     "/v1/workflows/{name}/trend" Namespace:
         /// Get run statistics for the last year
         ///

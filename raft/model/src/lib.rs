@@ -125,6 +125,10 @@ pub use types::namespace_record::{
     NamespaceRecord, QuotaKind, Quotas, WEIGHT_MAX,
 };
 pub use types::pool::Pool;
+pub use types::progress::{
+    CHANGED_ROWS, CURSOR_NAMES, CURSOR_VARIABLES, CURSORS_MAX, ChangedRows, CursorMark,
+    CursorReset, CursorSpec, LOAD_FACTS, LoadFacts,
+};
 pub use types::reason::{Reason, ReasonArgument, ReasonCode};
 pub use types::received::{RECEIVED_MAX, Received};
 pub use types::rejection::Rejection;

@@ -4,16 +4,19 @@
 //! A day that is misread or left out would run a job on a holiday. So only comments, empty rows and
 //! the header are skipped, and a row that could mean two things is an error.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use jiff::civil::Date;
 use quorate_expression::DaySet;
+use quorate_runtime::csv::{Record, Records, delimiter_of};
 
 use super::exit::{Exit, Failure};
 use super::text_file;
 
-/// The column separators. If two are equally frequent, the later one is chosen.
-const DELIMITERS: [u8; 4] = *b",|;\t";
+/// The values of a column that may say which days count.
+const FLAGS: [&str; 14] =
+    ["true", "false", "yes", "no", "y", "n", "t", "f", "wahr", "falsch", "ja", "nein", "是", "否"];
 
 /// Common headings of a date column.
 const HEADINGS: [&str; 11] = [
@@ -22,6 +25,8 @@ const HEADINGS: [&str; 11] = [
 
 /// The number of characters of a cell that an error quotes.
 const QUOTED_CHARS_MAX: usize = 60;
+
+const UNCLOSED: &str = "a quote is not closed at the end of its cell; add or move the closing \"";
 
 /// A line number and the problem on that line.
 type LineError = (u64, String);
@@ -51,9 +56,16 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 fn parse(text: &str) -> Result<Vec<String>, LineError> {
+    if text.trim_start().starts_with(['[', '{']) {
+        let days = serde_json::from_str::<Vec<String>>(text).map_err(|error| {
+            (error.line() as u64, "a JSON file must hold one list of days".to_owned())
+        })?;
+        let rows = days.into_iter().map(|day| Row { line: 1, cells: vec![(0, day)] });
+        return rows.map(|row| row.day().map(|it| it.1).map_err(|problem| (1, problem))).collect();
+    }
     let rows = rows(text)?;
     let header = header(&rows);
-    let (mut days, mut date_column) = (Vec::new(), None);
+    let (mut days, mut date_column, mut table) = (Vec::new(), None, Vec::new());
     for row in &rows[header.map_or(0, |at| at + 1)..] {
         // Concatenated exports repeat their header.
         if header.is_some_and(|at| rows[at].cells == row.cells) {
@@ -67,34 +79,69 @@ fn parse(text: &str) -> Result<Vec<String>, LineError> {
             return Err((row.line, problem.to_owned()));
         }
         days.push(day);
+        table.push(row);
     }
-    Ok(days)
+    check_columns(&table, &days, header.map(|at| &rows[at])).map(|()| days)
+}
+
+/// Refuses a column of flags or numbers, which may say that a day does not count, or lasts longer.
+/// Row numbers and the parts of the date say no such thing.
+fn check_columns(table: &[&Row], days: &[String], header: Option<&Row>) -> Result<(), LineError> {
+    let mut columns = BTreeMap::<usize, Vec<(&str, &String)>>::new();
+    for (row, day) in table.iter().zip(days) {
+        row.cells.iter().for_each(|(at, cell)| columns.entry(*at).or_default().push((cell, day)));
+    }
+    for (at, cells) in columns {
+        let heading = header.and_then(|row| row.cells.iter().find(|it| it.0 == at));
+        let words = heading.map(|it| it.1.to_lowercase()).unwrap_or_default();
+        let is_id = words.split([' ', '_', '.']).any(|it| ["id", "no", "nr", "序号"].contains(&it));
+        let numbers: Option<Vec<u64>> = cells.iter().map(|it| it.0.parse().ok()).collect();
+        let is_part = |part: usize| {
+            let of = |day: &str| day.split('-').nth(part)?.parse::<u64>().ok();
+            cells.iter().all(|(cell, day)| of(day) == cell.parse().ok())
+        };
+        let is_unclear = match numbers {
+            Some(all) => {
+                let counts_rows = at == 0 && (1..).zip(&all).all(|(row, it)| row == *it);
+                !(is_id || counts_rows || (0..3).any(is_part))
+            }
+            None => cells.iter().all(|it| FLAGS.contains(&it.0.to_lowercase().as_str())),
+        };
+        if is_unclear {
+            let name = heading.map_or_else(|| (at + 1).to_string(), |it| format!("{:?}", it.1));
+            let problem = format!(
+                "column {name} has flags or numbers, which may say which days count; keep one row \
+                 for each day that you mean, and remove the column"
+            );
+            return Err((
+                header.or_else(|| table.first().copied()).map_or(1, |it| it.line),
+                problem,
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Splits the text into cells, and drops comments and empty rows.
 fn rows(text: &str) -> Result<Vec<Row>, LineError> {
     let lines: Vec<&str> = text.lines().map(without_comment).collect();
-    let lines_with =
-        |delimiter: &u8| lines.iter().filter(|line| line.as_bytes().contains(delimiter)).count();
-    let delimiter = DELIMITERS.into_iter().max_by_key(lines_with).unwrap_or(b',');
-    // The space keeps the reader from skipping empty lines, which would shift the line numbers.
-    let table = lines.join(" \n");
-    let mut builder = csv::ReaderBuilder::new();
-    builder.delimiter(delimiter).has_headers(false).flexible(true);
-    let mut rows = Vec::new();
-    for record in builder.from_reader(table.as_bytes()).into_records() {
-        let line_of = |position: Option<&csv::Position>| position.map_or(1, csv::Position::line);
-        let record = record.map_err(|error| (line_of(error.position()), error.to_string()))?;
-        let line = line_of(record.position());
-        let continued = record.iter().flat_map(|cell| cell.lines().skip(1));
-        let mut words = continued.flat_map(|rest| rest.split([char::from(delimiter), ' ', '"']));
+    // A title need not have the table's delimiter, so the most frequent one counts.
+    let found = Vec::from_iter(lines.iter().filter_map(|line| delimiter_of(line)));
+    let delimiter = BTreeSet::from_iter(found.iter().copied())
+        .into_iter()
+        .max_by_key(|it| found.iter().filter(|&x| x == it).count());
+    let table = lines.join("\n");
+    let mut records = Records::open(table.as_bytes(), None).map_err(|problem| (1, problem))?;
+    records.start(0, delimiter).map_err(|problem| (1, problem))?;
+    let (mut record, mut rows) = (Record::default(), Vec::new());
+    while records.read(&mut record).map_err(|_| (record.line, UNCLOSED.to_owned()))? {
+        let (line, texts) = (record.line, || record.fields().map(|(text, _)| text));
+        let continued = texts().flat_map(|cell| cell.lines().skip(1));
+        let mut words = continued.flat_map(|rest| rest.split([records.delimiter, ' ', '"']));
         if words.any(|word| dates(word).is_some()) {
-            return Err((
-                line,
-                "a quote is not closed on this line; add the closing \"".to_owned(),
-            ));
+            return Err((line, UNCLOSED.to_owned()));
         }
-        let cells = record.iter().map(|cell| cell.trim().trim_matches(['"', '\'']).to_owned());
+        let cells = texts().map(|cell| cell.trim().trim_matches(['"', '\'']).to_owned());
         let cells: Vec<_> = cells.enumerate().filter(|(_, cell)| !cell.is_empty()).collect();
         if !cells.is_empty() {
             rows.push(Row { line, cells });
@@ -205,6 +252,8 @@ mod tests {
             "sep=;\nOffice 2026;;\n;;\nAnlass;Tag;Wann\nEve, late;Thu;2026-12-24\nKings;Wed;2027-01-06",
             "Company,Acme\nid,date\n1,2026-12-24\nid,date\n2,2027-01-06\n,\n",
             "\"2026-12-24\",\"Day #1,\nin two lines\"\n\"2027-01-06\",\"\"\n",
+            "[\"2026-12-24\",\"2027-01-06\"]",
+            "Year;Date\n2026;2026-12-24\n2027;2027-01-06",
             "Holidays 2026\nDate\n2026/12/24\n2027/1/6\n",
             "2026-12-24 00:00:00\tEve\n2027-01-06T00:00:00\tKings\n",
             "2026-12-24 Christmas Eve\n2027-01-06\u{a0}\n",
@@ -230,6 +279,10 @@ mod tests {
             ("2026-02-30", 1, "invalid days"),
             ("2026-12-24 to 2027-01-02", 1, "invalid days"),
             ("from,to\n2026-12-24,2027-01-02", 2, "two dates"),
+            ("date,is_holiday\n2026-10-01,true\n2026-10-10,FALSE", 1, "column \"is_holiday\""),
+            ("2026-10-01,1\n2026-10-10,0", 1, "column 2 has flags"),
+            ("date,days\n2026-10-01,7", 1, "column \"days\""),
+            ("{\"days\": []}", 1, "one list of days"),
             ("SAT,SUN", 1, "several weekdays"),
             ("2026-12-24,x\n24.12.,2027-01-06", 2, "another column"),
             ("2026-12-24,\"Eve\n2027-01-06,Kings", 1, "quote is not closed"),

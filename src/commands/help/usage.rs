@@ -28,7 +28,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
         "Run commands",
         &[
             "submit", "wait", "cancel", "pause", "resume", "retry", "bulk", "amend", "schedule",
-            "backfill", "repair",
+            "backfill", "repair", "cursor",
         ],
     ),
     (

@@ -1,12 +1,19 @@
-//! Finds the objects that match an `s3://` pattern, for file sensors and triggers.
+//! Finds the objects that match an `s3://` pattern for file sensors and triggers, and moves them for
+//! copies.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write as _;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use object_store::StaticCredentialProvider;
+use object_store::aws::AmazonS3;
+use object_store::buffered::BufWriter;
+use object_store::path::Path as Key;
+use object_store::{GetOptions, ObjectStore as _, StaticCredentialProvider};
 use quorate_model::UnixMs;
 use serde::Deserialize;
+use tokio::io::AsyncWriteExt as _;
 
 use super::listing::{Lister, Object};
 use super::transport::{Transport, explain};
@@ -80,6 +87,49 @@ impl Access {
             "{text:?} spans more than {PAGES_MAX} pages of keys; put a longer prefix before its \
              first wildcard"
         )))
+    }
+
+    /// Returns the store and the key of `s3://BUCKET/KEY`.
+    fn object(&self, url: &str, allowed: Vec<Network>) -> Result<(AmazonS3, Key), Failure> {
+        let (bucket, key) = address::split(url).map_err(Failure::permanent)?;
+        let (trust, proxies) = (TlsOptions::with_ca(self.ca.clone()), Proxies::of_task());
+        let lister = self.lister(bucket, Route { allowed, trust, proxies });
+        let store = super::builder(&lister.map_err(Failure::permanent)?, bucket).build();
+        Ok((store.map_err(explain)?, Key::parse(key).map_err(explain)?))
+    }
+
+    /// Writes the version of an object that a search has `found` to a file.
+    pub async fn download(
+        &self,
+        (url, found): (&str, &Match),
+        allowed: Vec<Network>,
+        file: &mut File,
+    ) -> Result<(), Failure> {
+        let (store, key) = self.object(url, allowed)?;
+        for (_, range) in super::segments(found.size) {
+            let tag = found.etag.as_ref().map(|tag| format!("\"{tag}\""));
+            let options = GetOptions::new().with_range(Some(range)).with_if_match(tag);
+            let part = store.get_opts(&key, options).await.map_err(explain)?;
+            file.write_all(&part.bytes().await.map_err(explain)?).map_err(explain)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a file as an object, which appears whole or not at all.
+    pub async fn upload(
+        &self,
+        url: &str,
+        allowed: Vec<Network>,
+        file: File,
+    ) -> Result<(), Failure> {
+        let (store, key) = self.object(url, allowed)?;
+        let mut writer = BufWriter::new(Arc::new(store), key).with_max_concurrency(2);
+        let copied = tokio::io::copy(&mut tokio::fs::File::from_std(file), &mut writer).await;
+        if let Err(error) = copied {
+            drop(writer.abort().await);
+            return Err(explain(error));
+        }
+        writer.shutdown().await.map_err(explain)
     }
 
     fn lister(&self, bucket: &str, route: Route) -> Result<Lister, String> {

@@ -141,9 +141,7 @@ impl fmt::Debug for Invocation {
     }
 }
 
-/// The environment variable that marks a process as a worker's task. Its value is a path under the
-/// worker's `workspaces` directory.
-pub(crate) const MARKER: &str = "QUORATE_OUTPUT";
+pub(crate) use quorate_runtime::task::MARKER;
 
 /// An event from the keeper to the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -81,7 +81,7 @@ impl Index {
 impl Request {
     /// Stores the previews. Returns the attempt's row count, and lines for its log.
     pub(crate) fn save(&self) -> (Option<u64>, Vec<String>) {
-        let Tables { rows: stated, tables, omitted } = Tables::read(&self.tables);
+        let Tables { rows: stated, tables, omitted } = tables::read(&self.tables);
         if !self.is_wanted {
             return (stated, Vec::new());
         }
@@ -125,7 +125,7 @@ impl Request {
             if let Format::Csv(_) = format {
                 if size <= room {
                     room -= size;
-                    count = csv_file::count(&mut file, format.delimiter())?;
+                    count = csv_file::count(&mut file, format.delimiter());
                 }
                 counts.push(count);
             }

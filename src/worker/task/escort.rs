@@ -1,6 +1,6 @@
 //! `quorate task escort SPEC`: runs a task's command, and stays beside it.
 //!
-//! It keeps a Kerberos [ticket](super::ticket) valid, and makes the command's [YARN
+//! It keeps a Kerberos [ticket](quorate_runtime::task::ticket) valid, and makes the command's [YARN
 //! applications](super::yarn) end with it. It ends as the command did.
 
 use std::os::unix::process::ExitStatusExt as _;
@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::child::{Failure, log_line};
-use super::ticket::{CACHE_VARIABLE, Ticket};
 use super::yarn::{Recorder, Submitted};
+use quorate_runtime::task::ticket::{CACHE_VARIABLE, Ticket};
+use quorate_runtime::task::{Failure, log_line};
 
 /// The word after `quorate task`.
 pub(crate) const KIND: &str = "escort";

@@ -20,8 +20,8 @@ use quorate_runtime::http::{Network, Proxies};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::child::{Failure, Outputs, log_line};
 use super::{Context, Invocation, TaskKind};
+use quorate_runtime::task::{Failure, Outputs, log_line};
 
 /// Maximum number of ignored paths that one check names.
 const WARNINGS_MAX: usize = 100;

@@ -4,16 +4,13 @@
 mod child;
 mod email;
 pub(super) mod escort;
-mod expectation;
 mod file;
 mod http;
-pub(super) mod permit;
 pub(super) mod python;
 mod sensor;
 mod shell;
 #[cfg(feature = "sql")]
 mod sql;
-mod ticket;
 pub(super) mod uses;
 pub(super) mod yarn;
 
@@ -21,7 +18,6 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use quorate_model::workflow::{KindFacts, WorkKind};
 use quorate_runtime::http::Network;
@@ -29,10 +25,10 @@ use quorate_spec::job_kinds;
 use serde_json::Value;
 
 use crate::workspace::{Printed, Workspace};
-use child::{AttemptIdentity, Failure, Outputs};
+use quorate_runtime::task::{AttemptIdentity, Failure, Outputs};
 
 pub use child::run as run_child;
-pub(crate) use child::{INVALID_POLL, SPEC};
+pub(crate) use quorate_runtime::task::{INVALID_POLL, SPEC, permit, task_command};
 
 /// Turns the parameters of a task into a command.
 pub(crate) trait TaskKind: Send + Sync {
@@ -83,20 +79,6 @@ pub(crate) struct Invocation {
     pub(crate) inputs: Option<Vec<(String, String)>>,
 }
 
-/// The path of this executable. It is resolved at startup, because it cannot be determined after an
-/// upgrade has replaced the file.
-static PROGRAM: LazyLock<String> = LazyLock::new(|| {
-    let found =
-        std::env::current_exe().ok().and_then(|path| path.into_os_string().into_string().ok());
-    // The keeper runs the same executable, so this path resolves correctly there too.
-    found.unwrap_or_else(|| "/proc/self/exe".to_owned())
-});
-
-/// Returns the command that runs `quorate task`.
-pub(crate) fn task_command() -> Vec<String> {
-    vec![PROGRAM.clone(), "task".to_owned()]
-}
-
 impl Invocation {
     /// Returns an invocation of this executable that runs `spec`.
     fn of_child(kind: &str, spec: &Value, context: &Context<'_>) -> Self {
@@ -113,9 +95,13 @@ async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<
         Some(WorkKind::File) => file::execute(&spec).await,
         Some(WorkKind::Look) => sensor::execute(spec, identity).await,
         #[cfg(feature = "sql")]
-        Some(WorkKind::Sql) => sql::execute(spec, identity).await,
+        Some(WorkKind::Sql) => {
+            quorate_sql::execute(spec, identity, crate::artifacts::selects).await
+        }
         #[cfg(feature = "sql")]
-        Some(WorkKind::Copy) => Box::pin(sql::copy::execute(spec, identity)).await,
+        Some(WorkKind::Copy) => {
+            Box::pin(quorate_sql::copy::execute(spec, identity, crate::artifacts::selects)).await
+        }
         None if kind == email::PROGRAM => email::execute(&spec, identity),
         _ => Err(Failure::permanent(format!("{kind:?} is not a built-in task kind"))),
     }
@@ -136,7 +122,8 @@ pub(crate) struct Kinds {
 impl Kinds {
     /// Returns all built-in kinds. Programs are looked up in `path`.
     pub(crate) fn new(path: &str, settings: Settings) -> Self {
-        LazyLock::force(&PROGRAM);
+        // An upgrade may replace the executable, so its path is resolved now.
+        drop(task_command());
         let mut all = Self::single(path, settings.clone());
         all.kinds.push(Box::new(sensor::Sensor::new(path, settings)));
         all
@@ -147,11 +134,11 @@ impl Kinds {
         let kinds: Vec<Box<dyn TaskKind>> = vec![
             Box::new(shell::Shell::new(path)),
             Box::new(http::Http::new(settings.http_allow.clone())),
+            #[cfg(feature = "sql")]
+            Box::new(sql::CopyRows { allowed: settings.http_allow.clone() }),
             Box::new(file::File { allowed: settings.http_allow }),
             #[cfg(feature = "sql")]
             Box::new(sql::Sql),
-            #[cfg(feature = "sql")]
-            Box::new(sql::copy::CopyRows),
             Box::new(uses::Uses::new(path)),
         ];
         Self { kinds }

@@ -18,8 +18,8 @@ use quorate_model::workflow::{KindFacts, WorkKind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::child::{AttemptIdentity, Failure, Outputs};
 use super::{Context, Invocation, Kinds, Settings, TaskKind};
+use quorate_runtime::task::{AttemptIdentity, Failure, Outputs};
 
 /// How long an unmet poll waits for its remaining queries, which may turn out to be invalid.
 const QUERY_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Records the YARN applications that a script submits, and kills them unless the script succeeds.
 //!
 //! An application counts only if a client has logged its submission, and YARN says that it began
-//! after the script. The list is a [checkpoint](super::permit), so a take-over can do the same.
+//! after the script. The list is a [checkpoint](quorate_runtime::task::permit), so a take-over can do the same.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::child::{log_line, workspace};
-use super::permit::{self, ANSWER_FILE, Answer, Ending, REQUEST_FILE, Request};
-use super::ticket::CACHE_VARIABLE;
+use quorate_runtime::task::permit::{self, ANSWER_FILE, Answer, Ending, REQUEST_FILE, Request};
+use quorate_runtime::task::ticket::CACHE_VARIABLE;
+use quorate_runtime::task::{log_line, workspace};
 
 /// The text before the id in the logs of Hadoop, Spark, Flink, and Hive on MapReduce. Only Hadoop's
 /// line proves that YARN has accepted the application. Hive on Tez is left out, because its

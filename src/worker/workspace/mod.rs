@@ -35,8 +35,7 @@ pub(crate) use directory::{AttemptDir, open_plain, run_directory};
 pub(crate) use printed::Printed;
 pub(crate) use quorate_runtime::output::directory;
 
-/// The name of [`Workspace::tables`].
-pub(crate) const TABLES: &str = "tables";
+use quorate_runtime::task::tables::TABLES;
 
 /// The folder beside it in which the template `dbt` leaves its results and its manifest.
 pub(crate) const DBT: &str = "dbt";

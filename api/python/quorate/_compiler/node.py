@@ -43,6 +43,8 @@ class Node:
     inner: Any = None
     # Whether an expression reads the result, which must then be an output at any size.
     needs_output: bool = False
+    # Whether a copy reads the result as its source.
+    is_copied: bool = False
     # The dependencies and inputs that follow from the values that the task uses.
     needs: dict[str, None] = field(default_factory=dict)
     inputs: list[dict[str, str]] = field(default_factory=list)

@@ -106,6 +106,8 @@ class Script:
         if node.has_file:
             limit = ITEM_OUTPUT_BYTES if node.is_map else OUTPUT_BYTES
             options |= {"file": True, "limit": not node.needs_output and limit, "secrets": secrets}
+        if node.is_copied:
+            options |= {"copied": True}
         if node.is_flow:
             options |= {"flow": True, "secrets": secrets}
         extras = {"versions": imports.versions, "fixed": source.fixed}

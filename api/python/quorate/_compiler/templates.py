@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 from .. import _kinds as kinds
 from .._api import Task
-from .._base import INPUTS, RESULT, dumps
+from .._base import INPUTS, RESULT, TABLE, dumps
 from .._types import describe
 from .._values import encode
 from . import Mistake, refs
@@ -68,7 +68,19 @@ class Templates:
         if name == "inputs":
             entries = value if isinstance(value, (list, tuple)) else [value]
             return [self.input(entry) for entry in entries]
+        if name == "copy" and isinstance(value, dict) and isinstance(value.get("from"), Ref):
+            value = value | {"from": self.table(value["from"])}
         return self.data(value)
+
+    def table(self, ref: Ref) -> dict[str, str]:
+        """Name the result of a task as the source of a copy. A map gives the rows of all items."""
+        producer = ref._operands[0] if ref._operation == "result" else None
+        if producer:
+            self.node.take(producer, RESULT, f"{INPUTS}/{producer.id}")
+        if not producer or not producer.has_file or producer.artifact != RESULT:
+            raise Mistake(f"{ref._label} is not a table", "return one data frame from a @task")
+        producer.is_copied = True
+        return {"parquet": f"{INPUTS}/{producer.id}/{'*/' if producer.is_map else ''}{TABLE}"}
 
     def input(self, entry: Any) -> Any:
         keys = entry if isinstance(entry, dict) else {"task": entry}

@@ -7,13 +7,11 @@ use super::sql::{self, BUILT_IN};
 use super::sql_file::{self, SqlFile};
 use super::sql_readings::{Readings, Setting, Source};
 use super::statement::{Dialect, Statement};
-use super::{Kind, Palette, Response, Runs, template};
+use super::{Kind, Palette, Response, Runs, copy_file, template};
 use crate::diagnostic::Code;
 use crate::exposure::{Destination, Exposure, Sent};
-use crate::project::layout;
 use crate::section::{Fields, Item, Reader};
 use crate::table::{Schema, key, keys, shape};
-use crate::workspace;
 
 /// Maximum number of lines above the header of a CSV file.
 const SKIPPED_LINES_MAX: u32 = 1_000;
@@ -21,9 +19,14 @@ const SKIPPED_LINES_MAX: u32 = 1_000;
 const DELIMITERS: [(&str, &str); 5] =
     [(",", ","), (";", ";"), ("|", "|"), ("tab", "\t"), ("\t", "\t")];
 
-/// The keys of either side that describe a database. All others describe a file.
-const OF_DATABASE: [&str; 9] = [
-    "connection",
+/// The keys of either side that describe a database. `connection` names a database or a bucket, and
+/// all others describe a file.
+const OF_DATABASE: [&str; 13] = [
+    "cursor",
+    "overlap",
+    "clock",
+    "create",
+    "dated_by",
     "query",
     "file",
     "table",
@@ -36,7 +39,7 @@ const OF_DATABASE: [&str; 9] = [
 
 pub(super) static KIND: Kind = Kind {
     key: key! {
-        /// Copy rows between databases, or between a database and a CSV file.
+        /// Copy rows between databases, or between a database and a file.
         "copy": {"$ref": "#/$defs/copy"},
     },
     tables: &[&COPY, &FROM, &TO],
@@ -67,9 +70,9 @@ static COPY: Schema = Schema {
     pointer: "/$defs/copy",
     rules: shape!({"required": ["from", "to"]}),
     keys: keys! {
-        /// The query or the CSV file to read.
+        /// The query or the file to read.
         "from" | "source": {"$ref": "#/$defs/copy_source"},
-        /// The table or the CSV file to write.
+        /// The table or the file to write.
         "to" | "target" | "destination": {"$ref": "#/$defs/copy_target"},
         /// Values of the bind parameters in the query and in `replace`.
         "params" | "parameters" [FreeForm]: {
@@ -99,17 +102,37 @@ static FROM: Schema = Schema {
     pointer: "/$defs/copy_source",
     rules: shape!({"oneOf": [
         {"required": ["connection", "query"]}, {"required": ["connection", "file"]},
-        {"required": ["csv"]},
+        {"required": ["csv"]}, {"required": ["parquet"]}, {"required": ["jsonl"]},
+        {"required": ["xlsx"]},
     ]}),
     keys: keys! {
-        /// The database to read, named as in a `sql` task.
+        /// The database to read, named as in a `sql` task, or the bucket of a file.
         "connection": {"$ref": "#/$defs/sql/properties/connection"},
         /// One query. Bind values by name: `:day`.
         "query": {"$ref": "#/$defs/statement", "examples": ["select * from orders"]},
         /// File with the query, instead of `query`. The path is relative to the workflow file.
         "file": {"$ref": "#/$defs/file_path", "examples": ["sql/orders.sql"]},
-        /// CSV file to read: an input, a project file, or an absolute path on the worker.
+        /// The column that grows with each change of a row. Only new and changed rows are then read.
+        "cursor": {"type": "string", "minLength": 1, "examples": ["updated_at"]},
+        /// How far before the cursor each load starts, to find rows that have committed late: a
+        /// duration, or a number for a column of numbers.
+        "overlap": {
+            "anyOf": [{"$ref": "#/$defs/duration"}, {"type": "integer", "minimum": 0}],
+            "examples": ["10m"],
+        },
+        /// Declares that PostgreSQL's own clock sets the cursor's column, so no `overlap` is needed.
+        "clock": {"enum": ["database"]},
+        /// CSV file or pattern to read: inputs, project files, an absolute path on the worker, or an
+        /// `s3://` path.
         "csv": {"type": "string", "minLength": 1, "examples": ["orders.csv"]},
+        /// Parquet file or pattern to read, named as for `csv`.
+        "parquet": {"type": "string", "minLength": 1, "examples": ["orders/*.parquet"]},
+        /// JSON Lines file or pattern to read, named as for `csv`.
+        "jsonl": {"type": "string", "minLength": 1, "examples": ["orders.jsonl.gz"]},
+        /// Excel workbook or pattern to read, named as for `csv`.
+        "xlsx": {"type": "string", "minLength": 1, "examples": ["orders.xlsx"]},
+        /// The sheet to read, if the workbook has several.
+        "sheet": {"type": "string", "minLength": 1},
         /// The character between fields. By default, it is taken from the header.
         "delimiter": {"enum": [",", ";", "|", "tab"]},
         /// Whether a field can be in double quotes. With `none`, a quote is an ordinary character.
@@ -141,12 +164,20 @@ static FROM: Schema = Schema {
 static TO: Schema = Schema {
     what: "`to`",
     pointer: "/$defs/copy_target",
-    rules: shape!({"oneOf": [{"required": ["connection", "table"]}, {"required": ["csv"]}]}),
+    rules: shape!({"oneOf": [
+        {"required": ["connection", "table"]}, {"required": ["csv"]}, {"required": ["parquet"]},
+        {"required": ["jsonl"]},
+    ]}),
     keys: keys! {
-        /// The database to write, named as in a `sql` task.
+        /// The database to write, named as in a `sql` task, or the bucket of a file.
         "connection": {"$ref": "#/$defs/sql/properties/connection"},
-        /// An existing table, written as in SQL.
+        /// The table, written as in SQL.
         "table": {"type": "string", "minLength": 1, "examples": ["sales.orders"]},
+        /// Create the table if it is missing, with the source's types and the key of `upsert`.
+        "create": {"type": "boolean", "default": false},
+        /// The column with the business date of a row. The dates that have read a changed row become
+        /// stale.
+        "dated_by": {"type": "string", "minLength": 1, "examples": ["order_date"]},
         /// The table's column for each column of the source, in order. By default, columns are
         /// matched by name.
         "columns": {"type": "array", "items": {"type": "string"}, "minItems": 1},
@@ -166,11 +197,13 @@ static TO: Schema = Schema {
             "anyOf": [{"type": "array", "items": {"type": "string"}}, {"type": "boolean"}],
             "examples": [["amount"]],
         },
-        /// CSV file to write. It is kept as an artifact.
-        "csv": {
-            "type": "string", "maxLength": 512, "examples": ["orders.csv"],
-            "pattern": "^[A-Za-z0-9_ª-ￜ][ .=A-Za-z0-9_ª-ￜ-]*(/[A-Za-z0-9_ª-ￜ][ .=A-Za-z0-9_ª-ￜ-]*)*$",
-        },
+        /// CSV file to write, which is kept as an artifact, or an `s3://` path. A name with `.gz` is
+        /// compressed.
+        "csv": {"type": "string", "minLength": 1, "maxLength": 1024, "examples": ["orders.csv"]},
+        /// Parquet file to write, named as for `csv`.
+        "parquet": {"type": "string", "minLength": 1, "maxLength": 1024, "examples": ["orders.parquet"]},
+        /// JSON Lines file to write, named as for `csv`.
+        "jsonl": {"type": "string", "minLength": 1, "maxLength": 1024, "examples": ["orders.jsonl"]},
         /// The character between fields.
         "delimiter": {"enum": [",", ";", "|", "tab"], "default": ","},
         /// Whether to write the names of the columns first.
@@ -182,7 +215,8 @@ static TO: Schema = Schema {
     hints: &[
         ("params", "put `params` next to `to`"),
         ("once", "put `once` next to `to`"),
-        ("file", "use `csv` to write a file"),
+        ("file", "use `csv`, `parquet` or `jsonl` to write a file"),
+        ("cursor", "put `cursor` under `from`"),
         (
             "mode",
             "rows are appended, unless you set `upsert: [id]`, or `replace` to a condition or to `true`",
@@ -207,7 +241,8 @@ impl Sql<'_, '_> {
 pub(crate) fn with_export(action: &Action, mut artifacts: Vec<String>) -> Vec<String> {
     if let Action::Work { params, .. } = action
         && WorkKind::Copy.is(action.kind())
-        && let Some(path) = params.value()["to"]["csv"].as_str()
+        && let to = &params.value()["to"]
+        && let Some(path) = copy_file::path_of(to).filter(|_| to.get("connection").is_none())
         && !artifacts.iter().any(|listed| listed == path)
     {
         artifacts.push(path.to_owned());
@@ -252,21 +287,19 @@ fn read<'n>(
         bound: &bound,
     };
     let (query, mut replace) = (query(reader, &from, setting(&source)), None);
-    if let Some(item) = from.get("csv") {
-        let path = template(reader, item, index).unwrap_or_default();
-        // A value in a template must not turn a file of the task into any file of the worker.
-        source.insert("is_absolute".to_owned(), json!(path.starts_with('/')));
-        source.insert("csv".to_owned(), json!(path));
-        let levels = layout::levels_up(path).min(layout::height(&reader.declared_files));
-        source.extend((levels > 0).then(|| ("levels_up".to_owned(), json!(levels))));
-    }
-    if let Some(item) = to.get("csv") {
-        target.insert("csv".to_owned(), json!(export_path(reader, item)));
-        if from.has("csv") {
-            conflict(reader, item, "both sides are CSV files", "copy a file in a `run` task");
-        }
+    copy_file::read_source(reader, &from, index, &mut source);
+    if copy_file::format_of(&to).is_some() {
+        copy_file::read_target(reader, &to, index, &mut target);
     } else {
         replace = table(reader, &to, (setting(&target), index), &mut target);
+    }
+    source.extend(cursor(reader, &from).map(|it| ("cursor".to_owned(), it)));
+    for item in
+        from.get("cursor").into_iter().chain(to.get("dated_by")).filter(|_| !to.has("upsert"))
+    {
+        let help =
+            "add `upsert: [KEY]` under `to`, so that a row which is read twice is not added twice";
+        conflict(reader, item, &format!("`{}` needs a table and its key", item.path.label()), help);
     }
     if let Some(item) = from.get("header").filter(|_| !to.has("columns"))
         && source.get("header") == Some(&json!(false))
@@ -276,12 +309,12 @@ fn read<'n>(
     }
     if let Some(item) = fields.get("once").filter(|item| reader.flag(*item)) {
         params.insert("once".to_owned(), json!(true));
-        if to.has("csv") {
+        if copy_file::format_of(&to).is_some() {
             let help = "remove it; only the file of the attempt that succeeds is passed on";
             conflict(reader, item, "`once` needs a database as the target", help);
         }
     }
-    let is_unread = query.is_none() && !from.has("csv");
+    let is_unread = query.is_none() && copy_file::format_of(&from).is_none();
     check_names(reader, query.as_ref(), values.as_ref(), |name| {
         replace.as_ref().is_some_and(|sql| sql.binds(name))
     });
@@ -292,7 +325,7 @@ fn read<'n>(
     params
 }
 
-fn conflict(reader: &mut Reader<'_>, item: Item<'_, '_>, message: &str, help: &str) {
+pub(super) fn conflict(reader: &mut Reader<'_>, item: Item<'_, '_>, message: &str, help: &str) {
     let place = item.key.map_or(item.node.place, |key| key.place);
     reader.report.error_with_help(Code::Conflict, place, &item.path, message.to_owned(), help);
 }
@@ -304,21 +337,24 @@ fn side<'n>(
     schema: &Schema,
     index: usize,
 ) -> Map<String, Json> {
-    let (mut side, is_file) = (Map::new(), fields.has("csv"));
+    let (mut side, format) = (Map::new(), copy_file::format_of(fields));
+    let is_file = format.is_some();
     if !is_file {
         reader.need(fields, "connection", "set it to a connection's name, or use `csv: FILE`");
     }
     for key in schema.names() {
         let Some(item) = fields.get(key) else { continue };
-        if OF_DATABASE.contains(&key) == is_file {
-            let what = if is_file { "a CSV file" } else { "a database" };
+        let applies = format.map_or_else(|| OF_DATABASE.contains(&key), |it| it.takes(key));
+        if !applies && key != "connection" {
+            let what = format.map_or("a database", |it| it.what);
             conflict(reader, item, &format!("`{key}` does not apply to {what}"), "remove it");
             continue;
         }
         let value = match key {
+            "connection" if is_file => json!(crate::connection::keys::name(reader, item, index)),
             "connection" => json!(sql::connection(reader, item, index)),
             "delimiter" => json!(reader.one_of(item, &DELIMITERS, "delimiter")),
-            "header" | "cascade" => json!(reader.flag(item)),
+            "header" | "cascade" | "create" => json!(reader.flag(item)),
             "quote" => json!(reader.one_of(item, &[("double", true), ("none", false)], "quote")),
             "escape" => {
                 json!(reader.one_of(item, &[("backslash", true), ("none", false)], "escape"))
@@ -329,7 +365,7 @@ fn side<'n>(
                 ref names => json!(names),
             },
             "null_text" => json!(null_text(reader, item)),
-            "encoding" => json!(reader.fixed(item)),
+            "encoding" | "sheet" | "dated_by" => json!(reader.fixed(item)),
             "decimal" => json!(reader.one_of(item, &[("point", "."), ("comma", ",")], "mark")),
             "date_order" => json!(reader.one_of(item, &[("dmy", "dmy"), ("mdy", "mdy")], "order")),
             "skip_lines" => json!(reader.whole(item, SKIPPED_LINES_MAX)),
@@ -366,13 +402,32 @@ fn null_text<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<&'n str>
     Some(text)
 }
 
-fn export_path<'n>(reader: &mut Reader<'n>, item: Item<'n, '_>) -> Option<String> {
-    let text = reader.fixed(item)?;
-    if text.contains(['*', '?', '[', '{', '\\']) || text.ends_with('/') {
-        let message = format!("{text:?} must name one file, such as out/orders.csv");
-        reader.bad_value(item, Code::BadValue, message);
-    }
-    workspace::artifacts(reader, item).pop()
+/// Reads `cursor`, and the key that keeps it from losing a row which commits late.
+fn cursor<'n>(reader: &mut Reader<'n>, from: &Fields<'n, '_>) -> Option<Json> {
+    let (overlap, clock) = (from.get("overlap"), from.get("clock"));
+    let Some(item) = from.get("cursor") else {
+        let help = "add `cursor: COLUMN`, or remove it";
+        conflict(reader, overlap.or(clock)?, "this key needs a cursor", help);
+        return None;
+    };
+    let overlap = match (overlap, clock) {
+        (Some(item), None) => {
+            match reader.scalar(item, "a duration or a number")?.text.parse::<u64>() {
+                Ok(count) => json!({"count": count}),
+                Err(_) => json!({"ms": reader.duration(item)?.0}),
+            }
+        }
+        (None, Some(item)) => reader.one_of(item, &[("database", None::<()>)], "clock").into(),
+        (None, None) | (Some(_), Some(_)) => {
+            let message =
+                "a row can commit after a newer one, so `cursor` needs either `overlap` or `clock`";
+            let help = "set `overlap` above the longest transaction, such as 10m, or `clock: database` \
+                        if PostgreSQL sets the column with now()";
+            conflict(reader, item, message, help);
+            return None;
+        }
+    };
+    Some(json!({"column": reader.fixed(item)?, "overlap": overlap}))
 }
 
 /// Reads `query` or `file`. Returns `None` if there is no valid query.
@@ -381,7 +436,7 @@ fn query<'n: 'p, 'p>(
     fields: &Fields<'n, 'p>,
     setting: Setting<'_>,
 ) -> Option<Sql<'n, 'p>> {
-    if fields.has("csv") || !fields.has("connection") {
+    if copy_file::format_of(fields).is_some() || !fields.has("connection") {
         return None;
     }
     let found = if let Some(item) = fields.get("file") {
@@ -408,7 +463,7 @@ fn table<'n: 'p, 'p>(
     (setting, index): (Setting<'_>, usize),
     target: &mut Map<String, Json>,
 ) -> Option<Sql<'n, 'p>> {
-    if let Some(item) = reader.need(fields, "table", "set it to the name of an existing table") {
+    if let Some(item) = reader.need(fields, "table", "set it to the name of a table") {
         target.insert("table".to_owned(), json!(template(reader, item, index)));
     }
     let item = fields.get("replace")?;

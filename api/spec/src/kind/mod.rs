@@ -4,6 +4,7 @@
 //! how they are used.
 
 pub(super) mod copy;
+pub(crate) mod copy_file;
 mod docker;
 pub(super) mod expectation;
 mod http;

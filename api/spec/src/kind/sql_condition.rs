@@ -1,7 +1,11 @@
-//! Parses the condition of a copy's `replace`, to find out how it uses columns and parameters.
+//! Parses a statement, or the condition of a copy's `replace`, to find out how it uses
+//! columns and parameters.
+
+use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, Query, SetExpr,
+    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, ObjectName,
+    Query, SetExpr, Visit as _, Visitor,
 };
 use sqlparser::parser::Parser;
 
@@ -10,6 +14,9 @@ use super::statement::Statement;
 
 /// The start of the name that stands for a bind parameter. Its position follows.
 const PARAMETER: &str = "quorate_parameter_";
+
+/// The longest statement that is searched. The search recurses as deep as a chain of `OR` is long.
+const WORDS_MAX: usize = 10_000;
 
 /// The functions whose result has the type of their first argument.
 const WRAPPERS: [&str; 8] =
@@ -40,10 +47,7 @@ impl RowFilter {
     /// parser does not know, which the server may still accept.
     #[must_use]
     pub fn parse(statement: &Statement, start: usize, dialect: Dialect) -> Option<Self> {
-        let piece = |(at, piece): (usize, &String)| {
-            if at % 2 == 0 { piece.clone() } else { format!(" {PARAMETER}{at} ") }
-        };
-        let text: String = statement.pieces.iter().enumerate().map(piece).collect();
+        let text = with_names(statement);
         let parser = Parser::new(dialect.profile().base).try_with_sql(text.get(start..)?);
         let condition = parser.ok()?.parse_expr().ok()?;
         let mut filter = Self { bare_columns: bare_columns(&condition), ..Self::default() };
@@ -53,6 +57,16 @@ impl RowFilter {
             filter.visit(next, is_nested, &mut open);
         }
         Some(filter)
+    }
+
+    /// Finds the comparisons in all parts of a statement, and the last part of each table's name.
+    #[must_use]
+    pub fn of_statement(statement: &Statement, dialect: Dialect) -> Option<(Self, Vec<String>)> {
+        (statement.words.len() <= WORDS_MAX).then_some(())?;
+        let parsed = Parser::parse_sql(dialect.profile().base, &with_names(statement)).ok()?;
+        let mut found = Found::default();
+        let _ = parsed.visit(&mut found);
+        Some((found.filter, found.tables))
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others hold no comparison")]
@@ -120,6 +134,33 @@ impl RowFilter {
             }
         }
     }
+}
+
+#[derive(Default)]
+struct Found {
+    filter: RowFilter,
+    tables: Vec<String>,
+}
+
+impl Visitor for Found {
+    type Break = ();
+
+    fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<()> {
+        self.tables.extend(name.0.last().and_then(|it| Some(it.as_ident()?.value.clone())));
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        self.filter.visit(expr, false, &mut Vec::new());
+        ControlFlow::Continue(())
+    }
+}
+
+fn with_names(statement: &Statement) -> String {
+    let piece = |(at, piece): (usize, &String)| {
+        if at % 2 == 0 { piece.clone() } else { format!(" {PARAMETER}{at} ") }
+    };
+    statement.pieces.iter().enumerate().map(piece).collect()
 }
 
 fn selection(query: &Query) -> Option<&Expr> {

@@ -40,6 +40,38 @@ impl Statement {
         })
     }
 
+    /// Returns the text in which each parameter is one token, and their names by its offset.
+    fn with_markers(&self) -> (String, BTreeMap<usize, &str>) {
+        let (mut text, mut names) = (String::new(), BTreeMap::new());
+        for pair in self.pieces.chunks(2) {
+            text.push_str(&pair[0]);
+            if let Some(name) = pair.get(1) {
+                names.insert(text.len() + 1, name.as_str());
+                text.push_str(" 0 ");
+            }
+        }
+        (text, names)
+    }
+
+    /// Returns a parameter that is all of a list after `NOT IN` or `<> ALL`, and is empty.
+    #[must_use]
+    pub fn empty_exclusion(&self, dialect: Dialect, values: &Values) -> Option<&str> {
+        let is_empty =
+            |name: &str| values.get(name).is_some_and(|it| list(name, it) == Ok(Some(Vec::new())));
+        self.names().find(|name| is_empty(name))?;
+        let (text, names) = self.with_markers();
+        let mut tokens = tokenize(&text, dialect).ok()?;
+        tokens.retain(|token| token.kind != Kind::Comment);
+        tokens.iter().enumerate().find_map(|(at, token)| {
+            let name = *names.get(&token.at).filter(|name| is_empty(name))?;
+            let mut before = tokens[..at].iter().rev().skip_while(|it| it.is(&["(", "cast"]));
+            let (keyword, negation) = (before.next()?, before.next()?);
+            let excludes = keyword.is(&["in"]) && negation.is(&["not"])
+                || keyword.is(&["all"]) && negation.is(&["<>", "!="]);
+            (excludes && !tokens.get(at + 1).is_some_and(|it| it.is(&[","]))).then_some(name)
+        })
+    }
+
     /// Expands the lists that follow `IN`. Adds their items to `values`, with names like `ids[0]`.
     /// Returns whether the statement has changed.
     ///
@@ -50,15 +82,7 @@ impl Statement {
         if !self.has(&["in"]) || self.pieces.len() == 1 {
             return Ok(false);
         }
-        // Each parameter becomes one token, which is recognized by its offset.
-        let (mut text, mut names) = (String::new(), BTreeMap::new());
-        for pair in self.pieces.chunks(2) {
-            text.push_str(&pair[0]);
-            if let Some(name) = pair.get(1) {
-                names.insert(text.len() + 1, name.as_str());
-                text.push_str(" 0 ");
-            }
-        }
+        let (text, names) = self.with_markers();
         let mut tokens = tokenize(&text, dialect).map_err(|error| error.message)?;
         tokens.retain(|token| token.kind != Kind::Comment);
         let mut expansion =

@@ -4,6 +4,7 @@
 //! chain of backfills, one for each stretch of dates of the same workflow.
 
 mod artifacts;
+pub(crate) mod automatic;
 pub(crate) mod backfill;
 mod planner;
 mod reused;
@@ -13,6 +14,8 @@ mod tasks;
 pub(crate) mod triggered;
 mod upstream;
 mod withdrawn;
+
+use std::collections::BTreeSet;
 
 use quorate_model::command::{BackfillSegment, StartBackfill};
 use quorate_model::format::Since;
@@ -52,6 +55,16 @@ pub(crate) fn plan(
     context: &RequestContext,
     (name, producers): (Option<&Name>, &[AssetTask]),
     request: &RepairRequest,
+    attribution: Attribution,
+) -> Result<Planned, ApiError> {
+    plan_for(context, (name, producers, BTreeSet::new()), request, attribution)
+}
+
+/// Like [`plan`]. If there are `automatic` workflows, it has only their dates with changed rows.
+fn plan_for(
+    context: &RequestContext,
+    (name, producers, automatic): (Option<&Name>, &[AssetTask], BTreeSet<Name>),
+    request: &RepairRequest,
     Attribution { by, reason }: Attribution,
 ) -> Result<Planned, ApiError> {
     let parallel = request.parallel.unwrap_or(1);
@@ -61,6 +74,7 @@ pub(crate) fn plan(
     let source = BackendDates(&*context.app.backend);
     let mut assumed =
         Assumed::of(context, name.or_else(|| producers.first().map(|it| &it.workflow)), request)?;
+    assumed.automatic = automatic;
     let mut dates = Dates::assuming(&source, assumed.withdrawals.clone());
     let mut scope = Scope::select(context, &dates, (name, producers, &assumed), request)?;
     let kept = if request.keep_results { scope.withdrawn(&dates) } else { Default::default() };
@@ -127,7 +141,7 @@ fn add_dates<'a>(
     planner: &mut Planner<'a>,
     is_wide: bool,
 ) -> Result<Vec<Remark>, ApiError> {
-    let mut left_behind = std::collections::BTreeSet::new();
+    let mut left_behind = BTreeSet::new();
     let mut rest = scope.in_order().into_iter();
     // Each date follows those that it reads, so a plan for a whole namespace can end at its limits.
     while let Some((workflow, target)) =

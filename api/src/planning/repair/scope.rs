@@ -164,6 +164,10 @@ impl Scope {
             (name.clone(), Workflow::new(name, version, definition, zone))
         });
         let workflows: BTreeMap<Name, Workflow> = workflows.collect();
+        if !assumed.automatic.is_empty() {
+            let targets = super::stale::with_changed_rows((app, dates), &assumed.automatic)?;
+            return Ok(Self { workflows, targets, forbidden: BTreeSet::new() });
+        }
         let root = name
             .map(|name| workflows.get(name).ok_or_else(|| no_such_workflow(name)))
             .transpose()?;

@@ -11,6 +11,7 @@ use quorate_wire::time::now;
 use super::scope::{Target, Targets, Workflow, check_count, range_of, with_staleness};
 use super::unreadable;
 use crate::resource::asset::state_on;
+use crate::resource::date::BackendDates;
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
 
@@ -31,6 +32,9 @@ fn search(
         let page = page.map_err(unreadable)?;
         let next = page.get(PAGE_DATES - 1).map(|last| last.at);
         found.extend(with_staleness(dates, name, page)?.into_iter().filter(&is_wanted));
+        if dates.is_for_automatic_repair() && found.len() >= PAGE_DATES {
+            return Ok(found);
+        }
         check_count(found.len())?;
         let Some(end) = next else { return Ok(found) };
         range.end = end;
@@ -67,8 +71,7 @@ pub(super) fn select(
     // A date stays stale as long as a date that it reads is.
     let (mut targets, mut seen) = (Targets::new(), BTreeSet::new());
     while let Some((name, date)) = open.pop() {
-        let has_upstream =
-            date.tasks().any(|(_, it)| matches!(it.stale, Some(Staleness::Upstream(..))));
+        let has_upstream = has_stale_read(&date);
         for link in workflows[name].links.iter().filter(|_| has_upstream) {
             let (span, never) = (link.span(date.at, date.since), UnixMs(u64::MAX));
             let Some((upstream, _)) = workflows.get_key_value(&link.upstream) else { continue };
@@ -77,12 +80,40 @@ pub(super) fn select(
                 open.extend(found.into_iter().map(|date| (upstream, date)));
             }
         }
-        // The date of a sub-workflow is repaired through its caller.
-        let newest = date.newest().map(|it| app.run(it.run)).transpose()?.flatten();
-        if newest.is_none_or(|it| it.run.owning_parent().is_none()) {
+        if !is_called(app, &date)? {
             targets.entry(name.clone()).or_default().insert(date.at, Target::whole(date));
         }
         check_count(targets.values().map(BTreeMap::len).sum())?;
+    }
+    Ok(targets)
+}
+
+fn has_stale_read(date: &Date) -> bool {
+    date.tasks().any(|(_, it)| matches!(it.stale, Some(Staleness::Upstream(..))))
+}
+
+/// The date of a sub-workflow is repaired through its caller.
+fn is_called(app: &AppState, date: &Date) -> Result<bool, ApiError> {
+    let newest = date.newest().map(|it| app.run(it.run)).transpose()?.flatten();
+    Ok(newest.is_some_and(|it| it.run.owning_parent().is_some()))
+}
+
+/// Selects the successful dates that have missed changed rows.
+pub(super) fn with_changed_rows(
+    (app, dates): (&AppState, &Dates<'_>),
+    names: &BTreeSet<Name>,
+) -> Result<Targets, ApiError> {
+    let (source, never) = (BackendDates(&*app.backend), UnixMs(u64::MAX));
+    let (by_rows, mut targets) = (Dates::for_automatic_repair(&source), Targets::new());
+    for name in names {
+        let is_wanted = |date: &Date| date.state == DateState::Succeeded && has_stale_read(date);
+        let found = search(&by_rows, name, (UnixMs(0)..never, never), is_wanted)?;
+        // The plan must also know the other reasons for which a result cannot be reused.
+        for date in with_staleness(dates, name, found)? {
+            if !is_called(app, &date)? {
+                targets.entry(name.clone()).or_default().insert(date.at, Target::whole(date));
+            }
+        }
     }
     Ok(targets)
 }

@@ -34,6 +34,8 @@ pub(super) struct Assumed {
     pub(super) since: Option<LogIndex>,
     /// The workflows with later versions that are only assumed to have that deploy's fault.
     pub(super) uncertain: BTreeSet<Name>,
+    /// The workflows of a repair that `repair_stale` starts.
+    pub(super) automatic: BTreeSet<Name>,
 }
 
 fn stored(state: &State, name: &Name) -> Vec<Withdrawal> {
@@ -55,6 +57,7 @@ impl Assumed {
                 withdrawals: BTreeMap::new(),
                 since: None,
                 uncertain: BTreeSet::new(),
+                automatic: BTreeSet::new(),
             });
         };
         if !request.cells.is_empty() || !request.tasks.is_empty() {
@@ -112,7 +115,13 @@ impl Assumed {
             ));
         }
         let namespace = name.map_or_else(|| record.namespace.clone(), Name::namespace);
-        Ok(Self { namespace, withdrawals, since: Some(record.created.index), uncertain })
+        Ok(Self {
+            namespace,
+            withdrawals,
+            since: Some(record.created.index),
+            uncertain,
+            automatic: BTreeSet::new(),
+        })
     }
 
     /// Assumes that the results of some dates are fine. Returns the commands that say so.

@@ -48,7 +48,7 @@ pub use namespace::{
     MemberRole, ScheduleSwitch, ShareRequest, TokenNamespaces, TokenReach, TokenUse,
     UpdateNamespaceRequest, VaultPath, WorkerChoice,
 };
-pub use repair::{RepairCell, RepairRequest};
+pub use repair::{RepairCell, RepairRequest, ResetCursorRequest};
 pub use run::{
     CancelOptions, InlineWorkflow, RetryOptions, RetryRunRequest, RetryScope, RetryVersion,
     StartOptions, StartRunRequest, UpdateRunRequest, VersionSelector,

@@ -56,3 +56,14 @@ pub struct RepairCell {
     /// A task to rerun with its downstream tasks.
     pub task: Option<String>,
 }
+
+/// The new position of a cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ResetCursorRequest {
+    /// ID of a task that has a cursor.
+    pub task: String,
+    /// Position at which its next run starts. Default: the beginning.
+    #[serde(default)]
+    pub value: serde_json::Value,
+}

@@ -1,10 +1,13 @@
 //! The facts about a stored workflow that a client needs to plan a deploy.
 
+use std::hash::Hash as _;
+
 use quorate_model::format::Since;
-use quorate_model::workflow::{Definition, DefinitionId};
+use quorate_model::workflow::Definition;
 use quorate_model::{BundleId, Name, State};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::retention::RetentionSpecView;
 use super::workflow::WorkflowView;
@@ -69,7 +72,7 @@ impl DeployedWorkflow {
             version,
             index: latest.created_index.0,
             source_sha256: sha256(&definition.source),
-            definition_digest: Some(digest(latest.definition)),
+            definition_digest: Some(digest(definition)),
             bundle: definition.bundle.0,
             schedules: definition.schedules.iter().map(|one| one.name.clone()).collect(),
             triggers: definition.triggers.iter().map(|one| one.name.clone()).collect(),
@@ -93,8 +96,7 @@ impl DeployedWorkflow {
     /// another release, which may compile the same file differently.
     #[must_use]
     pub fn has_definition(&self, definition: &Definition) -> bool {
-        let id = || Definition { bundle: Since(self.bundle), ..definition.clone() }.id();
-        self.definition_digest.as_ref().is_some_and(|stored| *stored == digest(id()))
+        self.definition_digest.as_ref().is_some_and(|stored| *stored == digest(definition))
     }
 }
 
@@ -124,6 +126,10 @@ fn sha256(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-fn digest(id: DefinitionId) -> String {
-    sha256(&format!("{} {}", env!("CARGO_PKG_VERSION"), id.0))
+/// [`Definition::id`] would take most of the time of a deploy that changes little.
+fn digest(definition: &Definition) -> String {
+    let mut hasher = Xxh3Default::new();
+    let without_files = Definition { bundle: Since(None), ..definition.clone() };
+    (env!("CARGO_PKG_VERSION"), without_files).hash(&mut hasher);
+    format!("{:032x}", hasher.digest128())
 }

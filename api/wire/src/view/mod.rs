@@ -19,6 +19,7 @@ mod cluster;
 mod condition;
 mod connection;
 mod copies;
+mod cursor;
 mod date;
 mod demand;
 mod dependency_map;
@@ -80,6 +81,7 @@ pub use cluster::{
 pub use condition::{ConditionView, is_wrong_clock, rounded as rounded_span};
 pub use connection::{Connection, ConnectionView, CredentialsView};
 pub use copies::CopiesView;
+pub use cursor::CursorView;
 pub use date::{DateRunView, DateTaskView, DateView, DayDatesView, StaleInputView};
 pub use demand::DemandView;
 pub use dependency_map::{DependencyMapView, DependencyView, LatestRunView, MappedWorkflowView};

@@ -85,6 +85,9 @@ pub struct WorkflowView {
     /// How long a date may be incomplete or stale before it is overdue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fresh_within: Option<String>,
+    /// Whether dates that changed rows have made stale run again by themselves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repair_stale: bool,
     /// Set while a date is overdue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue: Option<OverdueView>,
@@ -228,7 +231,7 @@ impl WorkflowView {
             on_failure, concurrency, priority, schedules, alerts, triggers, tasks, outputs,
             source, bundle, retention, keeps_types, result_from, decides_early, origin, folder,
             namespace: _, conventions: _, fresh_within, converted_from: _, has_safe_defaults,
-            renamed_from: _, task_aliases: _,
+            renamed_from: _, task_aliases: _, repairs_stale,
         } = spec;
         let id = |&at: &u32| Some(tasks.get(at as usize)?.id.clone());
         let ((timeout, timeout_ms), (deadline, deadline_ms)) =
@@ -248,6 +251,7 @@ impl WorkflowView {
             deadline,
             deadline_ms,
             fresh_within: text_and_ms(fresh_within.0).0,
+            repair_stale: **repairs_stale,
             overdue: None,
             on_failure: *on_failure,
             concurrency: concurrency.as_ref().map(ConcurrencyView::of),
@@ -391,6 +395,9 @@ pub struct TaskDefinitionView {
     /// The assets that each success of the task updates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outlets: Vec<String>,
+    /// The output that holds the position of the task's cursor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<Name>,
     /// Whether a failure of the task counts as a success.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continue_on_failure: bool,
@@ -479,7 +486,7 @@ impl TaskDefinitionView {
             on_master_loss, timeout, deadline, demand: Requirements { labels, resources, pool,
             job: _ }, priority, dispatch_timeout, artifacts, poll, workspace, wait_deadline,
             exit_codes, disconnect_grace, past, has_strict_script: _, has_new_action: _,
-            api_access: _, connections, links: _, conduct, outlets, addresses: _,
+            api_access: _, connections, links: _, conduct, outlets, addresses: _, cursor, is_dated: _,
         } = task;
         let (timeout, timeout_ms) = text_and_ms(*timeout);
         let name = |&need: &u32| workflow.tasks.get(need as usize).map(|need| need.id.clone());
@@ -493,6 +500,7 @@ impl TaskDefinitionView {
             disabled: *disabled,
             depends_on_past: past.is_some(),
             outlets: outlets.to_vec(),
+            cursor: cursor.as_ref().map(|it| it.output.clone()),
             continue_on_failure: *continue_on_failure,
             hook: *hook,
             needs: task.direct_needs().filter_map(name).collect(),

@@ -32,6 +32,7 @@ impl Command {
             Self::SetBundle(set) => workflow("put", &set.name),
             Self::DeleteWorkflow(delete) => workflow("delete", &delete.name),
             Self::KeepResults(keep) => workflow("keep-results", &keep.workflow),
+            Self::ResetCursor(reset) => workflow("reset-cursor", &reset.workflow),
             Self::PauseWorkflow(pause) => workflow("pause", &pause.workflow),
             Self::ResumeWorkflow(resume) => workflow("resume", &resume.workflow),
             Self::StartRun(start) => start_action(start),

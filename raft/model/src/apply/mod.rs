@@ -40,6 +40,7 @@ mod late_result;
 mod namespace;
 mod output;
 mod preemption;
+mod progress;
 mod project_files;
 mod propagate;
 mod quota;

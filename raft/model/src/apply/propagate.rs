@@ -323,6 +323,7 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
         alert::approval_ended(state, task);
     }
     if end == TaskEnd::Succeeded {
+        state.record_progress(task);
         state.queue_task_triggers(task);
         state.send_asset_events(output, task);
     }

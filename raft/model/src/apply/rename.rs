@@ -65,6 +65,8 @@ pub(super) fn record(state: &mut State, from: &Name, to: &Name) -> Result<(), Na
     if let Some(obstacle) = obstacle {
         return Err(NamespaceError::Invalid(format!("cannot rename {from} to {to}: {obstacle}")));
     }
+    // A deleted workflow may have had that name.
+    state.progress.0.remove(to);
     let names = &mut Arc::make_mut(&mut state.renames.0).workflows;
     names.remove(to);
     names.values_mut().filter(|it| *it == from).for_each(|it| it.clone_from(to));
@@ -126,6 +128,7 @@ pub(super) fn move_all(state: &mut State, output: &mut Output) {
     rekey(&mut state.packed.0, name);
     state.packing_backlog.0.iter_mut().for_each(name);
     rekey(&mut state.removed_schedules.0, name);
+    rekey(&mut state.progress.0, name);
     rekey(&mut state.watchlist.0.workflows, name);
     rekey(&mut state.asset_queues.0, schedule);
     refile(&mut state.due_schedules, |(_, id)| schedule(id));

@@ -124,6 +124,7 @@ pub(super) fn activate(state: &mut State, output: &mut Output, name: &Name) {
     state.register_triggers(name);
     state.sync_freshness(name);
     state.sync_asset_queues(name);
+    state.sync_progress(name);
     concurrency::raise_limits(state, output, name);
     turns::enroll_all(state, output, name);
     output.events.push(Event::Workflows);

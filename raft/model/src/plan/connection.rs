@@ -45,7 +45,10 @@ pub fn connection_places(kind: &str, params: &Value) -> Vec<ConnectionPlace> {
         return places.collect();
     }
     let places = KindFacts::of(kind).connections.iter().filter_map(|&(parent, service)| {
-        let name = params.pointer(parent)?.get(CONNECTION)?.as_str()?.to_owned();
+        let fields = params.pointer(parent)?;
+        let name = fields.get(CONNECTION)?.as_str()?.to_owned();
+        // The side of a copy that has a file names its bucket.
+        let service = if fields.get("format").is_some() { Service::Bucket } else { service };
         Some(ConnectionPlace { parent: parent.to_owned(), service, name })
     });
     places.collect()

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::parse_cache::ParseCache;
 use super::render_pass::{ParamPath, RenderPass};
 use super::variable::{SettingsLog, Variables, run_overrides};
-use super::{connection, expectation, take_up_to, wait};
+use super::{connection, cursor, expectation, take_up_to, wait};
 use crate::format::Since;
 use crate::state::State;
 use crate::types::id::{Json, Name, RunId, TaskId, UnixMs};
@@ -68,6 +68,8 @@ impl Unrendered {
                 let is_needed = item.is_some()
                     || definition.environment.is_some()
                     || task.environment.is_some()
+                    || task.cursor.is_some()
+                    || *task.is_dated
                     || texts.any(|text| is_template(text))
                     || params.may_have_template()
                     || task.conduct.has_new_params && expectation::may_have_given(params.as_str())
@@ -111,7 +113,9 @@ impl Rendering {
         pass.log = Some(self.log.clone());
         pass.keeps_types = *definition.keeps_types;
         pass.namespace.clone_from(&definition.namespace);
-        let env = pass.env(state, definition, task)?;
+        let given = cursor::Given::of(state, &scope)?;
+        given.add_names(&mut pass.context);
+        let mut env = pass.env(state, definition, task)?;
         let setup = Since((!pass.setups.is_empty()).then(|| pass.setups.join("\n")));
         // The worker evaluates the response templates.
         let response = params.as_object_mut().and_then(|params| params.remove(RESPONSE));
@@ -122,6 +126,7 @@ impl Rendering {
         // These templates are ours, and need no conversion.
         expectation::fill(&mut params, &pass.context.clone().converting(false), definition)?;
         let connections = Since(connection::pin(state, &scope, &mut pass, (kind, &params), &env)?);
+        given.add(&mut env, &mut params);
         let (params, secrets) = (Json::new(&params), pass.secrets);
         Ok(Some(Rendered { params, env, secrets, setup, connections }))
     }

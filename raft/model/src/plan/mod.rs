@@ -10,6 +10,7 @@ mod candidate;
 mod catch_up;
 mod child;
 mod connection;
+mod cursor;
 mod dates;
 mod decision;
 mod declared_types;
@@ -53,7 +54,7 @@ pub use connection::{
     connection_places_of, connections_named_by, may_use_connection, with_current_credentials,
 };
 #[doc(hidden)]
-pub use dates::Baselines;
+pub use dates::{Baselines, declares_rows};
 pub use dates::{
     DateSource, Dates, Frame, FreshnessCheck, MemoryDates, PREVIOUS, PREVIOUS_RUN, PlannedDates,
     Reader, SKIPPED_DATES_MAX, WATCHED_DATES_MAX, is_previous, window_ranges,

@@ -32,6 +32,7 @@ pub(crate) mod log_time;
 mod namespace;
 pub(crate) mod packed;
 pub(crate) mod preemption;
+pub(crate) mod progress;
 pub(crate) mod project;
 pub(crate) mod quota;
 pub(crate) mod ready_queue;
@@ -220,6 +221,9 @@ pub struct State {
     pub(crate) renames: Since<6, Arc<crate::types::renames::Renames>>,
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub(crate) lineage: Since<6, Option<LineageBacklog>>,
+    /// By workflow and task. Like its dates, this outlasts the deletion of a workflow.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub(crate) progress: Since<6, BTreeMap<Name, progress::ByTask>>,
 }
 
 /// A definition, shared by the versions and runs that use it.

@@ -394,7 +394,8 @@ impl Json {
     }
 
     /// Whether one of its strings may be a template.
-    pub(crate) fn may_have_template(&self) -> bool {
+    #[must_use]
+    pub fn may_have_template(&self) -> bool {
         ["${{", "${%"].iter().any(|mark| self.as_str().contains(mark))
     }
 

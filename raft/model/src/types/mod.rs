@@ -45,6 +45,7 @@ pub(crate) mod namespace;
 pub(crate) mod namespace_error;
 pub(crate) mod namespace_record;
 pub(crate) mod pool;
+pub(crate) mod progress;
 pub(crate) mod reason;
 pub(crate) mod received;
 pub(crate) mod rejection;

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod calendar;
+pub(crate) mod cursor;
 mod deploy;
 pub(crate) mod diff;
 pub(crate) mod format;

@@ -234,7 +234,7 @@ impl Order<'_> {
                 Service::Database => "this task needs a postgres:, mysql:, sqlite: or jdbc: URL",
                 Service::Http => "this task needs an http: or https: URL",
                 Service::Ssh => "this task needs an ssh: URL",
-                Service::Bucket => "this sensor needs an s3: URL",
+                Service::Bucket => "a file needs a connection with an s3: URL",
             },
             Service::Http if open.kerberos().is_some() => {
                 "an `http` task cannot use Kerberos; run `curl --negotiate` in a script"
@@ -377,7 +377,13 @@ impl Order<'_> {
         for (key, value) in &open.endpoint.options {
             self.set_default(&settings, key, json!(value));
         }
-        self.rebase(&format!("{parent}/path"), open, false)
+        let (pointer, base) = (format!("{parent}/path"), open.endpoint.url.trim_end_matches('/'));
+        let path = self.param(&pointer).as_str().unwrap_or_default();
+        if !path.starts_with("s3://") {
+            return self.rebase(&pointer, open, false);
+        }
+        let is_inside = path.strip_prefix(base).is_some_and(|rest| rest.starts_with('/'));
+        is_inside.then_some(()).ok_or_else(|| "the path must start with its URL".to_owned())
     }
 
     fn add_variables(&mut self, prefix: &str, open: &Open) {

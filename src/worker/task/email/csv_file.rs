@@ -2,20 +2,14 @@
 
 use std::borrow::Cow;
 
-use csv::{ReaderBuilder, StringRecord, Terminator, WriterBuilder};
-use encoding_rs::{Encoding, UTF_8};
+use csv::{Position, StringRecord, Terminator, WriterBuilder};
+use quorate_runtime::csv::{Record, Records};
 
 use super::Inputs;
 use super::table::is_number;
 
 /// Maximum number of records: the height of a sheet in Excel.
 const RECORDS_MAX: usize = 1_048_576;
-
-/// The delimiters, starting with the least likely to be a part of a column's name.
-const DELIMITERS: [u8; 4] = *b"\t;,|";
-
-/// A record that is added to the file. A quote that is never closed swallows it.
-const END: &str = "\0";
 
 /// The characters that start a formula. Excel in East Asia also takes the full-width forms.
 const FORMULA_STARTS: [char; 8] =
@@ -26,74 +20,24 @@ pub(super) struct CsvFile {
     pub(super) records: Vec<StringRecord>,
 }
 
-fn decode(bytes: &[u8], label: &str) -> Result<String, String> {
-    let named = if label.is_empty() { Some(UTF_8) } else { Encoding::for_label(label.as_bytes()) };
-    let named = named.ok_or_else(|| {
-        format!("unknown encoding {label:?}; use a name such as gbk or windows-1252")
-    })?;
-    // A byte-order mark overrides the name.
-    let (text, encoding, is_malformed) = named.decode(bytes);
-    if text.contains(END) {
-        return Err("it is not a text file; save it as CSV in UTF-8".to_owned());
-    }
-    if is_malformed {
-        let name = encoding.name();
-        return Err(format!("it is not valid {name}; set `encoding`, for example to gbk"));
-    }
-    Ok(text.into_owned())
-}
-
-fn detect_delimiter(text: &str) -> u8 {
-    let unquoted = text.trim_start().split('"').step_by(2).flat_map(str::bytes);
-    let header: Vec<u8> = unquoted.take_while(|byte| !b"\r\n".contains(byte)).collect();
-    DELIMITERS.into_iter().find(|it| header.contains(it)).unwrap_or(b',')
-}
-
 pub(super) fn read(bytes: &[u8], inputs: &Inputs) -> Result<CsvFile, String> {
-    let mut text = decode(bytes, inputs.text("encoding"))?;
-    if !text.ends_with(['\r', '\n']) {
-        text.push('\n');
-    }
-    text.push_str(END);
-    // Excel's own way to name the delimiter.
-    let (named, text) = match text.as_bytes() {
-        [b's', b'e', b'p', b'=', named, b'\r' | b'\n', ..] => (Some(*named), &text[5..]),
-        _ => (None, &text[..]),
-    };
-    let given = inputs.text("delimiter").replace("tab", "\t").bytes().next();
-    let delimiter = given.or(named).unwrap_or_else(|| detect_delimiter(text));
-    let mut builder = ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).delimiter(delimiter);
-    let mut records: Vec<StringRecord> = Vec::new();
-    for record in builder.from_reader(text.as_bytes()).into_records() {
-        let record = record.map_err(|error| error.to_string())?;
-        let (line, start) = record.position().map_or((0, 0), |at| (at.line(), at.byte()));
-        // The reader skips an empty line, which is a row with NULL if there is only one column.
+    let mut reader =
+        Records::open(bytes, Some(inputs.text("encoding")).filter(|it| !it.is_empty()))?;
+    reader.start(0, inputs.text("delimiter").replace("tab", "\t").chars().next())?;
+    let (mut record, mut records) = (Record::default(), Vec::<StringRecord>::new());
+    while reader.read(&mut record)? {
+        // An empty line is a row with NULL if there is only one column.
         let has_one_column = records.first().is_some_and(|header| header.len() == 1);
-        if has_one_column {
-            let count = empty_lines(text, usize::try_from(start).unwrap_or_default());
-            records.extend((0..count.min(RECORDS_MAX)).map(|_| StringRecord::from(vec![""])));
+        if has_one_column || record.fields().len() > 1 || !record.is_blank() {
+            let mut row = StringRecord::from_iter(record.fields().map(|(text, _)| text));
+            row.set_position(Some(Position::new().set_line(record.line).clone()));
+            records.push(row);
         }
         if records.len() > RECORDS_MAX {
             return Err(format!("it has more than {RECORDS_MAX} rows, which Excel cannot open"));
-        } else if record.len() == 1 && &record[0] == END {
-            break;
-        } else if record.as_slice().ends_with(END) {
-            return Err(format!("a quote in the row on line {line} is never closed"));
-        }
-        if has_one_column || record.len() > 1 || !record.as_slice().trim().is_empty() {
-            records.push(record);
         }
     }
-    Ok(CsvFile { delimiter, records })
-}
-
-/// Counts the empty lines at the position where the reader ended the previous record.
-fn empty_lines(text: &str, start: usize) -> usize {
-    let (before, after) = text.split_at_checked(start).unwrap_or_default();
-    let after = after.strip_prefix('\n').filter(|_| before.ends_with('\r')).unwrap_or(after);
-    let breaks = &after[..after.len() - after.trim_start_matches(['\r', '\n']).len()];
-    breaks.len() - breaks.matches("\r\n").count()
+    Ok(CsvFile { delimiter: u8::try_from(reader.delimiter).unwrap_or(b','), records })
 }
 
 /// Puts an apostrophe in front of a cell that a spreadsheet would evaluate.

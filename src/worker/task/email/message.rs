@@ -169,7 +169,7 @@ impl Attachments {
 
     fn add_file(&mut self, path: &str, inputs: &Inputs) -> Result<(), String> {
         let mut bytes = read_file(path)?;
-        if has_extension(path, "csv") && inputs.text("verbatim") != "true" {
+        if has_extension(path, "csv") && inputs.text("verbatim") == "false" {
             let file = csv_file::read(&bytes, inputs).map_err(|reason| {
                 format!(
                     "cannot read {path}: {reason}; to attach it unchanged, set `verbatim: true`"

@@ -17,7 +17,7 @@ use quorate_spec::uses::call::{Builtin, Call};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::child::{AttemptIdentity, Failure, Outputs, log_line};
+use quorate_runtime::task::{AttemptIdentity, Failure, Outputs, log_line};
 use table::Table;
 
 /// The argument of `quorate task`.

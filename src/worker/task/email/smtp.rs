@@ -12,7 +12,7 @@ use lettre::{Address, Message};
 use quorate_spec::connection::{VARIABLE_PREFIX, decode};
 use url::Url;
 
-use crate::task::child::{Failure, log_line};
+use quorate_runtime::task::{Failure, log_line};
 
 /// How long the server may take to accept a connection or to answer a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);

@@ -23,16 +23,6 @@ pub(super) fn is_number(text: &str) -> bool {
     text.parse().is_ok_and(f64::is_finite)
 }
 
-/// A query returns a decimal as a string if it has more digits than a float keeps.
-fn is_numeric(value: &Value) -> bool {
-    let is_long = |text: &str| {
-        text.contains('.') && text.bytes().filter(u8::is_ascii_digit).count() > f64::DIGITS as usize
-    };
-    value.is_number()
-        || value.is_null()
-        || value.as_str().is_some_and(|text| is_long(text) && is_number(text))
-}
-
 /// Rewrites a number such as `1.234,5`. Points that do not group by three leave it invalid.
 fn with_point(cell: &str) -> String {
     let (whole, _) = cell.split_once(',').unwrap_or((cell, ""));
@@ -76,7 +66,7 @@ impl Table {
         }
         let column = |(at, name): (usize, &String)| Column {
             name: name.clone(),
-            is_number: cells.iter().all(|row| is_numeric(row[at])),
+            is_number: cells.iter().all(|row| row[at].is_number() || row[at].is_null()),
         };
         let text = |value: &&Value| match value {
             Value::Null => String::new(),
@@ -174,9 +164,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_decimal_of_a_query_is_a_number_and_other_text_is_not() {
+    fn text_that_looks_like_a_number_stays_text() {
         let rows = serde_json::json!([
-            {"avg": "1.5000000000000000", "id": "12345678901234567", "version": "1.10"},
+            {"avg": 1.5, "id": "20260301.000000000123", "version": "1.10"},
             {"avg": 2.5, "id": "1", "version": "2.0"},
         ]);
         let columns = Table::of_json(&rows, &[]).unwrap().columns;

@@ -74,8 +74,9 @@ fn exact(cell: &str) -> Option<(f64, Option<usize>)> {
     let mantissa = cell.split(['e', 'E']).next()?;
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = [whole.trim_start_matches(['+', '-']), fraction.trim_end_matches('0')].concat();
-    // A long integer is an id, whose last digits matter. A long fraction may be rounded.
-    (!fraction.is_empty() || digits.trim_start_matches('0').len() <= DIGITS_MAX).then(|| {
+    // Only the end of a long fraction may be rounded, and never a whole digit.
+    let is_short = |digits: &str| digits.trim_start_matches(['+', '-', '0']).len() <= DIGITS_MAX;
+    (is_short(&digits) || mantissa == cell && is_short(&format!("{whole}00"))).then(|| {
         (number, (mantissa == cell && digits.len() <= DIGITS_MAX).then_some(fraction.len()))
     })
 }
@@ -88,5 +89,6 @@ mod tests {
     fn long_fraction_is_a_number_and_long_integer_is_not() {
         assert_eq!(exact("0.5000000000000000001"), Some((0.5, None)));
         assert_eq!(exact("12345678901234567"), None);
+        assert_eq!(exact("12345678901234567.00"), None);
     }
 }

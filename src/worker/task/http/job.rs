@@ -12,8 +12,8 @@ use hyper::StatusCode;
 use quorate_runtime::http::{HttpRequest, Response, address};
 use serde::Deserialize;
 
-use super::super::child::{Failure, in_run_zone, log_line};
 use super::{Expected, Requester, header_map, holds, judge, show};
+use quorate_runtime::task::{Failure, in_run_zone, log_line};
 
 /// Default poll interval.
 const EVERY_DEFAULT_MS: u64 = 5_000;

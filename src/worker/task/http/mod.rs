@@ -30,8 +30,9 @@ use quorate_runtime::http::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::child::{AttemptIdentity, Failure, Outputs, evaluate, in_run_zone, log_line};
-use super::{Context, Invocation, TaskKind, expectation};
+use super::{Context, Invocation, TaskKind};
+use quorate_runtime::task::expectation;
+use quorate_runtime::task::{AttemptIdentity, Failure, Outputs, evaluate, in_run_zone, log_line};
 
 /// Default request timeout.
 const TIMEOUT_DEFAULT_MS: u64 = 30_000;

@@ -11,7 +11,7 @@ use quorate_runtime::http::Response;
 use quorate_runtime::protocol::sql::SENDS_ONCE_VARIABLE;
 use tokio::time::timeout;
 
-use super::super::child::{Failure, Outputs, log_line, stop_signal};
+use quorate_runtime::task::{Failure, Outputs, log_line, stop_signal};
 
 /// How long a stopped task waits for the response to a request that changes something. The task
 /// must exit before it is killed, because only its exit code says that the request was accepted.

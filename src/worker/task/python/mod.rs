@@ -33,9 +33,9 @@ use serde::{Deserialize, Serialize};
 
 use self::installer::Step;
 use self::key::NamedIndexes;
-use super::child::log_line;
 use super::find_program;
 use crate::workspace::remove_all;
+use quorate_runtime::task::log_line;
 
 pub(crate) use inline::{allow_imports, module_folders, with_import_order};
 

@@ -31,7 +31,7 @@ inputs:
     description: The action for a result without rows.
     enum: [send, skip, fail]
   attach: {type: list, required: false, description: More files to attach.}
-  verbatim: {type: bool, default: false, description: Leave the CSV files in `attach` unchanged.}
+  verbatim: {type: bool, default: true, description: With false the CSV files in `attach` are prepared for Excel.}
   encoding: {type: string, required: false, description: The encoding of CSV files. By default UTF-8.}
   delimiter:
     type: string

@@ -17,6 +17,7 @@ pub struct ForgetNamespace {
 impl ForgetNamespace {
     pub(super) fn apply(self, state: &mut State) -> Result<Reply, Rejection> {
         state.deleted_namespaces.0.remove(&self.name);
+        state.progress.0.retain(|workflow, _| !workflow.is_in(&self.name));
         Ok(Reply::Done)
     }
 }

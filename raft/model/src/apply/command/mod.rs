@@ -67,6 +67,7 @@ mod release_task;
 pub(super) mod report_task;
 mod request_approval;
 mod reset_clock;
+mod reset_cursor;
 mod resolve_date;
 mod resume_run;
 mod resume_schedule;
@@ -175,6 +176,7 @@ pub use release_task::ReleaseTask;
 pub use report_task::ReportTask;
 pub use request_approval::RequestApproval;
 pub use reset_clock::{RESET_MIN, ResetClock};
+pub use reset_cursor::ResetCursor;
 pub use resolve_date::ResolveDate;
 pub use resume_run::ResumeRun;
 pub use resume_schedule::ResumeSchedule;
@@ -447,6 +449,9 @@ pub enum Command {
     /// See [`RecordLineage`].
     #[serde(serialize_with = "crate::format::since::<6, _, _>")]
     RecordLineage(RecordLineage),
+    /// See [`ResetCursor`].
+    #[serde(serialize_with = "crate::format::since::<6, _, _>")]
+    ResetCursor(ResetCursor),
 }
 
 /// Maximum size of a stored reason in bytes. Reasons are human-readable and stay in memory with
@@ -603,6 +608,7 @@ impl Command {
             Self::StartStep(c) => c.apply(state, output),
             Self::Deploy(c) => c.apply(state, output),
             Self::KeepResults(c) => c.apply(state, output),
+            Self::ResetCursor(c) => c.apply(state, output),
             Self::TakeOverJob(c) => c.apply(state, output),
             Self::AbandonJob(c) => c.apply(state, output),
         }

@@ -110,7 +110,7 @@ impl ReportTask {
             ..
         } = self;
         let error = error.0.map(truncate_reason);
-        let outcome = state.with_valid_skips(task, outcome);
+        let outcome = state.with_cursor(task, state.with_valid_skips(task, outcome));
         let is_running_or_held = state.task(task).is_ok_and(|found| {
             found.attempts_begun == attempt
                 && matches!(found.status, TaskStatus::Running(_) | TaskStatus::Held)

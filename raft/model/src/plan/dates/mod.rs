@@ -14,6 +14,7 @@ mod last_run;
 mod moves;
 mod overdue;
 mod previous;
+mod rows;
 mod sequence;
 mod silence;
 mod sources;
@@ -46,6 +47,7 @@ pub use frame::Frame;
 pub use gate::{PlannedDates, Reader};
 pub use overdue::{FreshnessCheck, WATCHED_DATES_MAX};
 pub use previous::SKIPPED_DATES_MAX;
+pub use rows::declares_rows;
 use sequence::ScheduledTime;
 pub(super) use timetable::Timetable;
 
@@ -145,6 +147,8 @@ pub struct Dates<'a> {
     /// The withdrawals that take the place of a workflow's stored ones.
     withdrawals: BTreeMap<Name, Vec<Withdrawal>>,
     ignores_withdrawals: Cell<bool>,
+    /// Whether only changed rows make a date stale; see [`Self::for_automatic_repair`].
+    sees_only_rows: bool,
 }
 
 impl fmt::Debug for Dates<'_> {
@@ -170,6 +174,15 @@ struct Live {
     zones: RefCell<BTreeMap<u32, Option<String>>>,
     /// By the old versions that were looked up.
     added_waits: RefCell<BTreeMap<u32, added_waits::AddedWaits>>,
+    /// Set if a task has `dated_by`.
+    loaded: Option<Loaded>,
+    repairs_stale: bool,
+}
+
+/// The latest version of a workflow, and the progress of its tasks.
+struct Loaded {
+    definition: Arc<Definition>,
+    progress: crate::state::progress::ByTask,
 }
 
 impl<'a> Dates<'a> {
@@ -186,7 +199,20 @@ impl<'a> Dates<'a> {
         withdrawals: BTreeMap<Name, Vec<Withdrawal>>,
     ) -> Self {
         let (live, records_read, ignores_withdrawals) = Default::default();
-        Self { source, live, records_read, withdrawals, ignores_withdrawals }
+        Self { source, live, records_read, withdrawals, ignores_withdrawals, sees_only_rows: false }
+    }
+
+    /// Starts a series of queries in which upstream dates are stale only by changed rows, and pass
+    /// that on only in workflows that have `repair_stale`.
+    #[must_use]
+    pub fn for_automatic_repair(source: &'a dyn DateSource) -> Self {
+        Self { sees_only_rows: true, ignores_withdrawals: Cell::new(true), ..Self::new(source) }
+    }
+
+    /// Whether [`Self::for_automatic_repair`] has started the queries.
+    #[must_use]
+    pub const fn is_for_automatic_repair(&self) -> bool {
+        self.sees_only_rows
     }
 
     /// Returns one date. See [`mark_stale`](Self::mark_stale) for changes in upstream workflows.
@@ -464,8 +490,15 @@ impl<'a> Dates<'a> {
                 let standing = state.standing(run);
                 standing.has_date() && standing != Standing::Early
             });
-            let owner = Timetable::owner(state, workflow);
+            let (owner, latest) =
+                (Timetable::owner(state, workflow), state.latest_definition(workflow));
+            let loads = latest.filter(|it| it.tasks.iter().any(|task| *task.is_dated));
             Live {
+                loaded: loads.map(|it| Loaded {
+                    definition: Arc::clone(it),
+                    progress: state.progress.get(workflow).cloned().unwrap_or_default(),
+                }),
+                repairs_stale: latest.is_some_and(|it| *it.repairs_stale),
                 runs: runs.map(share).collect(),
                 resets: state.resets.to_vec(),
                 timetable: owner.map(|owner| Timetable::of(state, owner)),

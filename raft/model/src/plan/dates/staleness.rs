@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::rows::Rows;
 use super::{Dates, instant, is_previous, window_ranges};
 use crate::types::date::{Date, DateState, Staleness};
 use crate::types::date_record::{Part, RunRecord};
@@ -44,6 +45,7 @@ struct Read {
     expected_until: Option<UnixMs>,
     /// The reader's date, if the span is of its own workflow.
     own_date: Option<UnixMs>,
+    rows: Rows,
 }
 
 /// The facts about an upstream date that its readers need.
@@ -203,6 +205,10 @@ impl Search {
     /// Returns a date that makes the read stale, or else links the read to those of its dates.
     fn examine(&mut self, dates: &Dates<'_>, id: usize) -> Result<Option<UnixMs>, String> {
         let read = self.reads[id].clone();
+        let is_mended = || dates.live(&read.span.workflow).repairs_stale;
+        if read.rows.missed.is_some() || dates.sees_only_rows && !is_mended() {
+            return Ok(read.rows.missed);
+        }
         let upstream = self.load(dates, &read.span)?;
         let was_read = |date: &&Upstream| {
             let had_result = date.first_result.is_some_and(|index| index <= read.index);
@@ -213,7 +219,10 @@ impl Search {
             let overlaps =
                 |it: &Range<LogIndex>| it.start < read.worked_until && it.end > read.index;
             let was_torn = read.span.until.is_none() && date.damaged.iter().any(overlaps);
-            if date.is_stale || date.last_success > Some(read.index) || was_torn || date.was_rerun {
+            let was_written = date.last_success > Some(read.index) || was_torn;
+            let has_changed =
+                date.is_stale || was_written && !read.rows.are_exact || date.was_rerun;
+            if has_changed && !dates.sees_only_rows {
                 return Ok(Some(date.at));
             }
             date.reads.iter().for_each(|&other| self.readers[other].push((id, date.at)));
@@ -300,11 +309,12 @@ fn reads_of(
         } else {
             window_ranges(&input.window, date.at, run.since, run.outline.timezone.as_deref())
         };
+        let rows = dates.rows((own, run), input, index);
         for range in ranges {
             let (workflow, task) = (input.workflow.clone(), input.task.clone());
             let until = input.is_call.then_some(index);
             let span = Span { workflow, task, from: range.start, to: range.end, until };
-            reads.push(Read { span, index, worked_until, expected_until, own_date });
+            reads.push(Read { span, index, worked_until, expected_until, own_date, rows });
         }
     }
     Ok(reads)

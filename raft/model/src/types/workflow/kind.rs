@@ -113,7 +113,7 @@ kinds! {
     /// A copy of rows. Its session is the one with the target.
     Copy = "copy" {
         connections: &[("/from", Service::Database), ("/to", Service::Database)],
-        has_session: true
+        has_session: true, uses_proxies: true
     }
     /// A remote job that the scripts of a task template drive.
     Hooks = "hooks" {}

@@ -41,6 +41,7 @@ use crate::types::exit::ExitCodes;
 use crate::types::id::{DurationMs, Json, LogIndex, Name, UnixMs};
 use crate::types::intervention::Pause;
 use crate::types::namespace::Namespace;
+use crate::types::progress::CursorSpec;
 use crate::types::run::RunEnd;
 use crate::types::schedule::Schedule;
 use crate::types::trigger::TriggerState;
@@ -230,6 +231,9 @@ pub struct Definition {
     /// The ids that its tasks have in other versions, each with the id in this one.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub task_aliases: Since<6, BTreeMap<Name, Name>>,
+    /// Whether the leader repairs the dates that changed rows have made stale.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub repairs_stale: Since<6, bool>,
 }
 
 /// The estimated JSON size of a task in bytes, used to size the buffer for hashing.
@@ -453,6 +457,13 @@ pub struct TaskDefinition {
     /// The addresses of those outlets that have one.
     #[serde(default, skip_serializing_if = "Since::is_omitted")]
     pub addresses: Since<6, Box<[(String, Address)]>>,
+    /// Set if each run continues where the last success ended.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub cursor: Since<6, Option<Box<CursorSpec>>>,
+    /// Whether the task reports the dates of the rows that it changes. Those rows, and not its own
+    /// dates, then make its readers stale.
+    #[serde(default, skip_serializing_if = "Since::is_omitted")]
+    pub is_dated: Since<6, bool>,
 }
 
 impl TaskDefinition {
@@ -510,6 +521,8 @@ impl TaskDefinition {
             conduct: Since::default(),
             outlets: Since::default(),
             addresses: Since::default(),
+            cursor: Since(None),
+            is_dated: Since(false),
         }
     }
 

@@ -315,6 +315,7 @@ pub(super) fn plan_line(command: &Command) -> String {
         | Command::DeleteWorkflow(_)
         | Command::Deploy(_)
         | Command::KeepResults(_)
+        | Command::ResetCursor(_)
         | Command::StartRun(_)
         | Command::CancelRun(_)
         | Command::ReportTask(_)
