@@ -32,6 +32,7 @@
 )]
 
 mod ability;
+mod comparisons;
 mod connection;
 pub mod copy;
 mod dolphin;
@@ -40,7 +41,6 @@ mod jdbc;
 mod literal;
 mod mysql;
 mod notice;
-mod numbers;
 mod offsets;
 mod once;
 mod own_ca;

@@ -29,7 +29,7 @@ fn instant(value: &Value) -> Option<Moment> {
 
 /// Converts the parameters of the statements in which the server would silently misread them.
 pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> Result<(), Failure> {
-    super::numbers::adapt(session, task).await?;
+    super::comparisons::adapt(session, task).await?;
     let used = task.statements.iter().flat_map(Statement::names);
     let twin = |name: &str| {
         let text = instant(task.values.get(name)?)?.text()?;

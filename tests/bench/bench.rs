@@ -20,6 +20,7 @@ mod home;
 mod http;
 mod large_pages;
 mod load;
+mod loads;
 mod local_run;
 mod logs;
 mod namespaces;
@@ -176,6 +177,8 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "W13" => object_store::large_artifact(scale).await,
         "W14" => copy::between_databases(scale).await,
         "W19" => copy::upsert(scale).await,
+        "W21" => loads::incremental(scale).await,
+        "W22" => loads::parquet(scale).await,
         "W16" => local_run::repeated(scale),
         "W18" => secrets::shared(scale).await,
         "W17" => flows::chain(scale).await,

@@ -32,7 +32,7 @@ const TABLE: &str = "create table orders (id bigint, customer int, amount numeri
 const OTHER_TYPES: &str = "select id::int, customer::bigint, amount::numeric(14,4), \
      placed::timestamp, note::varchar from orders";
 
-const CHECKSUM: &str = "select count(*), sum(id), sum(customer), sum(amount), max(placed), \
+pub(crate) const CHECKSUM: &str = "select count(*), sum(id), sum(customer), sum(amount), max(placed), \
      sum(hashtext(note)) from orders";
 
 /// The script that a user of psql would write for an upsert.
@@ -44,7 +44,7 @@ const STAGED_UPSERT: &str = "create temp table staging (like orders); copy stagi
 /// A server with a socket in its folder. Stopped when dropped.
 pub(crate) struct Postgres {
     programs: PathBuf,
-    home: tempfile::TempDir,
+    pub(crate) home: tempfile::TempDir,
 }
 
 impl Postgres {
@@ -93,7 +93,7 @@ impl Postgres {
         psql
     }
 
-    fn query(&self, database: &str, sql: &str) -> Result<String> {
+    pub(crate) fn query(&self, database: &str, sql: &str) -> Result<String> {
         output(&mut self.psql(database, sql))
     }
 
@@ -109,7 +109,7 @@ impl Postgres {
     }
 
     /// Checks the copied rows, and empties the target for the next round.
-    fn verify(&self, checksum: &str) -> Result<()> {
+    pub(crate) fn verify(&self, checksum: &str) -> Result<()> {
         if self.query("target", CHECKSUM)? != checksum {
             return Err("the copied rows differ from the source".to_owned());
         }
@@ -133,9 +133,14 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Starts a server with a full source and an empty target. Returns the source's checksum too.
-fn with_orders(programs: PathBuf, rows: u32) -> Result<(Postgres, String)> {
-    let postgres =
-        Postgres::start(programs, "-c listen_addresses= -c autovacuum=off -c max_wal_size=2GB")?;
+/// With an empty `address`, it has only its socket.
+pub(crate) fn with_orders(
+    programs: PathBuf,
+    rows: u32,
+    address: &str,
+) -> Result<(Postgres, String)> {
+    let options = format!("-c listen_addresses={address} -c autovacuum=off -c max_wal_size=2GB");
+    let postgres = Postgres::start(programs, &options)?;
     let fill = format!(
         "insert into orders select n, n % 9973, n / 100.0, to_timestamp(1767225600 + n), \
          md5(n::text) from generate_series(1, {rows}) n"
@@ -155,7 +160,7 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     };
     let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 3) };
-    let (postgres, checksum) = with_orders(programs, rows)?;
+    let (postgres, checksum) = with_orders(programs, rows, "")?;
     let (servers, peak) = (Servers::start(1, &[]).await?, Cell::new(0.0));
     let copy = async |query: &str| -> Result<f64> {
         let from = json!({"connection": postgres.url("postgres"), "query": query});
@@ -197,7 +202,7 @@ pub(crate) async fn upsert(scale: Scale) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     };
     let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 2) };
-    let (postgres, checksum) = with_orders(programs, rows)?;
+    let (postgres, checksum) = with_orders(programs, rows, "")?;
     postgres.query("target", "alter table orders add primary key (id)")?;
     let old = format!(
         "insert into orders (id, note) select n, 'old' from generate_series(2, {rows}, 2) n"
@@ -234,7 +239,7 @@ pub(crate) async fn upsert(scale: Scale) -> Result<Vec<Figure>> {
 }
 
 /// Follows the peak memory of the copy task whose workspace is in `folder`.
-async fn watch_memory(folder: &Path, peak: &Cell<f64>) -> Infallible {
+pub(crate) async fn watch_memory(folder: &Path, peak: &Cell<f64>) -> Infallible {
     let arguments = format!("\0task\0copy\0{}", folder.display());
     let find = || {
         let mut processes = fs::read_dir("/proc").ok()?.flatten();

@@ -14,8 +14,8 @@ use crate::report::{Figure, Goal, median};
 use crate::servers::Servers;
 use crate::works::{RUN_WITHIN, Result, Scale, text};
 
-/// Names a Python that has the packages `prefect` and `dbos`, or `restate-sdk` and `hypercorn`.
-const PEERS: &str = "QUORATE_BENCH_PEERS_PYTHON";
+/// Names a Python that has the packages of the peers, which `scripts/bench` lists.
+pub(crate) const PEERS: &str = "QUORATE_BENCH_PEERS_PYTHON";
 
 /// Names the program `restate-server`.
 const RESTATE: &str = "QUORATE_BENCH_RESTATE";

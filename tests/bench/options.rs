@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use crate::load::WORKFLOWS;
 use crate::works::Result;
 
-/// The last six leave gibibytes for the kernel to write back or discard.
-const TASK_ROWS: [&str; 24] = [
+/// The last eight leave gibibytes for the kernel to write back or discard.
+const TASK_ROWS: [&str; 26] = [
     "W7", "model", "W8", "W6", "W5", "W1", "W15", "W3", "W4", "T1", "F1", "F2", "F3", "R1", "W16",
-    "W17", "W20", "W18", "W11", "W12", "W13", "W14", "W19", "W10",
+    "W17", "W20", "W18", "W11", "W12", "W13", "W14", "W19", "W21", "W22", "W10",
 ];
 const SCHEDULE_ROWS: [&str; 4] = ["S1", "S2", "S3", "S4"];
 const SCALE_ROWS: [&str; 16] = [

@@ -29,6 +29,8 @@ mod harness;
 mod history_damage;
 mod hop;
 mod idempotency;
+#[cfg(feature = "sql")]
+mod incremental;
 mod inputs;
 mod judge;
 mod lineage;

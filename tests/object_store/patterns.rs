@@ -133,3 +133,27 @@ fn sensor_takes_its_bucket_and_keys_from_a_connection() {
     let run = node.succeed("see", &sensor("file: {connection: lake, path: '/*.csv'}"));
     node.run(&format!("logs {run} say")).prints("s3://lake/in/a.csv|3|1\n");
 }
+
+#[test]
+#[cfg(feature = "sql")]
+fn copy_reads_a_pattern_and_publishes_only_a_checked_object() {
+    let Some(minio) = minio() else { return skipped() };
+    let node = Node::started("--dev");
+    let set = format!("quorate connection set lake s3://{KEY_ID}@lake --password-stdin");
+    node.user.run_with_stdin(&format!("{set} --option endpoint={}", minio.endpoint), KEY).exits(0);
+    minio.put("in/a.csv", "n\n1\n");
+    minio.put("in/b.csv", "n\n2\n");
+    let source = |count: u32| {
+        format!(
+            "tasks:\n\
+             - {{id: join, copy: {{from: {{connection: lake, csv: 's3://lake/in/*.csv'}}, \
+               to: {{connection: lake, parquet: /out/all.parquet}}, expect: response.count == {count}}}}}\n\
+             - {{id: back, needs: join, copy: {{from: {{connection: lake, parquet: /out/all.parquet}}, \
+               to: {{csv: all.csv}}}}}}\n"
+        )
+    };
+    node.run(&format!("wait {}", node.submit("join", &source(3)))).exits(3);
+    assert_eq!(minio.keys(), ["in/a.csv", "in/b.csv"]);
+    let run = node.succeed("join", &source(2));
+    assert!(node.artifacts(&run).values().any(|it| it == b"n\n1\n2\n"));
+}

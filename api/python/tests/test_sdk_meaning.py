@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import pty
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -250,6 +252,34 @@ def test_a_test_can_run_the_compiled_graph(
     assert testing.run(file, {"n": 4, "sizes": [1]}).outputs == {"half": "2"}
     assert testing.run(file, {"n": None}, date="2026-03-09", check=False).failed_tasks == ["half"]
     assert project.notes() == ["'failed' 9"]
+
+
+def test_a_copy_loads_the_table_of_a_task(project: Project, tmp_path: Path) -> None:
+    project.env["QUORATE_PYTHON"] = tool("QUORATE_TEST_DATA_PYTHON")
+    project.run(f"""
+        import numpy as np, pandas as pd, polars as pl
+        @task
+        def frame():
+            return pd.DataFrame({{"id": [2**60 + 1], "code": ["007"]}}).set_index("id")
+        @task
+        def part(n):
+            return pl.DataFrame({{"id": [n], "code": ["x"]}})
+        @task
+        def ratios():
+            return pd.Series(pd.arrays.FloatingArray(np.array([np.nan, 0]), np.array([False, True])))
+        @task
+        def check(values):
+            assert values.isna().tolist() == [False, True]
+        @workflow
+        def main():
+            to = {{"connection": "sqlite:{tmp_path}/a.db", "table": "t", "create": True}}
+            step("one", copy={{"from": frame(), "to": to}})
+            step("many", copy={{"from": part.map([1, 2]), "to": to}})
+            check(ratios())
+    """)
+    with closing(sqlite3.connect(tmp_path / "a.db")) as database:
+        rows = database.execute("select id, code from t order by id").fetchall()
+    assert rows == [(1, "x"), (2, "x"), (2**60 + 1, "007")]
 
 
 def test_values_of_data_libraries_arrive_equal(project: Project) -> None:

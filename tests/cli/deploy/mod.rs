@@ -4,6 +4,7 @@ mod accepted;
 mod assets;
 mod directories;
 mod files;
+mod incremental;
 mod missing;
 mod overwrite;
 mod parameters;

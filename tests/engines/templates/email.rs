@@ -89,7 +89,7 @@ fn every_row_of_a_file_is_sent_or_the_task_fails() {
         ("fail", json!({"csv": empty, "if_empty": "fail"}), "has no rows"),
         ("cut", json!({"csv": "out/cut.csv"}), "line 2 has 1 fields"),
         ("wide", json!({"csv": "out/wide.csv", "format": "both"}), "a workbook cannot hold"),
-        ("garbled", json!({"attach": gbk}), "set `encoding`"),
+        ("garbled", json!({"attach": gbk, "verbatim": false}), "set `encoding`"),
         ("outside", json!({"attach": "out/../out/raw.bin"}), "outside the task's folder"),
         ("address", json!({"to": "a@example.com\nBcc: eve@example.com"}), "invalid address"),
     ];
@@ -97,8 +97,11 @@ fn every_row_of_a_file_is_sent_or_the_task_fails() {
         task("long", json!({"csv": "out/long.csv", "numbers": "n"})),
         task("send", json!({"csv": empty})),
         task("skip", json!({"rows": [], "if_empty": "skip"})),
-        task("files", json!({"attach": [gbk, "out/raw.bin"], "encoding": "gbk"})),
-        task("verbatim", json!({"attach": gbk, "verbatim": true})),
+        task(
+            "files",
+            json!({"attach": [gbk, "out/raw.bin"], "encoding": "gbk", "verbatim": false}),
+        ),
+        task("verbatim", json!({"attach": gbk})),
     ];
     tasks.extend(failing.iter().map(|(id, with, _)| task(id, with.clone())));
     let run = submit(&rig, script, tasks);

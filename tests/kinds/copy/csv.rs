@@ -38,7 +38,7 @@ fn spreadsheet_files_give_the_same_row() {
         (format!("\u{feff}{plain}\n").replace('\n', "\r\n").into(), json!({})),
         (plain.replace('\n', "\r").into(), json!({})),
         (utf16(&format!("\u{feff}{tabs}")), json!({})),
-        (utf16(&tabs), json!({})),
+        (utf16(&tabs), json!({"encoding": "utf-16le"})),
         (latin, json!({"encoding": "windows-1252"})),
         ("ID;Full Name;Amount;Day;;\n7;Zoë;1.234,50;01.02.2026;;\n;;;;;\n\n".into(), json!({})),
         (format!("sep=~\n{}", plain.replace(',', "~")).into(), json!({})),
@@ -79,7 +79,8 @@ fn a_doubtful_file_names_the_cause_and_changes_nothing() {
         let file = format!("{HEADER}{rows}");
         load(&user, &shop, file.as_bytes(), json!({})).exits(1).prints_stderr(cause);
     }
-    let files: [(&[u8], Value, &str); 6] = [
+    let files: [(&[u8], Value, &str); 7] = [
+        (b"i\0d\0\n\x001\0", json!({}), "utf-16le"),
         (b"", json!({}), "the file is empty"),
         (b"PK\x03\x04", json!({}), "save the sheet as CSV"),
         (b"full_name\nZo\xeb\n", json!({}), "line 2 is not valid UTF-8; set `encoding`"),

@@ -1,8 +1,11 @@
 //! `copy` tasks, judged by the rows and files that they leave.
 
 mod clients;
+mod comparisons;
 mod csv;
+mod cursor;
 mod effects;
+mod files;
 mod matrix;
 mod names;
 mod upsert;
@@ -59,10 +62,19 @@ fn attempt(user: &User, copy: &Value) -> Ran {
 }
 
 fn command(user: &User, copy: &Value) -> Command {
+    stored_command(user, &stored(copy))
+}
+
+/// Returns the parameters that a copy compiles to.
+fn stored(copy: &Value) -> Value {
     let file = json!({"tasks": [{"id": "a", "copy": copy}]}).to_string();
     let definition = quorate_api::spec::parse(&file, Some("w")).unwrap().definition;
     let Action::Work { params, .. } = &definition.tasks[0].action else { panic!("{file}") };
-    let spec = user.file("spec.json", &params.value().to_string());
+    params.value()
+}
+
+fn stored_command(user: &User, spec: &Value) -> Command {
+    let spec = user.file("spec.json", &spec.to_string());
     let mut command = user.command(&format!("quorate task copy {spec}"));
     command
         .current_dir(user.home.path())

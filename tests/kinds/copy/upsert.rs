@@ -134,6 +134,12 @@ fn postgresql_upserts_are_atomic() {
     binary(&["id"], "select null::int as id, 8 as n").exits(1).prints_stderr("needs a key");
     binary(&["id", "m"], "select 1 as id, 8 as m").exits(1).prints_stderr("no primary key");
     assert_eq!(store.run("select id, n from parts order by id"), "1|7\n2|7");
+
+    store.run("create table products (id serial, code int unique)");
+    for _ in 0..2 {
+        attempt(&User::new(), &task(&store, "products", &["code"], "select 5 code")).exits(0);
+    }
+    assert_eq!(store.run("select last_value from products_id_seq"), "1");
 }
 
 #[test]
@@ -169,6 +175,20 @@ fn sqlite_upserts_are_atomic() {
     within["from"]["connection"] = json!(store.url);
     attempt(&user, &within).exits(0);
     assert_eq!(store.run("select * from mail;"), "1|a|3");
+
+    store.run("create table readings (at datetime primary key, n int);");
+    let to = json!({"connection": format!("{}?timezone=UTC", store.url), "table": "readings", "upsert": ["at"]});
+    for key in [
+        "2026-03-01T10:00:00",
+        "2026-03-01 10:00:00.000000",
+        "2026-03-01T10:00:00Z",
+        "2026-03-01 10:00",
+    ] {
+        store.run(&format!("delete from readings; insert into readings values ('{key}', 1);"));
+        user.file("a.csv", &format!("at,n\n{key},2\n"));
+        attempt(&user, &json!({"from": {"csv": "a.csv"}, "to": to})).exits(0);
+        assert_eq!(store.run("select n from readings;"), "2", "{key}");
+    }
 }
 
 #[test]

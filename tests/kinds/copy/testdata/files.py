@@ -1,0 +1,64 @@
+"""Write and compare files with pyarrow, pandas and openpyxl. The arguments name a function."""
+
+import gzip
+import sys
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from pathlib import Path
+
+import openpyxl
+import pandas
+import pyarrow as arrow
+from pyarrow import parquet
+
+
+def types():
+    local = datetime.fromisoformat("1969-12-31 23:59:59.999999")
+    columns = {
+        "small": (arrow.int8(), -128),
+        "large": (arrow.int64(), -(2**63)),
+        "wide": (arrow.uint64(), 2**64 - 1),
+        "ratio": (arrow.float64(), 0.1 + 0.2),
+        "price": (arrow.decimal128(26, 6), Decimal("-12345678901234567890.123456")),
+        "flag": (arrow.bool_(), True),
+        "note": (arrow.string(), "007 \t\\N\n订单😀 "),
+        "raw": (arrow.binary(), b"\x00\xff"),
+        "day": (arrow.date32(), date(9999, 12, 31)),
+        "clock": (arrow.time64("us"), time(23, 59, 59, 1)),
+        "local": (arrow.timestamp("us"), local),
+        "instant": (arrow.timestamp("us", "Asia/Shanghai"), datetime(2026, 3, 1, 2, 0, 0, 1, UTC)),
+        "nanos": (arrow.timestamp("ns"), 1_772_323_200_000_000_001),
+    }
+    arrays = {name: arrow.array([value, None], kind) for name, (kind, value) in columns.items()}
+    parquet.write_table(arrow.table({"id": [1, 2]} | arrays), "types.parquet", compression="zstd")
+
+
+def differences(one, other):
+    one, other = (parquet.read_table(path).to_pydict() for path in (one, other))
+    print(*(name for name, values in one.items() if other.get(name) != values))
+
+
+def defaults():
+    days = [date(2026, 3, 1), date(2026, 3, 2)]
+    columns = {"id": [1, 2], "name": ["007", None], "amount": [1.5, None], "day": days}
+    frame = pandas.DataFrame(columns | {"is_new": [True, False]}, index=[7, 3])
+    frame.to_csv("pandas.csv")
+    frame.to_csv("pandas.csv.gz")
+    frame.to_parquet("pandas.parquet")
+    frame.to_parquet("lake", partition_cols=["day"])
+    frame.to_json("pandas.jsonl", orient="records", lines=True, date_format="iso")
+    frame.to_excel("pandas.xlsx")
+
+
+def doubtful():
+    parquet.write_table(arrow.table({"id": [[1, 2]]}), "nested.parquet")
+    Path("cut.csv.gz").write_bytes(gzip.compress(b"id\n" + b"1\n" * 9)[:-8])
+    book = openpyxl.Workbook()
+    for name, value in [("formula", "=1+1"), ("error", "#DIV/0!")]:
+        sheet = book.create_sheet(name)
+        sheet.append(["id"])
+        sheet.append([value])
+    book.save("sheets.xlsx")
+
+
+globals()[sys.argv[1]](*sys.argv[2:])
