@@ -68,7 +68,7 @@ fn a_cursor_survives_a_rename_and_can_be_reset() {
     repo.edit("feed.quorate.yaml", "id: fetch", "id: pull\n    renamed_from: fetch");
     repo.apply().exits(0);
     repo.run_days("news", 2, 2).exits(0);
-    repo.run("quorate cursor reset news pull").exits(1).prints_stderr("--yes");
+    repo.run("quorate cursor reset news pull").exits(2).prints_stderr("--yes");
     repo.run("quorate cursor reset news fetched --yes").prints_stderr("fetched");
     repo.run("quorate cursor reset news pull --to 007 --yes").exits(0);
     repo.run_days("news", 4, 4).exits(0);

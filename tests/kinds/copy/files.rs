@@ -86,6 +86,7 @@ fn the_default_files_of_pandas_and_r_give_the_same_rows() {
         json!({"parquet": "lake/*/*.parquet"}),
         json!({"jsonl": "pandas.jsonl"}),
         json!({"xlsx": "pandas.xlsx"}),
+        json!({"xlsx": "chinese.xlsx"}),
     ] {
         copy(&user, &from, &json!({"connection": store.url, "table": "t", "replace": true}))
             .exits(0);

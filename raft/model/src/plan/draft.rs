@@ -78,6 +78,8 @@ impl Draft {
             let unrendered = Unrendered::of(state, task);
             if unrendered.is_some() {
                 needed.add_run(state, task.run);
+                let workflow = state.runs().get(&task.run).map(|run| &run.workflow);
+                needed.workflows.extend(workflow.filter(|it| state.progress.contains_key(*it)));
             }
             (command, unrendered)
         };

@@ -45,6 +45,7 @@ impl<'a> Forecast<'a> {
             && matches!(spec.action, Action::Work { .. })
             && (running.token, running.worker) == (report.token, report.worker)
             && state.workers().get(&report.worker)?.running.contains(&report.task)
+            && spec.cursor.is_none()
             && run.can_start_tasks()
             && !state.lacks_turn(report.task.run)
             && !(spec.active_limits.is_set() && state.has_parked_rivals(report.task))

@@ -409,6 +409,8 @@ impl State {
         excerpt.workflows.extend(workflows.iter().filter_map(workflow));
         let packed = |&name: &&Name| Some((name.clone(), Arc::clone(self.packed.get(name)?)));
         excerpt.packed.0.extend(workflows.iter().filter_map(packed));
+        let progress = |&name: &&Name| Some((name.clone(), self.progress.get(name)?.clone()));
+        excerpt.progress.0.extend(workflows.iter().filter_map(progress));
         let used = excerpt.runs.values().map(|run| run.definition);
         let used = used.chain(workflows.iter().flat_map(|name| self.whole_versions(name)));
         excerpt.definitions.extend(used.map(|id| (id, self.stored(id).clone())));

@@ -18,6 +18,9 @@ use crate::copy::table::Field;
 /// How many rows of each column are decoded at a time.
 const CHUNK_ROWS: usize = 512;
 
+/// How many empty pages may lie among those rows.
+const EMPTY_PAGES_MAX: usize = 10_000;
+
 /// The start of the name under which pandas stores an index without one.
 const UNNAMED_INDEX: &str = "__index_level_";
 
@@ -80,7 +83,11 @@ impl Chunk {
         write: impl Fn(&T::T, &mut String) -> Option<()>,
     ) -> Result<(), ParquetError> {
         let (mut levels, mut values) = (Vec::with_capacity(rows), Vec::with_capacity(rows));
-        let (read, ..) = reader.read_records(rows, Some(&mut levels), None, &mut values)?;
+        // The reader also stops at an empty page.
+        let (mut read, mut tries) = (0, 0..rows + EMPTY_PAGES_MAX);
+        while read < rows && tries.next().is_some() {
+            read += reader.read_records(rows - read, Some(&mut levels), None, &mut values)?.0;
+        }
         if read != rows {
             return Err(ParquetError::General("a column has fewer rows than its file".to_owned()));
         }

@@ -1,9 +1,12 @@
 //! Reads one sheet of an Excel workbook. A formula gives the value that was saved with it.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::BufReader;
 
-use calamine::{DataRef, ExcelDateTime, Reader as _, SheetVisible, Xlsx, XlsxCellFormula};
+use calamine::{
+    DataRef, ExcelDateTime, Reader as _, SheetVisible, Xlsx, XlsxCellFormula, XlsxError,
+};
 use quorate_runtime::task::Failure;
 
 use super::input::Input;
@@ -17,6 +20,9 @@ const DAY_MS: f64 = 86_400_000.0;
 
 /// The columns of a sheet, beyond which a cell is damaged.
 const WIDTH_MAX: usize = 16_384;
+
+/// The Chinese, Japanese and Korean names of the format General, which calamine 0.41 takes for dates.
+const GENERAL: [&str; 3] = ["G/通用格式", "G/標準", "G/표준"];
 
 type Workbook = Xlsx<BufReader<File>>;
 
@@ -42,18 +48,37 @@ fn open(import: &Import, input: &Input) -> Result<(Workbook, String), String> {
     Ok((book, name))
 }
 
+/// Returns the positions of the cells whose format has a name in [`GENERAL`].
+fn plain_numbers(book: &mut Workbook, sheet: &str) -> Result<HashSet<(u32, u32)>, XlsxError> {
+    let mut cells = book.worksheet_cells_reader(sheet)?;
+    let formats = cells.styles().iter().map(|style| style.number_format.as_ref());
+    let is_general = |code: &str| GENERAL.iter().any(|name| code.contains(name));
+    let marks = Vec::from_iter(formats.map(|it| it.is_some_and(|it| is_general(&it.format_code))));
+    let (mut found, has_some) = (HashSet::new(), marks.contains(&true));
+    while has_some && let Some((row, column, style)) = cells.next_style_id()? {
+        found.extend((marks.get(style) == Some(&true)).then_some((row, column)));
+    }
+    Ok(found)
+}
+
 /// Returns a function that gives the next row which is not empty.
 fn rows<'b>(
     import: &'b Import,
     (book, sheet): &'b mut (Workbook, String),
 ) -> Result<impl FnMut() -> Result<Option<Row>, String> + 'b, String> {
+    let plain = plain_numbers(book, sheet).map_err(|error| error.to_string())?;
     let mut cells = book.worksheet_cells_reader(sheet).map_err(|error| error.to_string())?;
     let (mut row, mut has_ended): (Option<Row>, _) = (None, false);
     Ok(move || {
         while !has_ended {
             let next = cells.next_cell_with_formula().map_err(|error| error.to_string())?;
             has_ended = next.is_none();
-            let Some(next) = next.filter(|it| it.pos.0 >= import.skip_lines) else { continue };
+            let Some(mut next) = next.filter(|it| it.pos.0 >= import.skip_lines) else { continue };
+            if let DataRef::DateTime(time) = &next.value
+                && plain.contains(&next.pos)
+            {
+                next.value = DataRef::Float(time.as_f64());
+            }
             let (number, at, value) = (next.pos.0 + 1, next.pos.1 as usize, value(next));
             if matches!(value, Ok((Form::Null, _))) {
                 continue;

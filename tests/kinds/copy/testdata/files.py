@@ -48,6 +48,9 @@ def defaults():
     frame.to_parquet("lake", partition_cols=["day"])
     frame.to_json("pandas.jsonl", orient="records", lines=True, date_format="iso")
     frame.to_excel("pandas.xlsx")
+    book = openpyxl.load_workbook("pandas.xlsx")
+    book.active["D2"].number_format = 'G/通用格式"元"'
+    book.save("chinese.xlsx")
 
 
 def doubtful():
