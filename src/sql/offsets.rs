@@ -23,7 +23,7 @@ const IN_UTC: &str = "@utc";
 const WRONG_TIME: &str = "1292 ";
 
 /// Reads a bound time that has an offset.
-fn instant(value: &Value) -> Option<Moment> {
+pub(super) fn instant(value: &Value) -> Option<Moment> {
     Moment::parse(value.as_str()?).filter(|moment| moment.offset.is_some())
 }
 

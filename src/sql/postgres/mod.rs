@@ -23,6 +23,7 @@ use self::value::{WireFormat, form, literal, read};
 use super::ability::{Abilities, Channel as _};
 use super::connection::Target;
 use super::is_list_item;
+use super::offsets::instant;
 use super::session::{
     Pending, Reach, Receipt, Rows, Session, StatementResult, Values, collect_rows, failure, text,
 };
@@ -78,6 +79,8 @@ pub(super) struct Postgres {
     marks: Marks,
     facts: Facts,
     has_refused_transaction: bool,
+    /// Whether the author has chosen the session's time zone.
+    names_zone: bool,
 }
 
 impl Session for Postgres {
@@ -110,7 +113,8 @@ impl Session for Postgres {
         if !marks.is_pooled && !target.url.contains("extra_float_digits") {
             connection.accepts("SET extra_float_digits = 2").await?;
         }
-        Ok(Self { connection, marks, facts, has_refused_transaction: false })
+        let names_zone = target.names_zone();
+        Ok(Self { connection, marks, facts, has_refused_transaction: false, names_zone })
     }
 
     fn abilities(&self) -> Abilities {
@@ -398,7 +402,7 @@ impl Postgres {
         }
         let found = prepared.parameters().and_then(Either::left).unwrap_or_default();
         let (mut types, mut known) = (Vec::new(), BTreeMap::<i64, String>::new());
-        for number in numbers {
+        for (number, used) in numbers.into_iter().zip(statement.names()) {
             let found = found.get(number - 1).ok_or_else(|| {
                 let message =
                     "PostgreSQL does not accept bind parameters in this kind of statement";
@@ -414,7 +418,11 @@ impl Postgres {
                 },
                 None => sqlx::query_scalar(TYPE).bind(oid).fetch_one(&mut self.connection).await?,
             };
-            types.push(name.clone());
+            // A direct cast would drop the offset.
+            let is_instant = self.names_zone && values.get(used).and_then(instant).is_some();
+            let through =
+                if is_instant && found.name() == "TIMESTAMP" { "timestamptz::" } else { "" };
+            types.push(format!("{through}{name}"));
             known.insert(oid, name);
         }
         Ok(StatementInfo { types, columns: prepared.columns().to_vec() })

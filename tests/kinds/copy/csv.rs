@@ -82,7 +82,7 @@ fn a_doubtful_file_names_the_cause_and_changes_nothing() {
     let files: [(&[u8], Value, &str); 7] = [
         (b"i\0d\0\n\x001\0", json!({}), "utf-16le"),
         (b"", json!({}), "the file is empty"),
-        (b"PK\x03\x04", json!({}), "save the sheet as CSV"),
+        (b"PK\x03\x04", json!({}), "read a workbook with `xlsx`"),
         (b"full_name\nZo\xeb\n", json!({}), "line 2 is not valid UTF-8; set `encoding`"),
         ("full_name\nZoë\n".as_bytes(), json!({"encoding": "latin1"}), "is in UTF-8"),
         (b"id;amount\n1;1.234", json!({}), "set `decimal"),

@@ -162,6 +162,6 @@ fn a_file_is_published_after_its_check_and_under_a_true_name() {
     for to in [json!({"csv": "a.xlsx"}), json!({"jsonl": "a.json"}), json!({"parquet": "a.csv"})] {
         let file = json!({"tasks": [{"id": "a", "copy": {"from": from, "to": to}}]});
         let line = format!("quorate validate {}", user.file("a.yaml", &file.to_string()));
-        user.run(&line).exits(1).prints_stderr("promises another format");
+        user.run(&line).exits(1).prints("promises another format");
     }
 }
