@@ -1,89 +1,166 @@
-//! Gives a parameter the form in which the server compares it with its column as PostgreSQL would.
+//! Keeps MySQL, MariaDB and SQLite from misreading a parameter that is compared with a column.
 //!
-//! Beside a number, MySQL and MariaDB convert a text column, so that 7 equals `007` and `7b`. So a
-//! number is sent as text. SQLite compares a day with a time by its characters, so a day is sent as
-//! its midnight. Neither happens where the column is known not to need it.
+//! PostgreSQL reads a parameter as its column's type, or fails. The others convert the column, so
+//! that 7 equals `007` and `abc` equals 0, or they compare the characters of a day and a time.
+
+use std::collections::BTreeSet;
 
 use quorate_runtime::task::Failure;
 use quorate_spec::sql::{Comparison, Dialect, RowFilter, Statement};
 use serde_json::Value;
 
 use super::Task;
+use super::copy::fit::flag;
+use super::copy::moment::Moment;
+use super::copy::number::Decimal;
+use super::copy::table::quoted;
 use super::session::{Session, Values};
 
-/// The values that one database would compare wrongly.
-struct Rule {
-    /// Returns the other form of such a value. The flag is [`Comparison::is_equality`].
-    respell: fn(&Value, bool) -> Option<String>,
-    /// The words in the names of the types beside which that form is needed.
-    types: &'static [&'static str],
-    /// Lists the `name` and the `kind` of the columns of `:table`.
-    catalog: [&'static str; 3],
+const MYSQL_COLUMNS: &str = "SELECT DISTINCT LOWER(column_name) AS name, LOWER(data_type) AS kind \
+     FROM information_schema.columns WHERE table_name = (";
+const SQLITE_COLUMNS: &str =
+    "SELECT lower(name) AS name, lower(type) AS kind FROM pragma_table_info(";
+
+const NOT_A_NUMBER: &str = "a non-numeric string, but the column has numbers; pass a number";
+
+/// What a column's declared type holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Text,
+    Number,
+    /// A boolean, which these databases store as a number.
+    Flag,
+    Day,
+    Time,
+    Unknown,
 }
 
-const MYSQL: Rule = Rule {
-    respell: |value, is_equality| (is_equality && value.is_number()).then(|| value.to_string()),
-    types: &["char", "text", "binary", "blob", "enum", "set"],
-    catalog: [
-        "SELECT DISTINCT LOWER(column_name) AS name, LOWER(data_type) AS kind \
-         FROM information_schema.columns WHERE table_name = ",
-        "table",
-        "",
-    ],
-};
+impl Class {
+    fn of(declared: &str) -> Self {
+        let word = declared.split(|it: char| !it.is_alphabetic()).next().unwrap_or_default();
+        let ends_with = |endings: &[&str]| endings.iter().any(|it| word.ends_with(it));
+        match word {
+            "bool" | "boolean" | "bit" | "tinyint" => Self::Flag,
+            "int" | "integer" | "smallint" | "mediumint" | "bigint" | "decimal" | "numeric"
+            | "real" | "float" | "double" => Self::Number,
+            "date" => Self::Day,
+            "datetime" | "timestamp" | "timestamptz" => Self::Time,
+            _ if ends_with(&["char", "text", "binary", "blob", "enum", "set"]) => Self::Text,
+            _ => Self::Unknown,
+        }
+    }
 
-const SQLITE: Rule = Rule {
-    respell: |value, _| {
-        let text = value.as_str()?;
-        let day: jiff::civil::Date = text.parse().ok()?;
-        (day.to_string() == text).then(|| format!("{day} 00:00:00"))
-    },
-    types: &["time"],
-    catalog: [
-        "SELECT lower(name) AS name, lower(type) AS kind FROM pragma_table_info(",
-        "table",
-        ")",
-    ],
-};
+    /// Returns the value to send instead of this one, or else describes the mismatch.
+    fn fit(
+        self,
+        value: &Value,
+        is_mysql: bool,
+        is_equality: bool,
+    ) -> Result<Option<Value>, &'static str> {
+        Ok(match (self, value) {
+            (Self::Text | Self::Unknown, Value::Number(_)) if is_mysql && is_equality => {
+                Some(value.to_string().into())
+            }
+            (Self::Text, Value::Number(_)) if is_mysql => {
+                return Err("a number, but the column has text; pass a string, or cast the column");
+            }
+            (Self::Text, Value::Bool(_)) => {
+                return Err("a boolean, but the column has text; pass a string");
+            }
+            (Self::Number | Self::Flag, Value::String(text))
+                if Decimal::parse(text.trim()).is_none() =>
+            {
+                Some(flag(text).filter(|_| self == Self::Flag).ok_or(NOT_A_NUMBER)?.into())
+            }
+            (Self::Time | Self::Unknown, Value::String(text)) if !is_mysql && is_day(text) => {
+                Some(format!("{text} 00:00:00").into())
+            }
+            _ => None,
+        })
+    }
+}
+
+fn is_day(text: &str) -> bool {
+    text.parse::<jiff::civil::Date>().is_ok_and(|day| day.to_string() == text)
+}
+
+/// A column of a table that a statement names.
+struct Known<'t> {
+    table: &'t str,
+    name: String,
+    class: Class,
+}
 
 /// Converts the parameters that the task's statements compare with a column.
 pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> Result<(), Failure> {
-    let sqlite = (task.dialect == Dialect::Sqlite).then_some(&SQLITE);
-    let Some(rule) = task.dialect.is_mysql().then_some(&MYSQL).or(sqlite) else { return Ok(()) };
-    for statement in &mut task.statements {
-        let other = |name: &str, is_equality| (rule.respell)(task.values.get(name)?, is_equality);
-        let has_some = statement.names().any(|name| other(name, true).is_some());
-        let parsed = has_some.then(|| RowFilter::of_statement(statement, task.dialect));
-        let Some((RowFilter { comparisons, .. }, tables)) = parsed.flatten() else { continue };
-        let found = Vec::from_iter(
-            comparisons
-                .into_iter()
-                .filter_map(|it| Some((other(&statement.pieces[it.piece], it.is_equality)?, it))),
-        );
-        if found.is_empty() {
-            continue;
-        }
-        let known = columns(session, rule, &tables).await?;
-        for (text, Comparison { piece, column, .. }) in found {
-            let column = column.unwrap_or_default().to_lowercase();
-            let mut alike = known.iter().filter(|(name, _)| *name == column).peekable();
-            if alike.peek().is_none() || alike.any(|(_, needs_it)| *needs_it) {
-                statement.pieces[piece].push_str("@text");
-                task.values.insert(statement.pieces[piece].clone(), text.into());
-            }
+    let is_mysql = task.dialect.is_mysql();
+    let is_loose = is_mysql || task.dialect == Dialect::Sqlite;
+    for statement in task.statements.iter_mut().filter(|it| is_loose && it.pieces.len() > 1) {
+        let parsed = RowFilter::of_statement(statement, task.dialect);
+        let parsed = parsed.filter(|(it, _)| !it.comparisons.is_empty());
+        let Some((RowFilter { comparisons, .. }, tables)) = parsed else { continue };
+        let known = columns(session, &tables).await?;
+        // As in `:n = 'all' or n = :n`, where the author deals with the values that do not fit.
+        let compared = BTreeSet::from_iter(comparisons.iter().map(|it| it.piece));
+        let uses = (1..).step_by(2).zip(statement.names());
+        let guarded = uses.filter(|(at, _)| !compared.contains(at)).map(|(_, it)| it.to_owned());
+        let guarded = BTreeSet::from_iter(guarded);
+        for Comparison { piece, column, is_equality } in comparisons {
+            let (name, column) = (&mut statement.pieces[piece], column.unwrap_or_default());
+            let Some(value) = task.values.get(name) else { continue };
+            let alike = Vec::from_iter(known.iter().filter(|it| it.name == column.to_lowercase()));
+            let only = alike.first().filter(|first| alike.iter().all(|it| it.class == first.class));
+            let fitted = match only {
+                Some(only) if !is_mysql && is_foreign_date(session, only, value).await => {
+                    Err("a date in another spelling than the column has; write it as 2026-01-31")
+                }
+                _ => only.map_or(Class::Unknown, |it| it.class).fit(value, is_mysql, is_equality),
+            };
+            let other = match fitted {
+                Err(NOT_A_NUMBER) if guarded.contains(name) => Value::Null,
+                Err(problem) => {
+                    return Err(Failure::permanent(format!(
+                        "`:{name}` compares {column:?} with {problem}"
+                    )));
+                }
+                Ok(Some(other)) => other,
+                Ok(None) => continue,
+            };
+            name.push_str(if other.is_string() {
+                "@text"
+            } else if other.is_null() {
+                "@null"
+            } else {
+                "@flag"
+            });
+            task.values.insert(name.clone(), other);
         }
     }
     Ok(())
 }
 
-/// Lists the columns of the tables with these names, each with whether the rule applies to its type.
-async fn columns<S: Session>(
+/// Whether SQLite has ISO dates in a column, and the value is not even the start of one.
+async fn is_foreign_date(session: &mut impl Session, column: &Known<'_>, value: &Value) -> bool {
+    let is_iso =
+        |text: &str| text.split('-').next().is_some_and(|year| [0, 4].contains(&year.len()));
+    let is_other = value.is_number() || value.as_str().is_some_and(|it| !is_iso(it));
+    if !is_other || ![Class::Day, Class::Time].contains(&column.class) {
+        return false;
+    }
+    let [name, table] = [column.name.as_str(), column.table].map(|it| quoted(it, "\""));
+    let query = format!("SELECT {name} FROM {table} WHERE {name} IS NOT NULL LIMIT 1");
+    let found = session.run(&Statement::of(&[&query]), &Values::new(), false).await;
+    let rows = found.map(|it| it.rows).unwrap_or_default();
+    rows.iter().flat_map(|row| row.values()).any(|it| it.as_str().and_then(Moment::parse).is_some())
+}
+
+async fn columns<'t, S: Session>(
     session: &mut S,
-    rule: &Rule,
-    tables: &[String],
-) -> Result<Vec<(String, bool)>, Failure> {
-    let (query, mut all) = (Statement::of(&rule.catalog), Vec::new());
-    for table in std::collections::BTreeSet::from_iter(tables) {
+    tables: &'t [String],
+) -> Result<Vec<Known<'t>>, Failure> {
+    let query = if session.dialect().is_mysql() { MYSQL_COLUMNS } else { SQLITE_COLUMNS };
+    let (query, mut all) = (Statement::of(&[query, "table", ")"]), Vec::new());
+    for table in BTreeSet::from_iter(tables) {
         let values = Values::from([("table".to_owned(), table.as_str().into())]);
         let rows = match session.run(&query, &values, false).await {
             // Not every server with this protocol has the catalog.
@@ -92,7 +169,7 @@ async fn columns<S: Session>(
         };
         all.extend(rows.iter().filter_map(|row| {
             let (name, kind) = (row.get("name")?.as_str()?, row.get("kind")?.as_str()?);
-            Some((name.to_owned(), rule.types.iter().any(|it| kind.contains(it))))
+            Some(Known { table, name: name.to_owned(), class: Class::of(kind) })
         }));
     }
     Ok(all)

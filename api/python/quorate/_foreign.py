@@ -99,7 +99,10 @@ def write_parquet(value: Any, path: str) -> None:
             table = importlib.import_module("pyarrow").table(value)
             importlib.import_module("pyarrow.parquet").write_table(table, path)
     except (ImportError, ValueError, TypeError, NotImplementedError) as error:
-        raise Refused(f"a copy needs a table of pandas, Polars or Arrow: {error}") from None
+        raise Refused(
+            "a copy needs a table of pandas, Polars or Arrow with one type in each column; "
+            f"convert any other column with astype(str): {error}"
+        ) from None
 
 
 def decode(name: str, text: str, extra: Any, folder: str) -> Any:

@@ -1,5 +1,7 @@
 //! The key `cursor` of a task, and what a copy's `cursor` and `dated_by` mean for its task.
 
+use std::collections::BTreeSet;
+
 use quorate_model::plan::Reads;
 use quorate_model::workflow::{Action, Definition, ParamKind, TaskDefinition, WorkKind};
 use quorate_model::{CursorSpec, Json, Name};
@@ -62,13 +64,13 @@ pub(crate) fn resolve(definition: &mut Definition) {
         if definition.tasks[at].cursor.is_none() {
             continue;
         }
-        let reads = Reads::of_task(definition, &definition.tasks[at]);
+        let reads = reads_through_results(definition, at);
         let is_scheduled = |name: &Name| {
             let mut given = definition.schedules.iter().map(|it| it.params.value());
             given.any(|it| Json::new(&it[name.as_str()]).may_have_template())
         };
         let fixed = definition.params.iter().filter(|(name, param)| {
-            reads.has("params", name.as_str())
+            reads.iter().any(|it| it.has("params", name.as_str()))
                 && !matches!(param.kind, ParamKind::Date | ParamKind::Datetime)
                 && !param.default.as_ref().is_some_and(Json::may_have_template)
                 && !is_scheduled(name)
@@ -76,4 +78,17 @@ pub(crate) fn resolve(definition: &mut Definition) {
         let names = Vec::from_iter(fixed.map(|(name, _)| name.clone()));
         definition.tasks[at].cursor.0.iter_mut().for_each(|it| it.params.clone_from(&names));
     }
+}
+
+/// Returns what a task reads, and what the tasks read whose outputs or files reach it.
+fn reads_through_results(definition: &Definition, at: usize) -> Vec<Reads> {
+    let (mut all, mut open, mut seen) = (Vec::new(), vec![at], BTreeSet::from([at]));
+    while let Some(task) = open.pop().and_then(|at| definition.tasks.get(at)) {
+        let reads = Reads::of_task(definition, task);
+        let inputs = task.workspace.iter().flat_map(|it| &it.inputs).map(|it| it.task as usize);
+        let read = (0..definition.tasks.len()).filter(|&at| reads.has_task(&definition.tasks[at]));
+        open.extend(inputs.chain(read).filter(|&at| seen.insert(at)));
+        all.push(reads);
+    }
+    all
 }

@@ -90,6 +90,7 @@ export const TASK_KEYS = [
   "pool",
   "priority",
   "max_active",
+  "cursor",
   "dispatch_timeout",
   "previews",
   "artifacts",

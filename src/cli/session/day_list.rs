@@ -26,6 +26,9 @@ const HEADINGS: [&str; 11] = [
 /// The number of characters of a cell that an error quotes.
 const QUOTED_CHARS_MAX: usize = 60;
 
+/// The words with which a list of holidays marks its working days.
+const WORKING: [&str; 6] = ["workday", "work day", "working day", "补班", "上班", "工作日"];
+
 const UNCLOSED: &str = "a quote is not closed at the end of its cell; add or move the closing \"";
 
 /// A line number and the problem on that line.
@@ -105,7 +108,14 @@ fn check_columns(table: &[&Row], days: &[String], header: Option<&Row>) -> Resul
                 let counts_rows = at == 0 && (1..).zip(&all).all(|(row, it)| row == *it);
                 !(is_id || counts_rows || (0..3).any(is_part))
             }
-            None => cells.iter().all(|it| FLAGS.contains(&it.0.to_lowercase().as_str())),
+            None => {
+                let texts = Vec::from_iter(cells.iter().map(|it| it.0.to_lowercase()));
+                let is_working = |it: &&String| {
+                    !it.contains("non") && WORKING.iter().any(|word| it.contains(word))
+                };
+                texts.iter().all(|it| FLAGS.contains(&it.as_str()))
+                    || (1..table.len()).contains(&texts.iter().filter(is_working).count())
+            }
         };
         if is_unclear {
             let name = heading.map_or_else(|| (at + 1).to_string(), |it| format!("{:?}", it.1));
@@ -281,6 +291,7 @@ mod tests {
             ("from,to\n2026-12-24,2027-01-02", 2, "two dates"),
             ("date,is_holiday\n2026-10-01,true\n2026-10-10,FALSE", 1, "column \"is_holiday\""),
             ("2026-10-01,1\n2026-10-10,0", 1, "column 2 has flags"),
+            ("date,type\n2026-10-01,holiday\n2026-10-10,workday", 1, "column \"type\""),
             ("date,days\n2026-10-01,7", 1, "column \"days\""),
             ("{\"days\": []}", 1, "one list of days"),
             ("SAT,SUN", 1, "several weekdays"),

@@ -106,7 +106,7 @@ impl Access {
         file: &mut File,
     ) -> Result<(), Failure> {
         let (store, key) = self.object(url, allowed)?;
-        for (_, range) in super::segments(found.size) {
+        for (_, range) in super::segments(found.size).filter(|(_, it)| !it.is_empty()) {
             let tag = found.etag.as_ref().map(|tag| format!("\"{tag}\""));
             let options = GetOptions::new().with_range(Some(range)).with_if_match(tag);
             let part = store.get_opts(&key, options).await.map_err(explain)?;

@@ -85,6 +85,11 @@ fn span(text: &str, column: &Column, clock: &Clock) -> Result<Option<(u64, u64)>
     Ok(ms(last).map(|last| (ms(first).unwrap_or(0), last)))
 }
 
+/// Returns every date up to the year 9999.
+pub(super) fn all() -> ChangedRows {
+    ChangedRows { days: vec![(0, 2_932_896 * DAY_MS)], ..ChangedRows::default() }
+}
+
 /// Joins two sets of changed rows, and bounds their size.
 pub(super) fn union(one: ChangedRows, other: ChangedRows) -> ChangedRows {
     let [days, times] =

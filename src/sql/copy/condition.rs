@@ -1,9 +1,9 @@
 //! Keeps the condition of `replace` from deleting other rows than the copy loads.
 //!
-//! A server would drop the offset of a time, or read text as a number.
+//! A server would drop the offset of a time, or read a column as a condition.
 
 use quorate_runtime::task::Failure;
-use quorate_spec::sql::{Comparison, Dialect, RowFilter, Scanner};
+use quorate_spec::sql::{Dialect, RowFilter, Scanner};
 use serde_json::Value;
 
 use super::fit::Type;
@@ -55,21 +55,6 @@ pub(super) fn check_types(task: &Task<'_>, start: usize, table: &Table) -> Resul
             column.label(),
             name = column.name
         )));
-    }
-    let is_numeric =
-        |it: &&Column| matches!(it.kind, Type::Integer(..) | Type::Decimal(_) | Type::Float { .. });
-    let comparisons = filter.comparisons.iter().filter(|_| dialect.is_mysql());
-    for Comparison { piece, column, .. } in comparisons {
-        let (name, column) = (&statement.pieces[*piece], column.as_deref().and_then(find));
-        let value = task.values.get(name).unwrap_or(&Value::Null);
-        let is_word = value.as_str().is_some_and(|it| !it.trim().parse().is_ok_and(f64::is_finite));
-        if let Some(column) = column.filter(is_numeric).filter(|_| is_word) {
-            return Err(Failure::permanent(format!(
-                "`replace` compares the numeric column {} with a non-numeric string, so \
-                 the server would read only its first digits; pass a number",
-                column.label()
-            )));
-        }
     }
     Ok(())
 }

@@ -14,6 +14,10 @@ use super::zones::Zone;
 use super::{Job, transfer};
 use crate::identifier;
 
+/// The server's default may lack some characters, or take `a`, `A` and `a ` for one key.
+const EXACT_COLLATION: &str = "SELECT COALESCE(MAX(collation_name), 'utf8mb4_bin') \
+     FROM information_schema.collations WHERE collation_name IN ('utf8mb4_nopad_bin', 'utf8mb4_0900_bin')";
+
 /// Creates the table before the load's transaction begins, because MySQL would commit that.
 pub(super) async fn table<S: Driver>(
     session: &mut S,
@@ -31,10 +35,12 @@ pub(super) async fn table<S: Driver>(
             "`create` needs PostgreSQL, MySQL, MariaDB or SQLite; create the table in a `sql` task";
         return Err(Failure::permanent(message).into());
     }
-    let source = reading.open(load.columns.as_deref(), None, identity).await?;
+    let source = reading.open((load.columns.as_deref(), &[]), None, identity).await?;
     let (fields, count) = (source.fields.clone(), Cell::new(0));
     let mut profile = Profile::new(&fields);
-    if fields.iter().all(|it| it.kind.is_some()) {
+    // The usual type may be too narrow for some values.
+    let is_open = |kind: &Type| wider(dialect, kind).is_some();
+    if fields.iter().all(|it| it.kind.as_ref().is_some_and(|it| !is_open(it))) {
         source.close().await;
     } else {
         let watch = async |outlet: &mut Outlet<'_>| {
@@ -50,10 +56,12 @@ pub(super) async fn table<S: Driver>(
         load.columns.clone().unwrap_or_else(|| fields.iter().map(|it| it.name.clone()).collect());
     let columns = names.iter().zip(&fields).zip(profile.kinds(None));
     let (mut parts, mut key) = (Vec::new(), Vec::new());
-    for ((name, field), kind) in columns {
+    for (((name, field), kind), is_wide) in columns.zip(&profile.wide) {
         let is_key =
             load.upsert.iter().flatten().any(|it| it.to_lowercase() == name.to_lowercase());
         let declared = own_type(session, field).await?;
+        let declared =
+            declared.or_else(|| Some(wider(dialect, &kind).filter(|_| *is_wide)?.to_owned()));
         let declared = declared.unwrap_or_else(|| declaration(dialect, &kind, is_key));
         parts.push(format!("{} {declared}", quoted(name, quote)));
         key.extend(is_key.then(|| quoted(name, quote)));
@@ -69,16 +77,25 @@ pub(super) async fn table<S: Driver>(
         return Err(Failure::permanent(message).into());
     }
     parts.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
-    // The server's defaults may lack some characters, or take `a` and `A` for one key.
-    let options = if dialect.is_mysql() {
-        " ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
-    } else {
-        ""
-    };
+    let mut options = String::new();
+    if dialect.is_mysql() {
+        let found = session.list(EXACT_COLLATION).await?.concat().concat();
+        options = format!(" ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE {found}");
+    }
     let sql = format!("CREATE TABLE IF NOT EXISTS {name} ({}){options}", parts.join(", "));
     session.command(&sql).await?;
     log_line(sql);
     Ok(())
+}
+
+/// Returns the type for a column that has [wide](Profile::wide) values, if its usual one is too narrow.
+fn wider(dialect: Dialect, kind: &Type) -> Option<&'static str> {
+    let is_long = matches!(*kind, Type::Decimal(None))
+        || matches!(*kind, Type::Integer(_, max) if max > i64::MAX.into());
+    let is_instant = matches!(kind, Type::Timestamp(_, Zone::Kept | Zone::Local));
+    (dialect == Dialect::Sqlite && is_long)
+        .then_some("text")
+        .or_else(|| (dialect.is_mysql() && is_instant).then_some("datetime(6)"))
 }
 
 /// Returns the source's own type, if both sides are PostgreSQL and the type is built in.

@@ -308,7 +308,7 @@ fn rounded() -> String {
     format!("would be rounded; {REMEDY}")
 }
 
-fn flag(text: &str) -> Option<bool> {
+pub(crate) fn flag(text: &str) -> Option<bool> {
     let is_in = |words: [&str; 6]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
     let is_true = is_in(["true", "1", "t", "yes", "y", "on"]);
     (is_true || is_in(["false", "0", "f", "no", "n", "off"])).then_some(is_true)

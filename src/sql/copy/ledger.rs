@@ -15,6 +15,7 @@ use super::changes;
 use super::cursor::Range;
 use super::driver::Catalog;
 use super::pipe::Fault;
+use super::table::Field;
 use crate::session::{Session, Values};
 
 /// Creates the table if it is missing. A user who may write to it may lack the privilege for that.
@@ -48,6 +49,8 @@ pub(super) struct Ledger<'f> {
 #[derive(Default, Serialize, Deserialize)]
 struct Position {
     value: Value,
+    /// The digests of the source and of its columns, for which the value holds.
+    source: [String; 2],
     /// The time of the last reset that has been applied.
     reset: u64,
 }
@@ -65,7 +68,34 @@ struct Pending {
 pub(super) struct Start {
     pub(super) range: Range,
     moves: bool,
-    source: String,
+    known: Position,
+    /// Whether the table has lost the rows of earlier loads.
+    pub(super) was_emptied: bool,
+}
+
+fn digest(parts: &Value) -> String {
+    hex::encode(Sha256::digest(parts.to_string()))
+}
+
+impl Start {
+    /// Makes the load read all rows if part `at` of its source has changed. Returns whether it must.
+    fn is_outdated(&mut self, at: usize, part: &Value) -> bool {
+        let known = std::mem::replace(&mut self.known.source[at], digest(part));
+        let has_changed = !known.is_empty() && known != self.known.source[at];
+        if has_changed {
+            self.known.value = Value::Null;
+        }
+        has_changed && !std::mem::take(&mut self.range).from.is_null()
+    }
+
+    /// Like a changed query, a new column has values in rows that are behind the position.
+    pub(super) fn needs_all_rows(&mut self, fields: &[Field]) -> bool {
+        let is_outdated = self.is_outdated(1, &fields.iter().map(|it| it.name.as_str()).collect());
+        if is_outdated {
+            log_line("reading all rows instead, because the source's columns have changed");
+        }
+        is_outdated
+    }
 }
 
 impl<'f> Ledger<'f> {
@@ -88,7 +118,7 @@ impl<'f> Ledger<'f> {
     }
 
     fn values(&self, key: &str) -> Values {
-        let id = hex::encode(Sha256::digest(json!([self.target, key]).to_string()));
+        let id = digest(&json!([self.target, key]));
         let all = [("id", id.as_str()), ("target", &self.target), ("task", &self.facts.writer)];
         all.map(|(name, text)| (name.to_owned(), text.into())).into()
     }
@@ -126,54 +156,82 @@ impl<'f> Ledger<'f> {
         session.run(&insert, &values, true).await.map(drop)
     }
 
-    /// Decides which rows of a `source` a load reads. Each source has its own position, because
-    /// another query or database may have rows that this one never had.
+    fn cursor_key(&self) -> String {
+        format!("cursor {} {}", self.facts.writer, self.facts.slot)
+    }
+
+    /// Takes back the positions of all loads into the table. Returns whether there was one.
+    async fn forget(&self, session: &mut impl Session) -> Result<bool, Failure> {
+        let select = ["SELECT id, state FROM quorate_loads WHERE target = ", "target", ""];
+        let update = ["UPDATE quorate_loads SET state = ", "state", " WHERE id = ", "id", ""];
+        let mut had_one = false;
+        for row in session.run(&Statement::of(&select), &self.values(""), true).await?.rows {
+            let known =
+                row.get("state").and_then(|it| serde_json::from_str::<Position>(it.as_str()?).ok());
+            // An operator may have chosen to start an empty table there.
+            let known = known.filter(|it| !it.value.is_null() && it.value != self.facts.reset.1);
+            let Some((known, id)) = known.zip(row.get("id")) else { continue };
+            let state = json!(Position { value: Value::Null, ..known }).to_string();
+            let values = [("state".to_owned(), state.into()), ("id".to_owned(), id.clone())];
+            had_one =
+                session.run(&Statement::of(&update), &values.into(), true).await.map(|_| true)?;
+        }
+        Ok(had_one)
+    }
+
+    /// Decides which rows of a `source` a load reads. Another query or database than the last may
+    /// have other rows, or other values in the same ones.
     pub(super) async fn start(
         &self,
         session: &mut impl Catalog,
         table: &str,
-        source: String,
+        source: &Value,
     ) -> Result<Start, Fault> {
         let LoadFacts { counts, is_older, own, reset: (reset, first), .. } = self.facts;
-        let Position { mut value, reset: applied } = self.get(session, &source).await?;
         let is_empty = session.list(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty();
-        if is_empty && !value.is_null() {
-            log_line("note: the table is empty, so the cursor starts again");
-        }
-        if is_empty || *reset > applied {
-            value.clone_from(first);
-        }
+        let was_emptied = is_empty && self.forget(session).await?;
+        let known: Position = self.get(session, &self.cursor_key()).await?;
+        let is_reset = *reset > known.reset;
+        let value = if is_reset { first.clone() } else { known.value.clone() };
         let repeated = Range::deserialize(own).ok().filter(|it| *counts && !it.to.is_null());
-        let range = match repeated {
+        let range = match repeated.filter(|_| !value.is_null()) {
             Some(range) if *is_older => range,
             Some(Range { from, to }) if to == value => Range { from, to: Value::Null },
             Some(_) | None => Range { from: value, to: Value::Null },
         };
-        if range.from.is_null() {
-            log_line("reading all rows, because this query and table have no cursor yet");
+        let mut start = Start { range, moves: *counts && !is_older, known, was_emptied };
+        if is_reset && start.moves {
+            start.known.source = Default::default();
+        }
+        if start.is_outdated(0, source) {
+            log_line(
+                "reading all rows, because the source, the query or its parameters have changed",
+            );
+        } else if start.range.from.is_null() {
+            log_line("reading all rows, because the table is empty or has no cursor yet");
         } else {
-            log_line(format_args!("reading the rows that have changed since {}", range.from));
+            log_line(format_args!("reading the rows that have changed since {}", start.range.from));
         }
-        if !counts || *is_older {
-            log_line("note: the cursor does not move for an older date, an unsaved run or --var");
+        if !start.moves {
+            log_line(
+                "note: the cursor does not advance for an older date, an unsaved run or --var",
+            );
         }
-        Ok(Start { range, moves: *counts && !is_older, source })
+        Ok(start)
     }
 
     /// Stores the next position, and adds the range to the outputs.
     pub(super) async fn advance(
         &self,
         session: &mut impl Session,
-        (start, next): (Start, Value),
+        (Start { range, moves, mut known, .. }, next): (Start, Value),
         outputs: &mut Outputs,
     ) -> Result<(), Failure> {
-        outputs.insert("cursor".to_owned(), json!({"from": start.range.from, "to": next}));
-        if !start.moves {
-            return Ok(());
+        outputs.insert("cursor".to_owned(), json!({"from": range.from, "to": next}));
+        if moves {
+            (known.value, known.reset) = (next, known.reset.max(self.facts.reset.0));
         }
-        let known: Position = self.get(session, &start.source).await?;
-        let position = Position { value: next, reset: known.reset.max(self.facts.reset.0) };
-        self.put(session, &start.source, json!(position)).await
+        self.put(session, &self.cursor_key(), json!(known)).await
     }
 
     /// Stores the changed rows, and adds to the outputs all that the cluster does not know of.

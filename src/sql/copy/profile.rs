@@ -31,28 +31,35 @@ pub(super) struct Profile<'f> {
     fields: &'f [Field],
     /// For each column, the narrowest type so far and the longest fraction.
     seen: Vec<(Option<Type>, usize)>,
+    /// For each column, whether it has a number that a double would change, or a time that 32 bits
+    /// of seconds may not reach.
+    pub(super) wide: Vec<bool>,
 }
 
 impl<'f> Profile<'f> {
     pub(super) fn new(fields: &'f [Field]) -> Self {
-        Self { fields, seen: vec![(None, 0); fields.len()] }
+        Self { fields, seen: vec![(None, 0); fields.len()], wide: vec![false; fields.len()] }
     }
 
     pub(super) fn add(&mut self, batch: &Batch) {
         for row in 0..batch.rows {
-            for (((form, text), field), (kind, digits)) in
-                batch.row(row).zip(self.fields).zip(&mut self.seen)
+            for ((((form, text), field), (kind, digits)), is_wide) in
+                batch.row(row).zip(self.fields).zip(&mut self.seen).zip(&mut self.wide)
             {
                 // SQLite keeps its times as text.
                 let form =
                     if (form, field.form) == (Form::Text, Form::Time) { Form::Time } else { form };
                 let Some(own) = of_value(form, text) else { continue };
                 if own == Type::Decimal(None) {
-                    let plain = Decimal::parse(text).map(|it| longest_fraction(&it.plain()));
+                    let (exact, double) =
+                        (Decimal::parse(text), text.parse::<f64>().unwrap_or_default());
+                    *is_wide |= !exact.as_ref().is_some_and(|it| it.is_kept_by(double));
+                    let plain = exact.map(|it| longest_fraction(&it.plain()));
                     let written =
                         text.split_once('.').map_or(0, |(_, fraction)| fraction.len().min(18));
                     *digits = (*digits).max(plain.unwrap_or_default()).max(written);
                 } else if form == Form::Time {
+                    *is_wide |= !("1970-01-03".."2038-01-18").contains(&text);
                     *digits = (*digits).max(longest_fraction(text));
                 }
                 *kind = Some(kind.take().map_or_else(|| own.clone(), |known| common(known, &own)));

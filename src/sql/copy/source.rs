@@ -11,7 +11,7 @@ use super::cursor::Range;
 use super::driver::{Driver, Shape};
 use super::file::Files;
 use super::pipe::{Fault, Inlet, prefixed};
-use super::table::Field;
+use super::table::{Column, Field};
 use super::zones::Clock;
 use super::{Origin, Reading, resolve};
 use crate::connection::Target;
@@ -101,16 +101,16 @@ impl Reading {
         Ok(Some(json!([database, text, Vec::from_iter(values), cursor.column])))
     }
 
-    /// Opens the source. A file without a header has the `listed` columns, and a query with a cursor
-    /// is limited to `range`.
+    /// Opens the source. A file gets the `columns` that the task lists and those that the target has.
+    /// A query with a cursor is limited to `range`.
     pub(super) async fn open(
         &self,
-        listed: Option<&[String]>,
+        columns: (Option<&[String]>, &[Column]),
         range: Option<&Range>,
         identity: &AttemptIdentity,
     ) -> Result<Source<'_>, Fault> {
         let opened = match &self.from {
-            Origin::File(import) => match Box::pin(import.open(listed)).await {
+            Origin::File(import) => match Box::pin(import.open(columns)).await {
                 Ok((files, fields)) => {
                     let (clock, next, rows) = (Clock::default(), Value::Null, Box::new(files));
                     Ok(Source { fields, is_sqlite: false, clock, next, rows, reading: self })

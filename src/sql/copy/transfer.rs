@@ -18,7 +18,7 @@ use super::pipe::{Fault, Outlet, pipe};
 use super::source::Source;
 use super::table::{Field, Table, TableName};
 use super::upsert::{self, Upsert};
-use super::{Job, Origin, Reading, create, replace};
+use super::{Job, Origin, Reading, changes, create, replace};
 use crate::Params;
 use crate::session::Session;
 
@@ -79,11 +79,16 @@ async fn load<S: Driver>(
         ledger = Some(Ledger::of(session, &table.name, facts).await?);
     }
     if let Some((ledger, origin)) = ledger.as_ref().zip(origin) {
-        start =
-            Some(ledger.start(session, &table.name, format!("{origin} {:?}", load.columns)).await?);
+        start = Some(ledger.start(session, &table.name, &json!([origin, load.columns])).await?);
     }
-    let range = start.as_ref().map(|it| &it.range);
-    let mut source = reading.open(load.columns.as_deref(), range, identity).await?;
+    let columns = (load.columns.as_deref(), &table.columns[..]);
+    let mut source = reading.open(columns, start.as_ref().map(|it| &it.range), identity).await?;
+    if let Some(start) = &mut start
+        && start.needs_all_rows(&source.fields)
+    {
+        source.close().await;
+        source = Box::pin(reading.open(columns, Some(&start.range), identity)).await?;
+    }
     let next = source.next.take();
     let (all, table) = match_columns(session, job, (&name, table), &mut source).await?;
     let upsert = match load.upsert {
@@ -99,7 +104,9 @@ async fn load<S: Driver>(
         let merged = Box::pin(upsert.merge(session, count, (is_incremental, dated))).await?;
         (counts["updated"], counts["inserted"]) = (merged.updated.into(), merged.inserted.into());
         if let Some(ledger) = ledger.as_ref().filter(|_| dated.is_some()) {
-            ledger.report(session, merged.dates, &mut outputs).await?;
+            let was_emptied = start.as_ref().is_some_and(|it| it.was_emptied);
+            let dates = if was_emptied { changes::all() } else { merged.dates };
+            ledger.report(session, dates, &mut outputs).await?;
         }
     }
     if let Some((ledger, start)) = ledger.zip(start) {
@@ -197,7 +204,8 @@ pub(super) async fn export(
     params: &Params,
     identity: &AttemptIdentity,
 ) -> Result<Outputs, Failure> {
-    let source = reading.open(None, None, identity).await.map_err(|it| reading.explain(it))?;
+    let source =
+        reading.open((None, &[]), None, identity).await.map_err(|it| reading.explain(it))?;
     let fields = source.fields.clone();
     let table = Table::of_fields(export.path.clone(), &fields);
     let write = async |outlet: &mut Outlet<'_>| export.write(&fields, outlet).await;

@@ -70,11 +70,14 @@ fn csv_has_its_record_count_and_first_rows() {
 }
 
 #[test]
-fn rows_are_not_counted_in_utf16_or_past_an_endless_record() {
+fn rows_are_counted_in_utf16_but_not_past_an_endless_record() {
     let endless = format!("a\n\"{}", "x".repeat(3 << 20));
-    for bytes in [&b"\xff\xfea\0\n\x001\0"[..], endless.as_bytes()] {
+    for (bytes, count) in [(&b"\xff\xfea\0\n\x001\0"[..], Some(1)), (endless.as_bytes(), None)] {
         let made = Made::of_files(&[("a.csv", bytes), ("b.csv", b"a\n1")]);
-        assert_eq!((made.rows, made.previews()[0].get("row_count")), (None, None));
+        assert_eq!(
+            (made.rows, made.previews()[0]["row_count"].as_u64()),
+            (count.map(|it| it + 1), count)
+        );
         assert_eq!(made.previews()[0]["columns"], json!([{"name": "a"}]));
     }
 }

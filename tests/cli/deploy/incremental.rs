@@ -61,6 +61,31 @@ fn a_cursor_follows_the_successes_and_a_rerun_repeats_its_range() {
 }
 
 #[test]
+fn a_cursor_belongs_to_the_values_that_reach_its_task() {
+    let repo = feed();
+    let pick = "tasks:\n  - {id: pick, run: 'echo r=$R >> $QUORATE_OUTPUT', env: {R: '${{ params.region }}'}}\n  - id: fetch\n    needs: pick";
+    repo.edit("feed.quorate.yaml", "${{ params.region }}", "${{ tasks.pick.outputs.r }}");
+    repo.edit("feed.quorate.yaml", "tasks:\n  - id: fetch", pick);
+    repo.apply().exits(0);
+    repo.run_days("feed", 1, 1).exits(0);
+    repo.edit("feed.quorate.yaml", "region: eu", "region: ap");
+    repo.apply().exits(0);
+    repo.run_days("feed", 2, 2).exits(0);
+    repo.run("quorate submit feed -p region=eu --wait").exits(0);
+    assert_eq!(repo.ledger(), ["eu start..", "ap start..", "eu 2024-01-01.."]);
+}
+
+#[test]
+fn a_date_from_before_the_first_position_has_an_empty_range() {
+    let repo = feed();
+    repo.edit("feed.quorate.yaml", "last=${{ ds }}", "last=$(echo ${{ ds }} | grep -v 01-01)");
+    repo.apply().exits(0);
+    repo.run_days("feed", 1, 2).exits(0);
+    repo.run("quorate submit feed --logical-time 2024-01-01 --wait").exits(0);
+    assert_eq!(repo.ledger(), ["eu start..", "eu start..", "eu 2024-01-02..2024-01-02"]);
+}
+
+#[test]
 fn a_cursor_survives_a_rename_and_can_be_reset() {
     let repo = feed();
     repo.run_days("feed", 1, 1).exits(0);
@@ -132,6 +157,27 @@ fn the_example_repairs_only_the_day_of_a_late_order() {
     follow_example(&repo, "## Add a late order");
     until("the report is repaired", || (totals() == "15,20").then_some(()));
     assert_eq!(reports(&repo), 3);
+}
+
+#[test]
+fn a_repair_waits_for_the_tasks_that_follow_the_load() {
+    let mart = "of its day stale\n  - {id: pause, needs: orders, run: 'test ${{ run.trigger }} = backfill || sleep 3'}\n  \
+        - {id: mart, needs: pause, sql: {connection: 'sqlite:WAREHOUSE', \
+           query: 'drop table if exists mart; create table mart as select * from orders'}}";
+    for wait in ["workflow: load-orders,", "workflow: load-orders, task: mart,"] {
+        let repo = example(|text| {
+            let file =
+                text.split("sqlite:").nth(2).and_then(|it| it.lines().next()).unwrap_or_default();
+            let text = text.replace("of its day stale", &mart.replace("WAREHOUSE", file));
+            text.replace("workflow: load-orders,", wait)
+                .replace("from orders where day", "from mart where day")
+        });
+        follow_example(&repo, "## Add a late order");
+        let total =
+            || sqlite(&repo, "warehouse", "select total from sales where day = '2026-03-01'");
+        until("the report is repaired", || (total() == "15").then_some(()));
+        assert_eq!(reports(&repo), 3);
+    }
 }
 
 #[test]

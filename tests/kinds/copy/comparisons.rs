@@ -33,6 +33,7 @@ fn cases() -> Vec<(&'static str, Value, &'static str)> {
         ("amount = :a", json!(["1.50"]), "1"),
         ("flag = :a", json!([true]), "1"),
         ("flag = :a", json!([false]), "2"),
+        ("flag = :a", json!(["true"]), "1"),
         ("day = :a", json!(["2026-03-01"]), "12"),
         ("day >= :a and day < :b", day.clone(), "12"),
         ("seen >= :a and seen < :b", day.clone(), "12"),
@@ -77,7 +78,17 @@ fn assert_conditions_agree(store: &Store, time: &str) {
     store.run(ROWS);
     let all = json!({"query": "delete from things where id not in (:a)", "params": {"a": []}});
     tasks.run(&all).exits(1).prints_stderr("empty");
+    for word in ["", "abc", "7,70"] {
+        let query = "delete from things where n in (:a) or flag = :a";
+        tasks.run(&json!({"query": query, "params": {"a": word}})).exits(1);
+    }
     assert_eq!(deleted(), "");
+    let guarded = "delete from things where :a = 'all' or n = :a";
+    for (query, a) in [("delete from things where day = :a", "20260301"), (guarded, "all")] {
+        let ran = tasks.run(&json!({"query": query, "params": {"a": a}}));
+        assert_eq!(ran.code == Some(0), !deleted().is_empty(), "{query}");
+        store.run(ROWS);
+    }
 }
 
 fn assert_mysql_agrees(server: MySql) {

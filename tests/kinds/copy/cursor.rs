@@ -66,8 +66,19 @@ fn assert_only_changes_are_loaded(store: &Store, time: &str) {
     assert_loads(&task, &counts, [3, 1, 0]);
     assert_eq!(rows("copied"), rows("orders"));
 
+    // Each of these leaves wrong rows behind the position.
+    let second = json!({"counts": true, "slot": "second"});
+    assert_loads(&task, &second, [7, 0, 0]);
     store.run("delete from copied;");
     assert_loads(&task, &counts, [7, 7, 0]);
+    assert_loads(&task, &second, [7, 0, 0]);
+    let mut doubled = task.clone();
+    doubled["from"]["query"] = json!("select id, 2 * n as n, changed from orders");
+    assert_loads(&doubled, &counts, [7, 0, 7]);
+    assert_loads(&task, &counts, [7, 0, 7]);
+    store.run("alter table orders add m int default 1;\nalter table copied add m int;");
+    assert_loads(&task, &counts, [7, 0, 7]);
+
     let reset = json!({"counts": true, "reset": [1, "2026-03-01 12:00:00"]});
     assert_loads(&task, &reset, [4, 0, 0]);
     assert_loads(&task, &reset, [3, 0, 0]);

@@ -67,6 +67,31 @@ fn parquet_values_pass_through_each_database_unchanged() {
 }
 
 #[test]
+fn a_new_table_holds_its_first_load_and_keeps_keys_apart() {
+    let user = User::new();
+    let mariadb = MySql::start_mariadb().and_then(|it| Store::mysql(it, false));
+    let stores = Store::sqlite().zip(mariadb).zip(python(&user, &["wide"]));
+    let Some(((sqlite, mut mariadb), _)) = stores else { return skipped() };
+    mariadb.url += "&timezone=%2B00:00";
+    fs::create_dir(user.home.path().join("n=5")).unwrap();
+    user.file("n=5/keys.csv", "k\na\nA\n\"a \"\n");
+    for store in [sqlite, mariadb] {
+        copy(&user, &json!({"parquet": "wide.parquet"}), &created(&store, "wide")).exits(0);
+        let row = store.run("select in_s, in_ms, in_ns, substr(late, 1, 10), `long` from wide;");
+        assert_eq!(
+            row,
+            "-01:00:01|-00:00:03.601|-00:00:00.000003601|2050-01-01|18446744073709551615"
+        );
+        let mut to = created(&store, "codes");
+        to["upsert"] = json!(["k"]);
+        copy(&user, &json!({"csv": "n=5/keys.csv"}), &to).exits(0);
+        store.run("alter table codes add n int;");
+        copy(&user, &json!({"csv": "n=5/keys.csv"}), &to).exits(0);
+        assert_eq!(store.run("select count(*), sum(n) from codes;"), "3|15");
+    }
+}
+
+#[test]
 fn the_default_files_of_pandas_and_r_give_the_same_rows() {
     let user = User::new();
     let Some((store, _)) = Store::sqlite().zip(python(&user, &["defaults"])) else {
@@ -83,7 +108,8 @@ fn the_default_files_of_pandas_and_r_give_the_same_rows() {
         json!({"csv": "pandas.csv"}),
         json!({"csv": "pandas.csv.gz"}),
         json!({"parquet": "pandas.parquet"}),
-        json!({"parquet": "lake/*/*.parquet"}),
+        json!({"parquet": "lake/**/*"}),
+        json!({"parquet": "index.parquet"}),
         json!({"jsonl": "pandas.jsonl"}),
         json!({"xlsx": "pandas.xlsx"}),
         json!({"xlsx": "chinese.xlsx"}),
@@ -120,6 +146,7 @@ fn a_doubtful_file_is_refused_with_its_cause() {
         (json!({"jsonl": "twice.jsonl"}), "has the key \"id\" twice"),
         (json!({"jsonl": "list.jsonl"}), "line 1 is not one JSON object"),
         (json!({"parquet": "nested.parquet"}), "is nested"),
+        (json!({"parquet": "period.parquet"}), "a type that a copy cannot read"),
         (json!({"parquet": "a1.csv"}), "Parquet"),
         (json!({"xlsx": "a1.csv"}), "not an xlsx workbook"),
         (json!({"xlsx": "sheets.xlsx"}), "set `sheet`"),

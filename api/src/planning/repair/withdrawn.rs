@@ -61,10 +61,8 @@ impl Assumed {
             });
         };
         if !request.cells.is_empty() || !request.tasks.is_empty() {
-            return Err(invalid(
-                "made_by",
-                "a deploy selects its own tasks; leave out tasks and cells",
-            ));
+            let detail = "a deploy selects its own tasks; leave out tasks and cells";
+            return Err(invalid("made_by", detail));
         }
         let (app, record) = (&context.app, deploy::find_selected(context, DeployId(id))?);
         let code = record
@@ -109,10 +107,8 @@ impl Assumed {
         let own = selected
             .flat_map(|(name, all)| all.iter().filter(|it| is_own(it)).map(move |it| (name, it)));
         if let Some(active) = app.with_state(|state| still_active(state, own.clone())) {
-            return Err(ApiError::new(
-                Code::Conflict,
-                format!("{active}; cancel them, or wait until they end"),
-            ));
+            let detail = format!("{active}; cancel them, or wait until they end");
+            return Err(ApiError::new(Code::Conflict, detail));
         }
         let namespace = name.map_or_else(|| record.namespace.clone(), Name::namespace);
         Ok(Self {

@@ -322,6 +322,9 @@ fn mark_ended(state: &mut State, output: &mut Output, task: TaskId, end: TaskEnd
     if was_asking {
         alert::approval_ended(state, task);
     }
+    if matches!(end, TaskEnd::Succeeded | TaskEnd::Skipped) {
+        state.record_follower(task);
+    }
     if end == TaskEnd::Succeeded {
         state.record_progress(task);
         state.queue_task_triggers(task);

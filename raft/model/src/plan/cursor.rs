@@ -24,14 +24,15 @@ pub(super) struct Given {
 
 impl Given {
     pub(super) fn of(state: &State, scope: &TaskScope<'_>) -> Result<Self, TemplateError> {
-        let &TaskScope { run, definition, task, .. } = scope;
+        let &TaskScope { run, definition, task, item, .. } = scope;
         let cursor = task.cursor.as_deref();
         if cursor.is_none() && !*task.is_dated {
             return Ok(Self::default());
         }
         let none = Progress::default();
         let progress = state.progress(&run.workflow, &task.id).map_or(&none, |it| &**it);
-        let marks = cursor.map(|it| progress.marks_of(&it.params_of(run, definition)));
+        let params = cursor.map(|it| it.params_of(run, definition, Some(progress)));
+        let marks = params.as_ref().map(|it| progress.marks_of(it));
         let (marks, at) = (marks.unwrap_or_default(), run.mark_date());
         let is_older = marks.last().is_some_and(|last| last.at > at);
         let own = marks.iter().position(|it| it.at == at);
@@ -53,11 +54,16 @@ impl Given {
             // A later date has done the work of an older one without a mark, so its range is empty.
             let end = own.map_or_else(|| marks.last(), |own| marks.get(own)).filter(|_| is_older);
             given.range = [start.unwrap_or_else(|| reset.1.clone()), end.map(value).into()];
+            // The date has ended before there was a position, and no end would mean all data.
+            if is_older && is_unset(&given.range[1]) {
+                given.range = [(); 2].map(|()| marks.last().map(value).into());
+            }
         }
         given.load = (*task.is_dated || cursor.is_some_and(|it| it.is_in_target)).then(|| {
             let newest = progress.loads.iter().rev().take(RECEIPTS_MAX);
             LoadFacts {
                 writer: state.writer(&run.workflow, &task.id),
+                slot: json!([params.map(|it| it.value()), item.map(|it| it.1.value())]),
                 counts: run.records_progress(),
                 is_older,
                 own: own.map(|own| value(&marks[own])).into(),
@@ -69,7 +75,7 @@ impl Given {
     }
 
     fn named(&self, names: [&'static str; 2]) -> impl Iterator<Item = (&'static str, &Value)> {
-        names.into_iter().zip(&self.range).filter(|(_, it)| !it.is_null() && **it != "")
+        names.into_iter().zip(&self.range).filter(|(_, it)| !is_unset(it))
     }
 
     pub(super) fn add_names(&self, context: &mut Context) {
@@ -84,6 +90,10 @@ impl Given {
             params[LOAD_FACTS] = json!(facts);
         }
     }
+}
+
+fn is_unset(position: &Value) -> bool {
+    position.is_null() || position == ""
 }
 
 fn refusal(reason: String) -> TemplateError {

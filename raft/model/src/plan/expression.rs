@@ -222,7 +222,7 @@ pub(super) struct TaskScope<'a> {
     pub(super) definition: &'a Arc<Definition>,
     pub(super) task: &'a TaskDefinition,
     /// The item's variable name, value and index.
-    item: Option<(&'a Name, &'a Json, usize)>,
+    pub(super) item: Option<(&'a Name, &'a Json, usize)>,
 }
 
 impl<'a> TaskScope<'a> {

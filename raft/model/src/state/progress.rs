@@ -46,10 +46,17 @@ impl Run {
 
 impl CursorSpec {
     /// Returns the parameters of a run that select its cursor.
-    pub(crate) fn params_of(&self, run: &Run, definition: &Definition) -> Json {
+    pub(crate) fn params_of(
+        &self,
+        run: &Run,
+        definition: &Definition,
+        progress: Option<&Progress>,
+    ) -> Json {
         let values = run.params.value();
         let differing = self.params.iter().filter_map(|name| {
-            let default = definition.params.get(name)?.default.as_ref().map(Json::value);
+            let first = progress.and_then(|it| it.defaults.get(name));
+            let default = first.or_else(|| definition.params.get(name)?.default.as_ref());
+            let default = default.map(Json::value);
             let value = values.get(name.as_str()).filter(|&it| Some(it) != default.as_ref())?;
             Some((name.to_string(), value.clone()))
         });

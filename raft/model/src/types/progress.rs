@@ -3,7 +3,7 @@
 //! A cursor keeps one mark for each date that has moved it. A rerun can therefore start where its
 //! date started, and does not continue from its own result.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,7 +28,7 @@ pub const CURSORS_MAX: usize = 1_000;
 /// The size of a task's marks beyond which the oldest are dropped.
 const MARKS_BYTES_MAX: usize = 256 * 1024;
 
-/// The most ranges of changed rows that a task keeps. Its oldest loads are dropped beyond that.
+/// The most ranges of changed rows, and followers, that a task keeps. Its oldest loads are dropped beyond that.
 const RANGES_MAX: usize = 50_000;
 
 /// The cursor of a task.
@@ -45,7 +45,7 @@ pub struct CursorSpec {
 /// The position that one date has reached.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CursorMark {
-    /// The parameters that differ from their defaults.
+    /// The parameters that differ from their first defaults.
     pub params: Json,
     /// The logical date.
     pub at: UnixMs,
@@ -87,6 +87,14 @@ pub(crate) struct Load {
     pub(crate) index: LogIndex,
     pub(crate) at: UnixMs,
     pub(crate) rows: ChangedRows,
+    /// The tasks that depend on the load, each with the entry that has ended its first run after it.
+    pub(crate) followers: BTreeMap<Name, Option<LogIndex>>,
+}
+
+impl Load {
+    fn size(&self) -> usize {
+        self.rows.count() + self.followers.len()
+    }
 }
 
 /// What a task has achieved in all its runs.
@@ -96,6 +104,8 @@ pub struct Progress {
     pub(crate) writer: String,
     /// In the order of their dates for each set of parameters.
     pub(crate) marks: Vec<CursorMark>,
+    /// The first default of each parameter. A new default selects other data, and a new parameter does not.
+    pub(crate) defaults: BTreeMap<Name, Json>,
     /// Whether marks have been dropped.
     pub(crate) is_trimmed: bool,
     /// The last reset, which has removed all earlier marks.
@@ -109,7 +119,7 @@ impl Progress {
     #[must_use]
     pub fn cursors(&self) -> Vec<&CursorMark> {
         let by_params = self.marks.iter().map(|it| (it.params.as_str(), it));
-        std::collections::BTreeMap::from_iter(by_params).into_values().collect()
+        BTreeMap::from_iter(by_params).into_values().collect()
     }
 
     pub(crate) fn marks_of(&self, params: &Json) -> Vec<&CursorMark> {
@@ -146,9 +156,9 @@ impl Progress {
 
     pub(crate) fn add_load(&mut self, load: Load) {
         self.loads.push_back(load);
-        let mut count: usize = self.loads.iter().map(|it| it.rows.count()).sum();
+        let mut count: usize = self.loads.iter().map(Load::size).sum();
         while count > RANGES_MAX {
-            count -= self.loads.pop_front().map_or(count, |it| it.rows.count());
+            count -= self.loads.pop_front().map_or(count, |it| it.size());
         }
     }
 }
@@ -159,6 +169,8 @@ impl Progress {
 pub struct LoadFacts {
     /// Names the task in the target.
     pub writer: String,
+    /// Tells apart the cursors of the task, by parameters and item.
+    pub slot: Value,
     /// Whether the cluster records the result. It does not for unsaved runs, or other variables.
     pub counts: bool,
     /// Whether a later date has moved the cursor.

@@ -17,27 +17,34 @@ use super::Import;
 /// The name of the folder for NULL in a partitioned table.
 const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
 
+/// The starts of the names under which Spark and Hadoop keep markers and uncommitted rows.
+const NOT_DATA: [&str; 6] =
+    ["_temporary", "_SUCCESS", "_metadata", "_common_metadata", "_started_", "_committed_"];
+
 /// One file to read.
 #[derive(Clone, Debug)]
 pub(super) struct Input {
     /// Its name in messages.
     pub(super) name: String,
     path: PathBuf,
-    /// The columns that folders such as `day=2026-03-01` give to all its rows.
-    pub(super) partitions: Vec<(String, Option<String>)>,
+    /// The columns that folders such as `day=2026-03-01` give to all its rows, each with whether a
+    /// wildcard has matched the folder.
+    pub(super) partitions: Vec<(String, Option<String>, bool)>,
     _download: Option<Rc<TempPath>>,
 }
 
 impl Input {
     fn new(import: &Import, name: String, path: PathBuf, download: Option<TempPath>) -> Self {
-        // A folder that the author has named is no more than a place.
-        let fixed = import.path.split('/').take_while(|part| !has_wildcard(part)).count();
-        let folders = name.rsplit_once('/').unwrap_or_default().0.split('/').skip(fixed);
-        let partitions = folders.filter_map(|folder| {
+        let folders = name.rsplit_once('/').unwrap_or_default().0.split('/').enumerate();
+        let partitions = folders.filter_map(|(at, folder)| {
             let (key, value) = folder.split_once('=')?;
             let decoded =
                 |text| quorate_spec::connection::decode(text).unwrap_or_else(|_| text.to_owned());
-            Some((decoded(key), (value != NULL_PARTITION).then(|| decoded(value))))
+            Some((
+                decoded(key),
+                (value != NULL_PARTITION).then(|| decoded(value)),
+                at >= fixed_parts(import),
+            ))
         });
         Self { partitions: partitions.collect(), name, path, _download: download.map(Rc::new) }
     }
@@ -52,6 +59,10 @@ impl Input {
         let is_packed = file.fill_buf().map_err(|it| it.to_string())?.starts_with(b"\x1f\x8b");
         Ok(if is_packed { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) })
     }
+}
+
+fn fixed_parts(import: &Import) -> usize {
+    import.path.split('/').take_while(|part| !has_wildcard(part)).count()
 }
 
 /// Returns at least one file, in the order of their names.
@@ -71,6 +82,10 @@ pub(super) async fn find(import: &Import) -> Result<Vec<Input>, Failure> {
         let paths = on_disk(import).map_err(Failure::permanent)?.into_iter();
         inputs.extend(paths.map(|it| Input::new(import, it.display().to_string(), it, None)));
     }
+    inputs.retain(|input| {
+        let mut matched = input.name.split('/').skip(fixed_parts(import));
+        !matched.any(|part| NOT_DATA.iter().any(|it| part.starts_with(it)))
+    });
     if inputs.is_empty() {
         return Err(Failure::permanent("no file matches; to wait for one, use a `file` sensor"));
     }

@@ -6,6 +6,7 @@ mod input;
 mod jsonl;
 mod locale;
 mod parquet_in;
+mod parquet_notes;
 mod parquet_out;
 mod parquet_value;
 mod xlsx;
@@ -20,7 +21,7 @@ use serde::Deserialize;
 use super::batch::Form;
 use super::fit::Type;
 use super::pipe::{Fault, Inlet, prefixed};
-use super::table::Field;
+use super::table::{Column, Field};
 use input::Input;
 use locale::DateOrder;
 
@@ -88,10 +89,11 @@ impl Import {
         self.skip_columns.iter().any(|skipped| skipped == name)
     }
 
-    /// Finds the files and their columns. A file without a header has the `listed` ones.
+    /// Finds the files and their columns. A file without a header has the `listed` ones. A folder
+    /// that the author has named is only a column if the target has that among its `wanted` ones.
     pub(super) async fn open(
         &self,
-        listed: Option<&[String]>,
+        (listed, wanted): (Option<&[String]>, &[Column]),
     ) -> Result<(Files<'_>, Vec<Field>), Failure> {
         let (inputs, mut fields) = (input::find(self).await?, Vec::<Field>::new());
         for (at, input) in inputs.iter().enumerate() {
@@ -125,7 +127,11 @@ impl Import {
         let names = Vec::from_iter(fields.iter().map(|it| it.name.clone()));
         let mut inputs = inputs;
         for input in &mut inputs {
-            input.partitions.retain(|(name, _)| self.takes(name) && !names.contains(name));
+            input.partitions.retain(|(name, _, is_matched)| {
+                let is_wanted = listed.is_none() && wanted.iter().any(|it| it.name == *name);
+                let is_own = names.iter().any(|it| it.eq_ignore_ascii_case(name));
+                (*is_matched || is_wanted) && self.takes(name) && !is_own
+            });
         }
         let keys = |input: &Input| Vec::from_iter(input.partitions.iter().map(|it| it.0.clone()));
         if let Some(other) = inputs.iter().find(|it| keys(it) != keys(&inputs[0])) {
@@ -170,7 +176,7 @@ impl Files<'_> {
         for input in &*inputs {
             let before = inlet.batch.number(inlet.batch.rows) - 1;
             import.begun.borrow_mut().push((before, input.clone()));
-            inlet.constants = input.partitions.iter().map(|(_, value)| value.clone()).collect();
+            inlet.constants = input.partitions.iter().map(|(_, value, _)| value.clone()).collect();
             let read = match import.format {
                 Format::Csv => csv::read(import, (input, listed.as_deref()), names, inlet).await,
                 Format::Parquet => parquet_in::read(input, names, inlet).await,

@@ -9,6 +9,7 @@ use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use quorate_runtime::task::Failure;
 
 use super::input::Input;
+use super::parquet_notes::{self, RangeIndex};
 use super::parquet_value::{Meaning, float};
 use super::{Import, positions};
 use crate::copy::batch::Form;
@@ -24,24 +25,34 @@ const EMPTY_PAGES_MAX: usize = 10_000;
 /// The start of the name under which pandas stores an index without one.
 const UNNAMED_INDEX: &str = "__index_level_";
 
-/// The open file, and the name and the meaning of each of its leaf columns.
-type Opened = (SerializedFileReader<File>, Vec<String>, Vec<Option<Meaning>>);
+/// The open file, and the name and the meaning of each of its leaf columns. An index comes last.
+type Opened = (SerializedFileReader<File>, Vec<String>, Vec<Option<Meaning>>, Option<RangeIndex>);
 
 fn open(input: &Input) -> Result<Opened, String> {
     let file = SerializedFileReader::new(input.file()?).map_err(|error| error.to_string())?;
     let about = file.metadata().file_metadata();
     let mut keys = about.key_value_metadata().into_iter().flatten();
     let is_from_spark = keys.any(|it| it.key.starts_with("org.apache.spark"));
+    let (periods, durations) = (parquet_notes::periods(about), parquet_notes::durations(about));
     let columns = about.schema_descr().columns().iter().map(|column| {
+        let name = column.path().parts()[0].clone();
         let is_flat = column.path().parts().len() == 1 && column.max_rep_level() == 0;
-        (column.path().parts()[0].clone(), Meaning::of(column, is_from_spark).filter(|_| is_flat))
+        let duration = durations.iter().flatten().find(|it| it.0 == name);
+        let meaning = duration
+            .map(|it| Meaning::Duration(it.1))
+            .or_else(|| Meaning::of(column, is_from_spark));
+        let meaning = meaning.filter(|_| is_flat && !periods.contains(&name));
+        (name, meaning)
     });
-    let (names, meanings) = columns.unzip();
-    Ok((file, names, meanings))
+    let (mut names, mut meanings): (Vec<_>, Vec<_>) = columns.unzip();
+    let index = parquet_notes::range_index(about)?.filter(|it| !names.contains(&it.name));
+    names.extend(index.iter().map(|it| it.name.clone()));
+    meanings.extend(index.iter().map(|_| Some(Meaning::Signed(64))));
+    Ok((file, names, meanings, index))
 }
 
 pub(super) fn fields(import: &Import, input: &Input) -> Result<Vec<Field>, String> {
-    let (_, names, meanings) = open(input)?;
+    let (_, names, meanings, _) = open(input)?;
     let all = names.iter().zip(meanings);
     let taken = all.filter(|(name, meaning)| {
         let counts_rows = name.starts_with(UNNAMED_INDEX) && *meaning == Some(Meaning::Signed(64));
@@ -108,6 +119,33 @@ impl Chunk {
         Ok(())
     }
 
+    /// Sends one value. With `fits`, its column is known to hold it.
+    fn send(
+        &self,
+        row: usize,
+        (form, fits): (Form, bool),
+        inlet: &mut Inlet<'_>,
+    ) -> Result<(), Fault> {
+        match self.cells[row] {
+            Decoded::Null => inlet.push(Form::Null, ""),
+            Decoded::Value(start, end) => inlet.push_known(form, &self.text[start..end], fits),
+            Decoded::Invalid => {
+                Err(inlet.fault("the value is out of range, or is not valid UTF-8"))
+            }
+        }
+    }
+
+    /// Takes the next values of an index.
+    fn count(&mut self, index: &mut RangeIndex, rows: usize) {
+        *self = Self::default();
+        for _ in 0..rows {
+            let start = self.text.len();
+            self.text.push_str(&index.start.to_string());
+            self.cells.push(Decoded::Value(start, self.text.len()));
+            index.start = index.start.wrapping_add(index.step);
+        }
+    }
+
     fn read(
         &mut self,
         reader: &mut ColumnReader,
@@ -146,7 +184,7 @@ pub(super) async fn read(
     inlet: &mut Inlet<'_>,
 ) -> Result<(), Fault> {
     let failed = |error: ParquetError| Failure::permanent(error.to_string());
-    let (file, own, meanings) = open(input).map_err(Failure::permanent)?;
+    let (file, own, meanings, mut index) = open(input).map_err(Failure::permanent)?;
     let positions = positions(&own, names)?;
     let meanings = Vec::from_iter(positions.iter().filter_map(|&at| meanings[at]));
     let kinds = meanings.iter().map(|it| it.kind()).zip(inlet.columns);
@@ -155,27 +193,27 @@ pub(super) async fn read(
     let mut chunks = Vec::from_iter(positions.iter().map(|_| Chunk::default()));
     for group in 0..file.num_row_groups() {
         let group = file.get_row_group(group).map_err(failed)?;
-        let readers = positions.iter().map(|&at| group.get_column_reader(at));
+        let is_stored = |at: usize| at < group.num_columns();
+        let readers = positions
+            .iter()
+            .map(|&at| is_stored(at).then(|| group.get_column_reader(at)).transpose());
         let mut readers: Vec<_> = readers.collect::<Result<_, _>>().map_err(failed)?;
         let mut left = usize::try_from(group.metadata().num_rows()).unwrap_or_default();
         while left > 0 {
             let rows = left.min(CHUNK_ROWS);
             left -= rows;
             for ((chunk, reader), meaning) in chunks.iter_mut().zip(&mut readers).zip(&meanings) {
-                chunk.read(reader, *meaning, rows).map_err(failed)?;
+                match (reader, &mut index) {
+                    (Some(reader), _) => chunk.read(reader, *meaning, rows).map_err(failed)?,
+                    (None, Some(index)) => chunk.count(index, rows),
+                    (None, None) => return Err(Failure::permanent("a column is missing").into()),
+                }
             }
             for row in 0..rows {
-                chunks.iter().zip(&forms).try_for_each(|(chunk, &(form, fits))| {
-                    match chunk.cells[row] {
-                        Decoded::Null => inlet.push(Form::Null, ""),
-                        Decoded::Value(start, end) => {
-                            inlet.push_known(form, &chunk.text[start..end], fits)
-                        }
-                        Decoded::Invalid => {
-                            Err(inlet.fault("the value is out of range, or is not valid UTF-8"))
-                        }
-                    }
-                })?;
+                chunks
+                    .iter()
+                    .zip(&forms)
+                    .try_for_each(|(chunk, &form)| chunk.send(row, form, inlet))?;
                 inlet.end_row().await?;
             }
         }

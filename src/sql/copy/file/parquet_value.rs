@@ -35,6 +35,7 @@ pub(super) enum Meaning {
     Bytes,
     Date,
     Time(u32),
+    Duration(u32),
     Timestamp { digits: u32, is_instant: bool },
 }
 
@@ -90,6 +91,7 @@ impl Meaning {
                 (Form::Number, Type::Decimal(Some((precision.into(), scale as i64))))
             }
             Self::Text => (Form::Text, Type::TEXT),
+            Self::Duration(_) => (Form::Other, Type::TEXT),
             Self::Json => (Form::Text, Type::Tree),
             Self::Uuid => (Form::Text, Type::Uuid),
             Self::Bytes => (Form::Bytes, Type::Bytes(None)),
@@ -124,6 +126,13 @@ impl Meaning {
             Self::Time(digits) => {
                 let time = civil(span(digits)?).filter(|it| it.date() == EPOCH.date())?;
                 write!(text, "{}", time.time()).ok()
+            }
+            Self::Duration(digits) => {
+                let (all, sign) = (span(digits)?.unsigned_abs(), if value < 0 { "-" } else { "" });
+                let (seconds, fraction) = (all.as_secs(), format!(".{:09}", all.subsec_nanos()));
+                let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
+                let (hours, minutes, seconds) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+                write!(text, "{sign}{hours:02}:{minutes:02}:{seconds:02}{fraction}").ok()
             }
             Self::Timestamp { digits, .. } => self.timestamp(span(digits)?, text),
             _ => write!(text, "{value}").ok(),

@@ -33,6 +33,13 @@ def types():
     parquet.write_table(arrow.table({"id": [1, 2]} | arrays), "types.parquet", compression="zstd")
 
 
+def wide():
+    columns = {f"in_{unit}": arrow.array([-3_601], arrow.duration(unit)) for unit in ["s", "ms", "ns"]}
+    columns["late"] = [datetime(2050, 1, 1, tzinfo=UTC)]
+    columns["long"] = arrow.array([2**64 - 1], arrow.uint64())
+    parquet.write_table(arrow.table(columns), "wide.parquet")
+
+
 def differences(one, other):
     one, other = (parquet.read_table(path).to_pydict() for path in (one, other))
     print(*(name for name, values in one.items() if other.get(name) != values))
@@ -45,7 +52,11 @@ def defaults():
     frame.to_csv("pandas.csv")
     frame.to_csv("pandas.csv.gz")
     frame.to_parquet("pandas.parquet")
+    frame.set_axis(pandas.RangeIndex(1, 3, name="id")).drop(columns="id").to_parquet("index.parquet")
     frame.to_parquet("lake", partition_cols=["day"])
+    Path("lake/_temporary").mkdir()
+    Path("lake/_SUCCESS").touch()
+    frame.to_parquet("lake/_temporary/0.parquet")
     frame.to_json("pandas.jsonl", orient="records", lines=True, date_format="iso")
     frame.to_excel("pandas.xlsx")
     book = openpyxl.load_workbook("pandas.xlsx")
@@ -55,6 +66,7 @@ def defaults():
 
 def doubtful():
     parquet.write_table(arrow.table({"id": [[1, 2]]}), "nested.parquet")
+    pandas.DataFrame({"id": pandas.period_range("2026-01", "2026-02")}).to_parquet("period.parquet")
     Path("cut.csv.gz").write_bytes(gzip.compress(b"id\n" + b"1\n" * 9)[:-8])
     book = openpyxl.Workbook()
     for name, value in [("formula", "=1+1"), ("error", "#DIV/0!")]:

@@ -2,6 +2,7 @@
 //!
 //! A load with `dated_by` changes rows of any date, whatever its own date is. A reader has missed
 //! them if they lie in its window, or else in its data interval, and were loaded after its read.
+//! For a reader of a later task, or of the whole workflow, they arrive when those tasks have run.
 
 use std::ops::Range;
 
@@ -10,6 +11,7 @@ use quorate_expression::{Window, Zone};
 use super::{Dates, is_previous, window_ranges};
 use crate::types::date_record::{DateInput, RunRecord};
 use crate::types::id::{LogIndex, Name, UnixMs};
+use crate::types::progress::Load;
 
 /// Whether the window of a wait says which rows the reader takes. The defaults do not, because a
 /// run often reads the day before its own.
@@ -45,9 +47,22 @@ impl Dates<'_> {
         let mut writers = loaded.definition.tasks.iter().filter(|it| is_read(&it.id));
         let are_exact =
             writers.all(|it| *it.is_dated || !it.may_write() || it.action.wait().is_some());
-        let read = loaded.progress.iter().filter(|(id, _)| is_read(id));
-        let later =
-            read.flat_map(|(_, it)| it.loads.iter().rev().take_while(|it| it.index > index));
+        let later = loaded.progress.iter().flat_map(|(id, progress)| {
+            let is_recent = |it: &&Load| {
+                it.index > index || it.followers.values().any(|at| at.is_none_or(|at| at > index))
+            };
+            progress.loads.iter().rev().take_while(is_recent).filter(move |load| {
+                let followers =
+                    load.followers.iter().filter(|(id, _)| is_read(id)).map(|(_, at)| *at);
+                let arrivals =
+                    Vec::from_iter(followers.chain(is_read(id).then_some(Some(load.index))));
+                if arrivals.contains(&None) {
+                    // A repair would read the old results of those tasks.
+                    return !self.sees_only_rows && load.index > index;
+                }
+                arrivals.into_iter().any(|at| at > Some(index))
+            })
+        });
         let mut later = later.peekable();
         if later.peek().is_none() {
             return Rows { missed: None, are_exact };

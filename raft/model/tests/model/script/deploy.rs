@@ -1,10 +1,10 @@
-//! The verbs for deploys and withdrawn results.
+//! The verbs for deploys, withdrawn results and cursors.
 
 use std::sync::Arc;
 
-use quorate_model::command::{Deploy, KeepResults, PutWorkflow};
+use quorate_model::command::{Deploy, KeepResults, PutWorkflow, ResetCursor};
 use quorate_model::plan::withdrawal::withdrawn_after;
-use quorate_model::{Content, Name, UnixMs, WorkflowChange};
+use quorate_model::{Content, Json, Name, UnixMs, WorkflowChange};
 use uuid::Uuid;
 
 use super::propose::{Args, next, put, take};
@@ -37,4 +37,10 @@ impl Script {
 pub(super) fn keep(args: &mut Args<'_>) -> Outcome<KeepResults> {
     let (workflow, at) = (next(args, "workflow")?, UnixMs(next(args, "date")?));
     Ok(KeepResults { workflow, dates: vec![(at, at)] })
+}
+
+/// Parses `reset_cursor NAME TASK [to=NUMBER]`.
+pub(super) fn reset_cursor(args: &mut Args<'_>) -> Outcome<ResetCursor> {
+    let (workflow, task) = (next(args, "workflow")?, next(args, "task")?);
+    Ok(ResetCursor { workflow, task, value: Json::new(&take::<u64>(args, "to")?.into()) })
 }

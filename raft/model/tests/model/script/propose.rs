@@ -97,6 +97,7 @@ impl Script {
             }
             "deploy" => Command::Deploy(Box::new(self.deploy(args)?)),
             "keep" => Command::KeepResults(super::deploy::keep(args)?),
+            "reset_cursor" => Command::ResetCursor(super::deploy::reset_cursor(args)?),
             "start" => Command::StartRun(Box::new(self.start(args)?)),
             "again" => Command::StartRun(Box::new(self.again(args)?)),
             "cancel" => {
@@ -449,6 +450,10 @@ pub(super) fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
         let (kind, default) = (ParamKind::Secret, None);
         let param = Param { kind, default, rules: Rules::default(), description: String::new() };
         definition.params.insert(name.parse()?, param);
+    }
+    if let Some(output) = take(args, "cursor")? {
+        let cursor = quorate_model::CursorSpec { output, params: Vec::new(), is_in_target: false };
+        definition.tasks[0].cursor.0 = Some(Box::new(cursor));
     }
     definition.bundle = project::bundle(args)?;
     definition.retention.0 = super::retention::spec(args)?;
