@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use quorate_model::command::{Deploy, KeepResults, PutWorkflow, ResetCursor};
 use quorate_model::plan::withdrawal::withdrawn_after;
-use quorate_model::{Content, Json, Name, UnixMs, WorkflowChange};
+use quorate_model::workflow::Definition;
+use quorate_model::{Content, CursorSpec, Json, Name, UnixMs, WorkflowChange};
 use uuid::Uuid;
 
 use super::propose::{Args, next, put, take};
@@ -43,4 +44,13 @@ pub(super) fn keep(args: &mut Args<'_>) -> Outcome<KeepResults> {
 pub(super) fn reset_cursor(args: &mut Args<'_>) -> Outcome<ResetCursor> {
     let (workflow, task) = (next(args, "workflow")?, next(args, "task")?);
     Ok(ResetCursor { workflow, task, value: Json::new(&take::<u64>(args, "to")?.into()) })
+}
+
+/// Parses `cursor=OUTPUT`, for the first task.
+pub(super) fn cursor(args: &mut Args<'_>, definition: &mut Definition) -> Outcome<()> {
+    if let Some(output) = take(args, "cursor")? {
+        let cursor = CursorSpec { output, params: Vec::new(), is_in_target: false };
+        definition.tasks[0].cursor.0 = Some(Box::new(cursor));
+    }
+    Ok(())
 }

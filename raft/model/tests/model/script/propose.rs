@@ -451,17 +451,12 @@ pub(super) fn put(args: &mut Args<'_>) -> Outcome<PutWorkflow> {
         let param = Param { kind, default, rules: Rules::default(), description: String::new() };
         definition.params.insert(name.parse()?, param);
     }
-    if let Some(output) = take(args, "cursor")? {
-        let cursor = quorate_model::CursorSpec { output, params: Vec::new(), is_in_target: false };
-        definition.tasks[0].cursor.0 = Some(Box::new(cursor));
-    }
+    super::deploy::cursor(args, &mut definition)?;
     definition.bundle = project::bundle(args)?;
     definition.retention.0 = super::retention::spec(args)?;
     definition.vars = setting::variables(args)?;
     definition.environment = args.take_key("environment").map(str::to_owned);
-    if let Some(value) = args.take_key("env") {
-        definition.env.insert("VALUE".to_owned(), value.to_owned());
-    }
+    definition.env.extend(args.take_key("env").map(|it| ("VALUE".to_owned(), it.to_owned())));
     if let Some(bytes) = take(args, "env_bytes")? {
         definition.env.insert("VALUE".to_owned(), "x".repeat(bytes));
     }
