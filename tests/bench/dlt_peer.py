@@ -7,8 +7,8 @@ import os
 import sys
 import time
 
-import dlt
-from dlt.sources.sql_database import sql_table
+import dlt  # type: ignore[import-not-found]
+from dlt.sources.sql_database import sql_table  # type: ignore[import-not-found]
 
 url, file_format, folder = sys.argv[1:]
 os.environ["RUNTIME__DLTHUB_TELEMETRY"] = "false"

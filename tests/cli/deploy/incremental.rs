@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use quorate_test_support::environment::repository;
+use quorate_test_support::skip::{missing, skipped};
 
 use super::Repo;
 use crate::book::{blocks, fenced};
@@ -107,7 +108,10 @@ fn a_cursor_survives_a_rename_and_can_be_reset() {
 }
 
 /// Deploys the example, with its databases in the user's home, and loads its two days.
-fn example(edit: impl Fn(String) -> String) -> Repo {
+fn example(edit: impl Fn(String) -> String) -> Option<Repo> {
+    if Command::new("sqlite3").arg("-version").output().is_err() {
+        return missing("the sqlite3 client");
+    }
     let repo = Repo::with_server(&[]);
     let home = format!("{}/", repo.user.home.path().display());
     for file in fs::read_dir(repository().join("examples/incremental")).unwrap().flatten() {
@@ -115,7 +119,7 @@ fn example(edit: impl Fn(String) -> String) -> Repo {
         repo.write(&format!("examples/incremental/{}", file.file_name().display()), &edit(text));
     }
     follow_example(&repo, "## Load two days");
-    repo
+    Some(repo)
 }
 
 fn follow_example(repo: &Repo, heading: &str) {
@@ -145,7 +149,7 @@ fn reports(repo: &Repo) -> usize {
 
 #[test]
 fn the_example_repairs_only_the_day_of_a_late_order() {
-    let repo = example(|text| text);
+    let Some(repo) = example(|text| text) else { return skipped() };
     let totals = || {
         sqlite(
             &repo,
@@ -172,6 +176,7 @@ fn a_repair_waits_for_the_tasks_that_follow_the_load() {
             text.replace("workflow: load-orders,", wait)
                 .replace("from orders where day", "from mart where day")
         });
+        let Some(repo) = repo else { return skipped() };
         follow_example(&repo, "## Add a late order");
         let total =
             || sqlite(&repo, "warehouse", "select total from sales where day = '2026-03-01'");
@@ -182,7 +187,9 @@ fn a_repair_waits_for_the_tasks_that_follow_the_load() {
 
 #[test]
 fn a_moved_row_makes_both_days_stale_and_an_unchanged_one_none() {
-    let repo = example(|text| text.replace("repair_stale: true", ""));
+    let Some(repo) = example(|text| text.replace("repair_stale: true", "")) else {
+        return skipped();
+    };
     let stale = || {
         repo.run("quorate submit load-orders --wait").exits(0);
         let dates = repo

@@ -1,4 +1,5 @@
 """Write and compare files with pyarrow, pandas and openpyxl. The arguments name a function."""
+# mypy: disable-error-code="import-not-found, import-untyped"
 
 import gzip
 import sys
