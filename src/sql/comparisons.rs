@@ -23,7 +23,9 @@ const SQLITE_COLUMNS: &str =
 
 const NOT_A_NUMBER: &str = "a non-numeric string, but the column has numbers; pass a number";
 
-/// What a column's declared type holds.
+const NOT_A_DATE: &str = "a value that is not a date in its spelling; write it as 2026-01-31";
+
+/// The kind of values that a column's declared type holds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Text,
@@ -72,6 +74,7 @@ impl Class {
             {
                 Some(flag(text).filter(|_| self == Self::Flag).ok_or(NOT_A_NUMBER)?.into())
             }
+            (Self::Day | Self::Time, _) if is_mysql && !has_digit(value) => return Err(NOT_A_DATE),
             (Self::Time | Self::Unknown, Value::String(text)) if !is_mysql && is_day(text) => {
                 Some(format!("{text} 00:00:00").into())
             }
@@ -110,13 +113,20 @@ pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> R
             let Some(value) = task.values.get(name) else { continue };
             let alike = Vec::from_iter(known.iter().filter(|it| it.name == column.to_lowercase()));
             let only = alike.first().filter(|first| alike.iter().all(|it| it.class == first.class));
-            let fitted = match only {
-                Some(only) if !is_mysql && is_foreign_date(session, only, value).await => {
-                    Err("a date in another spelling than the column has; write it as 2026-01-31")
-                }
-                _ => only.map_or(Class::Unknown, |it| it.class).fit(value, is_mysql, is_equality),
-            };
+            let class = only.map_or(Class::Unknown, |it| it.class);
+            let mut fitted = class.fit(value, is_mysql, is_equality);
+            // SQLite stores a value as it was given, so the column's own spelling decides.
+            let is_text_flag = class == Class::Flag && matches!(fitted, Ok(Some(_)));
+            let is_odd_date = [Class::Day, Class::Time].contains(&class) && !is_iso(value);
+            if let Some(only) = only.filter(|_| !is_mysql && (is_text_flag || is_odd_date)) {
+                fitted = match first_text(session, only).await {
+                    Some(_) if is_text_flag => Ok(None),
+                    Some(text) if Moment::parse(&text).is_some() => Err(NOT_A_DATE),
+                    Some(_) | None => fitted,
+                };
+            }
             let other = match fitted {
+                Err(NOT_A_DATE) if guarded.contains(name) && !has_digit(value) => Value::Null,
                 Err(NOT_A_NUMBER) if guarded.contains(name) => Value::Null,
                 Err(problem) => {
                     return Err(Failure::permanent(format!(
@@ -139,19 +149,22 @@ pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> R
     Ok(())
 }
 
-/// Whether SQLite has ISO dates in a column, and the value is not even the start of one.
-async fn is_foreign_date(session: &mut impl Session, column: &Known<'_>, value: &Value) -> bool {
-    let is_iso =
-        |text: &str| text.split('-').next().is_some_and(|year| [0, 4].contains(&year.len()));
-    let is_other = value.is_number() || value.as_str().is_some_and(|it| !is_iso(it));
-    if !is_other || ![Class::Day, Class::Time].contains(&column.class) {
-        return false;
-    }
+/// Whether a value is null, or a month, a day or a time in the spelling of ISO 8601.
+fn is_iso(value: &Value) -> bool {
+    let is_read = |text: &str| Moment::parse(text).is_some() || is_day(&format!("{text}-01"));
+    value.is_null() || value.as_str().is_some_and(is_read)
+}
+
+fn has_digit(value: &Value) -> bool {
+    value.as_str().is_none_or(|text| text.contains(|it: char| it.is_ascii_digit()))
+}
+
+/// Returns the first value of a column, if it is text.
+async fn first_text(session: &mut impl Session, column: &Known<'_>) -> Option<String> {
     let [name, table] = [column.name.as_str(), column.table].map(|it| quoted(it, "\""));
     let query = format!("SELECT {name} FROM {table} WHERE {name} IS NOT NULL LIMIT 1");
     let found = session.run(&Statement::of(&[&query]), &Values::new(), false).await;
-    let rows = found.map(|it| it.rows).unwrap_or_default();
-    rows.iter().flat_map(|row| row.values()).any(|it| it.as_str().and_then(Moment::parse).is_some())
+    Some(found.ok()?.rows.first()?.values().next()?.as_str()?.to_owned())
 }
 
 async fn columns<'t, S: Session>(

@@ -49,7 +49,7 @@ fn assert_lists_expand(tasks: &Tasks) {
     // The first list is handed over to the server, and the second is at the limit.
     for end in [5, 30_002] {
         let params = json!({"ids": (2..end).collect::<Vec<_>>(), "none": []});
-        let query = "delete from s where id in (:ids) and region not in (:none)";
+        let query = "delete from s where id in (:ids) or region in (:none)";
         tasks.run(&json!({"query": query, "params": params, "once": true})).exits(0);
         assert_eq!(remaining(tasks), if end == 5 { 9 } else { 1 });
     }

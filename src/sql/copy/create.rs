@@ -90,7 +90,7 @@ pub(super) async fn table<S: Driver>(
 
 /// Returns the type for a column that has [wide](Profile::wide) values, if its usual one is too narrow.
 fn wider(dialect: Dialect, kind: &Type) -> Option<&'static str> {
-    let is_long = matches!(*kind, Type::Decimal(None))
+    let is_long = matches!(*kind, Type::Decimal(None | Some((16.., _))))
         || matches!(*kind, Type::Integer(_, max) if max > i64::MAX.into());
     let is_instant = matches!(kind, Type::Timestamp(_, Zone::Kept | Zone::Local));
     (dialect == Dialect::Sqlite && is_long)
@@ -119,7 +119,6 @@ fn declaration(dialect: Dialect, kind: &Type, is_key: bool) -> String {
         {
             return format!("numeric({digits}, {scale})");
         }
-        Type::Decimal(Some((16.., _))) if dialect == Dialect::Sqlite => ["text"; 3],
         Type::Decimal(_) => ["numeric", "decimal(65, 30)", "numeric"],
         Type::Float { .. } => ["double precision", "double", "real"],
         Type::Bytes(_) => ["bytea", if is_key { "varbinary(255)" } else { "longblob" }, "blob"],

@@ -140,7 +140,7 @@ fn sqlite(repo: &Repo, name: &str, sql: &str) -> String {
 }
 
 fn reports(repo: &Repo) -> usize {
-    let runs = repo.run("quorate ls --workflow daily-sales -o json").exits(0).out;
+    let runs = repo.run("quorate ls --workflow sales-report -o json").exits(0).out;
     let runs: serde_json::Value = serde_json::from_str(&runs).unwrap();
     let is_in_march =
         |it: &&serde_json::Value| it["logical_time"].as_str().unwrap().starts_with("2026-03");
@@ -193,7 +193,7 @@ fn a_moved_row_makes_both_days_stale_and_an_unchanged_one_none() {
     let stale = || {
         repo.run("quorate submit load-orders --wait").exits(0);
         let dates = repo
-            .run("quorate dates daily-sales --from 2026-03-02 --to 2026-03-03 -o json")
+            .run("quorate dates sales-report --from 2026-03-02 --to 2026-03-03 -o json")
             .exits(0)
             .out;
         let dates: serde_json::Value = serde_json::from_str(&dates).unwrap();
@@ -213,7 +213,7 @@ fn a_moved_row_makes_both_days_stale_and_an_unchanged_one_none() {
     assert_eq!(sqlite(&repo, "warehouse", "select total from sales order by day"), "0\n31");
     assert_eq!(reports(&repo), 5);
 
-    repo.edit("examples/incremental/daily-sales.quorate.yaml", "logical_time: yesterday, ", "");
+    repo.edit("examples/incremental/sales-report.quorate.yaml", "logical_time: yesterday, ", "");
     repo.run("quorate apply -R examples/incremental")
         .exits(1)
         .prints_stderr("does not say which rows");

@@ -82,6 +82,10 @@ fn assert_conditions_agree(store: &Store, time: &str) {
         let query = "delete from things where n in (:a) or flag = :a";
         tasks.run(&json!({"query": query, "params": {"a": word}})).exits(1);
     }
+    for (condition, word) in [("day >= :a", ""), ("seen < :a", "None")] {
+        let query = format!("delete from things where {condition}");
+        tasks.run(&json!({"query": query, "params": {"a": word}})).exits(1);
+    }
     assert_eq!(deleted(), "");
     let guarded = "delete from things where :a = 'all' or n = :a";
     for (query, a) in [("delete from things where day = :a", "20260301"), (guarded, "all")] {
@@ -121,4 +125,9 @@ fn conditions_on_sqlite() {
     let Some(mut store) = Store::sqlite() else { return skipped() };
     store.url += "?timezone=UTC";
     assert_conditions_agree(&store, "datetime");
+    let query = "create table if not exists t (ok boolean); delete from t where ok = :a; insert into t values (:a)";
+    for _ in 0..2 {
+        Tasks::on(&store.url).run(&json!({"query": query, "params": {"a": "true"}})).exits(0);
+    }
+    assert_eq!(store.run("select count(*) from t;"), "1");
 }

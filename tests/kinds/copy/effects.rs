@@ -138,7 +138,8 @@ fn replace_deletes_the_hours_that_the_query_reads() {
     let from = json!({"connection": postgres.url, "query": "select * from hours"});
     let to = json!({"connection": sqlite.url, "table": "copied", "replace": "at < :to"});
     let task = json!({"from": from, "to": to, "params": {"to": "2026-01-09T12:00:00"}});
-    attempt(&user, &task).exits(1).prints_stderr("has times with a T");
+    attempt(&user, &task).exits(0);
+    assert_eq!(sqlite.run("select count(*), max(at) from copied;"), "97|2026-01-05 00:00:00");
     let to = json!({"connection": sqlite.url, "table": "copied", "replace": "at is null"});
     copy(&user, &literals("select 'a' as at"), &to)
         .exits(0)

@@ -82,6 +82,7 @@ fn a_new_table_holds_its_first_load_and_keeps_keys_apart() {
             row,
             "-01:00:01|-00:00:03.601|-00:00:00.000003601|2050-01-01|18446744073709551615"
         );
+        assert_eq!(store.run("select count(*) from wide where money < 20;"), "1");
         let mut to = created(&store, "codes");
         to["upsert"] = json!(["k"]);
         copy(&user, &json!({"csv": "n=5/keys.csv"}), &to).exits(0);

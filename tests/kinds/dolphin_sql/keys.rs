@@ -15,11 +15,13 @@ fn assert_selects_the_result(tasks: &Tasks) {
 }
 
 #[test]
-fn sqlite_selects_a_result_and_refuses_a_zone() {
+fn sqlite_selects_a_result_and_takes_a_zone() {
     let tasks = Tasks::on("sqlite::memory:");
     assert_selects_the_result(&tasks);
-    let ran = tasks.run(&json!({"query": "select 1", "timezone": "UTC"}));
-    ran.exits(1).prints_stderr("remove `timezone`");
+    let (query, params) =
+        ("select '2026-01-01 08:00' = :at as same", json!({"at": "2026-01-01T00:00:00Z"}));
+    let task = json!({"query": query, "params": params, "timezone": "Asia/Shanghai"});
+    assert_eq!(tasks.outputs(&task), json!({"same": 1}));
 }
 
 #[test]

@@ -36,6 +36,7 @@ def types():
 
 def wide():
     columns = {f"in_{unit}": arrow.array([-3_601], arrow.duration(unit)) for unit in ["s", "ms", "ns"]}
+    columns["money"] = arrow.array([Decimal("9.50")], arrow.decimal128(18, 2))
     columns["late"] = [datetime(2050, 1, 1, tzinfo=UTC)]
     columns["long"] = arrow.array([2**64 - 1], arrow.uint64())
     parquet.write_table(arrow.table(columns), "wide.parquet")

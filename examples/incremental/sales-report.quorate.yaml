@@ -1,5 +1,5 @@
 # Sums the orders of the day before, and does so again if one of them changes. See README.md.
-name: daily-sales
+name: sales-report
 description: Sums the orders of the day before.
 schedule: 0 2 * * *
 timezone: Asia/Shanghai
