@@ -139,7 +139,7 @@ fn replace_deletes_the_hours_that_the_query_reads() {
     let to = json!({"connection": sqlite.url, "table": "copied", "replace": "at < :to"});
     let task = json!({"from": from, "to": to, "params": {"to": "2026-01-09T12:00:00"}});
     attempt(&user, &task).exits(0);
-    assert_eq!(sqlite.run("select count(*), max(at) from copied;"), "97|2026-01-05 00:00:00");
+    assert_eq!(sqlite.run("select count(*), max(at) from copied;"), "97|2026-01-05 00:00:00+00:00");
     let to = json!({"connection": sqlite.url, "table": "copied", "replace": "at is null"});
     copy(&user, &literals("select 'a' as at"), &to)
         .exits(0)
