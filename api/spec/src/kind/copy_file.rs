@@ -126,7 +126,7 @@ pub(super) fn read_target<'n>(
     let fixed = text.rsplit("}}").next().unwrap_or_default();
     if fixed.contains(['*', '?', '[', '{', '\\']) || text.ends_with('/') {
         let message = format!("{text:?} must name one file, such as out/orders.{}", format.key);
-        reader.bad_value(item, Code::BadValue, message);
+        reader.bad_value(item, Code::Conflict, message);
     }
     let name = fixed.to_ascii_lowercase();
     let (name, is_packed) = name.strip_suffix(".gz").map_or((&*name, false), |it| (it, true));
