@@ -1,4 +1,4 @@
-# Stands in for the application that writes to the shop's database. See README.md.
+# Simulates the application that writes to the shop's database. See README.md.
 name: place-order
 description: Adds an order to the shop.
 

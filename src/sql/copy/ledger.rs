@@ -58,9 +58,9 @@ struct Position {
 /// The changed rows that the cluster may not know of.
 #[derive(Default, Serialize, Deserialize)]
 struct Pending {
-    /// Those of the last load that the cluster may have recorded.
+    /// The rows of the last load that the cluster may have recorded.
     reported: ChangedRows,
-    /// Those of the runs that it does not record.
+    /// The rows of the runs that the cluster does not record.
     unreported: ChangedRows,
 }
 

@@ -26,7 +26,7 @@ pub(super) fn portable(kind: &Type) -> Type {
     }
 }
 
-/// What the values of the columns have in common.
+/// The types that the values of each column need.
 pub(super) struct Profile<'f> {
     fields: &'f [Field],
     /// For each column, the narrowest type so far and the longest fraction.

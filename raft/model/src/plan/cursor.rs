@@ -14,7 +14,7 @@ use crate::types::progress::{
 /// How many receipts a load gets. A task that loads more tables in turn reports some rows twice.
 const RECEIPTS_MAX: usize = 50;
 
-/// What a task with a cursor or with `dated_by` is told.
+/// The values that a task with a cursor or with `dated_by` receives.
 #[derive(Default)]
 pub(super) struct Given {
     /// The start and the end for a task that is no copy. Null if there is none.

@@ -97,7 +97,7 @@ impl Load {
     }
 }
 
-/// What a task has achieved in all its runs.
+/// The cursors and the loads of a task, across all its runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Progress {
     /// The name that the task had first, under which its targets know it.
@@ -163,7 +163,7 @@ impl Progress {
     }
 }
 
-/// What the cluster tells a copy that has a cursor or `dated_by`.
+/// The cluster's state for a copy that has a cursor or `dated_by`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoadFacts {

@@ -29,7 +29,7 @@ pub(super) struct CsvSource<'i> {
     has_quoted_names: bool,
 }
 
-/// What the earlier values of a column have shown.
+/// The format that the earlier values of a column have settled.
 struct Seen {
     locale: Locale,
     /// Whether the file quotes all text, so that an unquoted `NA` is none.

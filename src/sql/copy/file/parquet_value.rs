@@ -1,4 +1,4 @@
-//! What the values of a Parquet column mean, and their text.
+//! Converts the values of a Parquet column to text, by their logical type.
 
 use std::fmt::Write as _;
 

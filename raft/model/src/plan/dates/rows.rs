@@ -20,7 +20,7 @@ pub fn declares_rows(window: &str) -> bool {
     !["same", "same_day"].contains(&window) && Window::read(window).is_some()
 }
 
-/// What the loads of an upstream workflow mean for one read.
+/// The effect of an upstream workflow's loads on one read.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rows {
     /// The date of a load whose rows the read has missed.
