@@ -83,7 +83,7 @@ fn assert_only_changes_are_loaded(store: &Store, time: &str) {
     assert_loads(&task, &reset, [4, 0, 0]);
     assert_loads(&task, &reset, [3, 0, 0]);
 
-    let mut by_id = task.clone();
+    let mut by_id = task;
     by_id["from"]["cursor"] = json!("id");
     load(&user, &by_id, &counts).exits(1).prints_stderr("the column has numbers");
     by_id["from"]["overlap"] = json!(1);
