@@ -268,6 +268,8 @@ catalog! {
         UndeclaredRename = "undeclared-rename", Error;
         /// A new task with `depends_on_past` replaces one whose last date has failed.
         BypassedPast = "bypassed-past", Error;
+        /// A task would not continue from its cursor, because its id or its parameters have changed.
+        RestartedCursor = "restarted-cursor", Error;
         /// A deleted workflow is created again with a later time, and would run twice for one day.
         RepeatedDay = "repeated-day", Error;
         /// A deploy takes a change back, so the results that were made with it are stale.

@@ -233,6 +233,7 @@ impl Compiled {
         let Some(latest) = &self.latest else {
             return timeline::check_recreated(app, &stored, definition).await;
         };
+        timeline::check_cursors(app, &stored, definition)?;
         timeline::check_past(app, &stored, (&latest.definition, definition)).await
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_model::command::StartRun;
 use quorate_model::plan::{Ticks, interval_reader, needs_interval, window_ranges};
 use quorate_model::workflow::{Definition, ScheduleDefinition};
-use quorate_model::{DateState, DurationMs, Name, ScheduleId, UnixMs, calendar};
+use quorate_model::{DateState, DurationMs, Name, Restart, ScheduleId, UnixMs, calendar};
 use quorate_spec::Warning;
 use quorate_wire::error::{Code, ValidationIssue};
 use quorate_wire::time::now;
@@ -253,6 +253,36 @@ pub(crate) async fn check_past(
         let message =
             format!("task {added} is new, so it would not wait for the failed date of task {old}");
         warning(Warning::BypassedPast, message, format!("add `renamed_from: {old}` to it"))
+    });
+    refuse_mistakes(mistake, &new.source)
+}
+
+/// Refuses a version whose task would repeat the work behind its cursor. Only the author knows
+/// whether new values select other data.
+pub(crate) fn check_cursors(app: &AppState, name: &Name, new: &Definition) -> Result<(), ApiError> {
+    let mistake = app.with_state(|state| state.restarted_cursor(name, new)).map(|restart| {
+        let (message, help) = match restart {
+            Restart::Replaced { task, old } => (
+                format!(
+                    "task {task} is new, so it would not continue from the cursor of task {old}"
+                ),
+                format!("add `renamed_from: {old}` to it"),
+            ),
+            Restart::OtherParams { task, position } => (
+                format!(
+                    "task {task} gets other parameters, so it would not continue from its cursor"
+                ),
+                match position {
+                    Some(at) => format!(
+                        "first run `quorate cursor reset {name} {task}`, with `--to` and the \
+                         position {} to continue",
+                        at.as_str()
+                    ),
+                    None => "keep the old values".to_owned(),
+                },
+            ),
+        };
+        warning(Warning::RestartedCursor, message, help)
     });
     refuse_mistakes(mistake, &new.source)
 }

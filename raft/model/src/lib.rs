@@ -127,7 +127,7 @@ pub use types::namespace_record::{
 pub use types::pool::Pool;
 pub use types::progress::{
     CHANGED_ROWS, CURSOR_NAMES, CURSOR_VARIABLES, CURSORS_MAX, ChangedRows, CursorMark,
-    CursorReset, CursorSpec, LOAD_FACTS, LoadFacts,
+    CursorReset, CursorSpec, LOAD_FACTS, LoadFacts, Restart,
 };
 pub use types::reason::{Reason, ReasonArgument, ReasonCode};
 pub use types::received::{RECEIVED_MAX, Received};

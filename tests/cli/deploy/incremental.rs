@@ -62,6 +62,25 @@ fn a_cursor_follows_the_successes_and_a_rerun_repeats_its_range() {
 }
 
 #[test]
+fn a_deploy_that_would_restart_a_cursor_stops() {
+    let repo = feed();
+    repo.run_days("feed", 1, 1).exits(0);
+    let apply = |old: &str, new: &str| {
+        repo.write_with_ledger("feed.quorate.yaml", &FEED.replace(old, new));
+        repo.apply()
+    };
+    apply("id: fetch", "id: pull").exits(7).prints_stderr("add `renamed_from: fetch`");
+    apply("region: eu", "region: us").exits(7).prints_stderr("position \"2024-01-01\"");
+    let schedule = "schedule: {cron: 0 2 * * *, params: {region: us}}";
+    apply("schedule: 0 2 * * *", schedule).exits(7).prints_stderr("restarted-cursor");
+    apply("region: eu", "region: eu, unread: 1").exits(0);
+    repo.run("quorate cursor reset feed fetch --to 2024-01-01 --yes").exits(0);
+    apply("region: eu", "region: us").exits(0);
+    repo.run_days("feed", 2, 2).exits(0);
+    assert_eq!(repo.ledger(), ["eu start..", "us 2024-01-01.."]);
+}
+
+#[test]
 fn a_cursor_belongs_to_the_values_that_reach_its_task() {
     let repo = feed();
     let pick = "tasks:\n  - {id: pick, run: 'echo r=$R >> $QUORATE_OUTPUT', env: {R: '${{ params.region }}'}}\n  - id: fetch\n    needs: pick";
@@ -70,6 +89,8 @@ fn a_cursor_belongs_to_the_values_that_reach_its_task() {
     repo.apply().exits(0);
     repo.run_days("feed", 1, 1).exits(0);
     repo.edit("feed.quorate.yaml", "region: eu", "region: ap");
+    repo.apply().exits(7).prints_stderr("restarted-cursor");
+    repo.edit("feed.quorate.yaml", "name: feed", "name: feed\naccept_warnings: [restarted-cursor]");
     repo.apply().exits(0);
     repo.run_days("feed", 2, 2).exits(0);
     repo.run("quorate submit feed -p region=eu --wait").exits(0);

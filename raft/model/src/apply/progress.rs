@@ -49,7 +49,7 @@ impl State {
         let (definition, known) =
             (self.definition(run.definition), self.progress(&run.workflow, &spec.id));
         let mark = spec.cursor.as_ref().map(|cursor| CursorMark {
-            params: cursor.params_of(run, definition, known.map(|it| &**it)),
+            params: cursor.params_of(&run.params.value(), definition, known.map(|it| &**it)),
             at: run.mark_date(),
             value: Json::new(&outputs[cursor.output.as_str()]),
         });

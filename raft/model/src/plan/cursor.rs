@@ -31,7 +31,7 @@ impl Given {
         }
         let none = Progress::default();
         let progress = state.progress(&run.workflow, &task.id).map_or(&none, |it| &**it);
-        let params = cursor.map(|it| it.params_of(run, definition, Some(progress)));
+        let params = cursor.map(|it| it.params_of(&run.params.value(), definition, Some(progress)));
         let marks = params.as_ref().map(|it| progress.marks_of(it));
         let (marks, at) = (marks.unwrap_or_default(), run.mark_date());
         let is_older = marks.last().is_some_and(|last| last.at > at);

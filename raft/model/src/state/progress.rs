@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::State;
 use crate::types::id::{Json, Name, UnixMs};
-use crate::types::progress::{CursorSpec, Progress};
+use crate::types::progress::{CursorSpec, Progress, Restart};
 use crate::types::run::Run;
 use crate::types::workflow::Definition;
 
@@ -23,6 +23,35 @@ impl State {
 
     pub(crate) fn current_id<'a>(&'a self, workflow: &Name, task: &'a Name) -> &'a Name {
         self.latest_definition(workflow).map_or(task, |it| it.own_id(task))
+    }
+
+    /// Finds a task that a `new` version would silently make start at another position. A copy reads
+    /// its rows again without harm, so it does not count.
+    #[must_use]
+    pub fn restarted_cursor(&self, workflow: &Name, new: &Definition) -> Option<Restart> {
+        let (old, all) = (self.latest_definition(workflow)?, self.progress.get(workflow)?);
+        let with_cursors = |definition: &Definition| {
+            let tasks = definition.tasks.iter().filter_map(|it| Some((it, it.cursor.as_deref()?)));
+            let tasks = tasks.filter(|(_, cursor)| !cursor.is_in_target);
+            BTreeMap::from_iter(tasks.map(|(it, cursor)| (it.id.clone(), cursor.clone())))
+        };
+        let (before, after) = (with_cursors(old), with_cursors(new));
+        let is_new = |id: &&Name| old.tasks.iter().all(|it| new.own_id(&it.id) != *id);
+        before.iter().find_map(|(id, cursor)| {
+            let progress = all.get(id).filter(|it| !it.marks.is_empty())?;
+            let Some((task, next)) = after.get_key_value(new.own_id(id)) else {
+                let task = after.keys().find(is_new)?.clone();
+                return Some(Restart::Replaced { task, old: id.clone() });
+            };
+            let (was, is) = (cursor.usual(old, progress), next.usual(new, progress));
+            let mut left = was.iter().filter(|it| !is.contains(it));
+            let mark = left.find_map(|params| progress.marks_of(params).pop())?;
+            let is_only = progress.cursors().len() == 1;
+            is.iter().any(|it| !was.contains(it)).then(|| Restart::OtherParams {
+                task: task.clone(),
+                position: is_only.then(|| mark.value.clone()),
+            })
+        })
     }
 
     /// Returns the name under which the targets of a task know it.
@@ -45,14 +74,26 @@ impl Run {
 }
 
 impl CursorSpec {
-    /// Returns the parameters of a run that select its cursor.
+    /// Returns the parameters that select the cursors of the defaults and of each schedule.
+    fn usual(&self, definition: &Definition, progress: &Progress) -> Vec<Json> {
+        let given = definition.schedules.iter().map(|it| it.params.value());
+        let each = given.chain([Value::Null]).map(|given| {
+            let values = self.params.iter().filter_map(|name| {
+                let default = || Some(definition.params.get(name)?.default.as_ref()?.value());
+                Some((name.to_string(), given.get(name.as_str()).cloned().or_else(default)?))
+            });
+            self.params_of(&Value::from_iter(values), definition, Some(progress))
+        });
+        each.collect()
+    }
+
+    /// Returns those among the parameters of a run that select its cursor.
     pub(crate) fn params_of(
         &self,
-        run: &Run,
+        values: &Value,
         definition: &Definition,
         progress: Option<&Progress>,
     ) -> Json {
-        let values = run.params.value();
         let differing = self.params.iter().filter_map(|name| {
             let first = progress.and_then(|it| it.defaults.get(name));
             let default = first.or_else(|| definition.params.get(name)?.default.as_ref());

@@ -62,6 +62,25 @@ pub struct CursorReset {
     pub value: Json,
 }
 
+/// The reason why a task of a new version would not continue from its position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// A new task has a cursor, and another one with a cursor is gone.
+    Replaced {
+        /// The new task.
+        task: Name,
+        /// The task that is gone.
+        old: Name,
+    },
+    /// A default or a schedule gives the task other values.
+    OtherParams {
+        /// The task's id in the new version.
+        task: Name,
+        /// The position, if the task has only one.
+        position: Option<Json>,
+    },
+}
+
 /// The business dates of the rows that a load has changed, as half-open ranges in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ChangedRows {
