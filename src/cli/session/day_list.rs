@@ -29,6 +29,9 @@ const QUOTED_CHARS_MAX: usize = 60;
 /// The words with which a list of holidays marks its working days.
 const WORKING: [&str; 6] = ["workday", "work day", "working day", "补班", "上班", "工作日"];
 
+/// A column with up to this many different values sorts the days, and does not name them.
+const GROUPS_MAX: usize = 3;
+
 const UNCLOSED: &str = "a quote is not closed at the end of its cell; add or move the closing \"";
 
 /// A line number and the problem on that line.
@@ -87,8 +90,8 @@ fn parse(text: &str) -> Result<Vec<String>, LineError> {
     check_columns(&table, &days, header.map(|at| &rows[at])).map(|()| days)
 }
 
-/// Refuses a column of flags or numbers, which may say that a day does not count, or lasts longer.
-/// Row numbers and the parts of the date say no such thing.
+/// Refuses a column of flags, groups or numbers, which may say that a day does not count, or lasts
+/// longer. Row numbers and the parts of the date say no such thing.
 fn check_columns(table: &[&Row], days: &[String], header: Option<&Row>) -> Result<(), LineError> {
     let mut columns = BTreeMap::<usize, Vec<(&str, &String)>>::new();
     for (row, day) in table.iter().zip(days) {
@@ -113,14 +116,18 @@ fn check_columns(table: &[&Row], days: &[String], header: Option<&Row>) -> Resul
                 let is_working = |it: &&String| {
                     !it.contains("non") && WORKING.iter().any(|word| it.contains(word))
                 };
-                texts.iter().all(|it| FLAGS.contains(&it.as_str()))
+                let empty = table.len() - texts.len();
+                let groups = BTreeSet::from_iter(&texts).len() + usize::from(empty > 0);
+                (2..=GROUPS_MAX).contains(&groups) && groups < table.len()
+                    || empty > texts.len()
+                    || texts.iter().all(|it| FLAGS.contains(&it.as_str()))
                     || (1..table.len()).contains(&texts.iter().filter(is_working).count())
             }
         };
         if is_unclear {
             let name = heading.map_or_else(|| (at + 1).to_string(), |it| format!("{:?}", it.1));
             let problem = format!(
-                "column {name} has flags or numbers, which may say which days count; keep one row \
+                "column {name} has flags, groups or numbers, which may say which days count; keep one row \
                  for each day that you mean, and remove the column"
             );
             return Err((
@@ -292,6 +299,9 @@ mod tests {
             ("date,is_holiday\n2026-10-01,true\n2026-10-10,FALSE", 1, "column \"is_holiday\""),
             ("2026-10-01,1\n2026-10-10,0", 1, "column 2 has flags"),
             ("date,type\n2026-10-01,holiday\n2026-10-10,workday", 1, "column \"type\""),
+            ("date,state\n2026-10-01,closed\n2026-10-02,open\n2026-10-03,open", 1, "\"state\""),
+            ("date,off\n2026-10-01,x\n2026-10-02,\n2026-10-03,x", 1, "column \"off\""),
+            ("date,feast\n2026-10-01,Eve\n2026-10-02,\n2026-10-03,", 1, "column \"feast\""),
             ("date,days\n2026-10-01,7", 1, "column \"days\""),
             ("{\"days\": []}", 1, "one list of days"),
             ("SAT,SUN", 1, "several weekdays"),
