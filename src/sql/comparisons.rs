@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::Task;
 use super::copy::fit::flag;
-use super::copy::moment::Moment;
+use super::copy::moment::{Moment, time_of_day};
 use super::copy::number::Decimal;
 use super::copy::table::quoted;
 use super::session::{Session, Values};
@@ -25,6 +25,9 @@ const NOT_A_NUMBER: &str = "a non-numeric string, but the column has numbers; pa
 
 const NOT_A_DATE: &str = "a value that is not a date in its spelling; write it as 2026-01-31";
 
+/// The value to send instead of another, or else the mismatch.
+type Fitted = Result<Option<Value>, &'static str>;
+
 /// The kind of values that a column's declared type holds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
@@ -34,6 +37,7 @@ enum Class {
     Flag,
     Day,
     Time,
+    TimeOfDay,
     Unknown,
 }
 
@@ -46,6 +50,7 @@ impl Class {
             "int" | "integer" | "smallint" | "mediumint" | "bigint" | "decimal" | "numeric"
             | "real" | "float" | "double" => Self::Number,
             "date" => Self::Day,
+            "time" => Self::TimeOfDay,
             "datetime" | "timestamp" | "timestamptz" => Self::Time,
             _ if ends_with(&["char", "text", "binary", "blob", "enum", "set"]) => Self::Text,
             _ => Self::Unknown,
@@ -53,12 +58,7 @@ impl Class {
     }
 
     /// Returns the value to send instead of this one, or else describes the mismatch.
-    fn fit(
-        self,
-        value: &Value,
-        is_mysql: bool,
-        is_equality: bool,
-    ) -> Result<Option<Value>, &'static str> {
+    fn fit(self, value: &Value, is_mysql: bool, is_equality: bool) -> Fitted {
         Ok(match (self, value) {
             (Self::Text | Self::Unknown, Value::Number(_)) if is_mysql && is_equality => {
                 Some(value.to_string().into())
@@ -66,6 +66,8 @@ impl Class {
             (Self::Text, Value::Number(_)) if is_mysql => {
                 return Err("a number, but the column has text; pass a string, or cast the column");
             }
+            // SQLite converts a value beside a bare column, but not beside an expression.
+            (Self::Text, Value::Number(_)) => Some(value.to_string().into()),
             (Self::Text, Value::Bool(_)) => {
                 return Err("a boolean, but the column has text; pass a string");
             }
@@ -73,6 +75,10 @@ impl Class {
                 if Decimal::parse(text.trim()).is_none() =>
             {
                 Some(flag(text).filter(|_| self == Self::Flag).ok_or(NOT_A_NUMBER)?.into())
+            }
+            (Self::Number | Self::Flag, Value::String(text)) if !is_mysql => {
+                let whole = text.trim().parse::<i64>().ok().map(Value::from);
+                whole.or_else(|| text.trim().parse::<f64>().ok().map(Value::from))
             }
             (Self::Day | Self::Time, _) if is_mysql && !has_digit(value) => return Err(NOT_A_DATE),
             (Self::Time | Self::Unknown, Value::String(text)) if !is_mysql && is_day(text) => {
@@ -101,8 +107,12 @@ pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> R
     for statement in task.statements.iter_mut().filter(|it| is_loose && it.pieces.len() > 1) {
         let parsed = RowFilter::of_statement(statement, task.dialect);
         let parsed = parsed.filter(|(it, _)| !it.comparisons.is_empty());
-        let Some((RowFilter { comparisons, .. }, tables)) = parsed else { continue };
-        let known = columns(session, &tables).await?;
+        let Some((RowFilter { comparisons, computed, .. }, tables)) = parsed else { continue };
+        let mut known = columns(session, &tables).await?;
+        known.extend(computed.into_iter().flatten().map(|(name, is_number)| {
+            let class = if is_number { Class::Number } else { Class::Text };
+            Known { table: "", name: name.to_lowercase(), class }
+        }));
         // As in `:n = 'all' or n = :n`, where the author deals with the values that do not fit.
         let compared = BTreeSet::from_iter(comparisons.iter().map(|it| it.piece));
         let uses = (1..).step_by(2).zip(statement.names());
@@ -115,15 +125,8 @@ pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> R
             let only = alike.first().filter(|first| alike.iter().all(|it| it.class == first.class));
             let class = only.map_or(Class::Unknown, |it| it.class);
             let mut fitted = class.fit(value, is_mysql, is_equality);
-            // SQLite stores a value as it was given, so the column's own spelling decides.
-            let is_text_flag = class == Class::Flag && matches!(fitted, Ok(Some(_)));
-            let is_odd_date = [Class::Day, Class::Time].contains(&class) && !is_iso(value);
-            if let Some(only) = only.filter(|_| !is_mysql && (is_text_flag || is_odd_date)) {
-                fitted = match first_text(session, only).await {
-                    Some(_) if is_text_flag => Ok(None),
-                    Some(text) if Moment::parse(&text).is_some() => Err(NOT_A_DATE),
-                    Some(_) | None => fitted,
-                };
+            if let Some(only) = only.filter(|_| !is_mysql) {
+                fitted = as_stored(session, only, value, fitted).await;
             }
             let other = match fitted {
                 Err(NOT_A_DATE) if guarded.contains(name) && !has_digit(value) => Value::Null,
@@ -140,6 +143,8 @@ pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> R
                 "@text"
             } else if other.is_null() {
                 "@null"
+            } else if other.is_number() {
+                "@number"
             } else {
                 "@flag"
             });
@@ -147,6 +152,32 @@ pub(super) async fn adapt<S: Session>(session: &mut S, task: &mut Task<'_>) -> R
         }
     }
     Ok(())
+}
+
+/// SQLite stores a value as it was given, so the column's own spelling decides.
+async fn as_stored(
+    session: &mut impl Session,
+    column: &Known<'_>,
+    value: &Value,
+    fitted: Fitted,
+) -> Fitted {
+    let is_text_flag = column.class == Class::Flag && matches!(fitted, Ok(Some(Value::Bool(_))));
+    let is_odd_date = [Class::Day, Class::Time].contains(&column.class) && !is_iso(value);
+    let time = value.as_str().filter(|_| column.class == Class::TimeOfDay).and_then(time_of_day);
+    if !is_text_flag && !is_odd_date && time.is_none() {
+        return fitted;
+    }
+    match (first_text(session, column).await, time) {
+        (Some(stored), Some(time)) if time_of_day(&stored).is_some() => {
+            let whole = format!("{time:.9}");
+            let needed = whole.trim_end_matches(['0', '.', ':']).len().max(stored.len());
+            let end = [5, 8].into_iter().find(|&it| it >= needed).unwrap_or(needed);
+            Ok(whole.get(..end).map(Value::from))
+        }
+        (Some(_), _) if is_text_flag => Ok(None),
+        (Some(stored), _) if is_odd_date && Moment::parse(&stored).is_some() => Err(NOT_A_DATE),
+        _ => fitted,
+    }
 }
 
 /// Whether a value is null, or a month, a day or a time in the spelling of ISO 8601.

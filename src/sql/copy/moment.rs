@@ -39,7 +39,7 @@ impl Moment {
 }
 
 /// Parses a time such as `9:30`, `21:30:05.25` or `9:30 PM`.
-pub(super) fn time_of_day(text: &str) -> Option<Time> {
+pub(crate) fn time_of_day(text: &str) -> Option<Time> {
     if let [_, _, b':', _, _, b':', b'0'..=b'5', rest @ ..] = text.as_bytes()
         && rest.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.'))
     {

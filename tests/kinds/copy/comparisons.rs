@@ -10,7 +10,8 @@ use crate::sql_client::Tasks;
 use crate::user::User;
 
 const ROWS: &str = "delete from things;
-    insert into things values (1, '007', 7, 1.50, '2026-03-01', '2026-03-01 00:00:00', true),
+    insert into things (id, code, n, amount, day, seen, flag)
+    values (1, '007', 7, 1.50, '2026-03-01', '2026-03-01 00:00:00', true),
       (2, '7', 70, 2.25, '2026-03-01', '2026-03-01 10:00:00', false),
       (3, '7b', null, null, '2026-03-02', '2026-03-02 00:00:00', null);";
 
@@ -53,7 +54,7 @@ fn cases() -> Vec<(&'static str, Value, &'static str)> {
 fn assert_conditions_agree(store: &Store, time: &str) {
     store.run(&format!(
         "create table things (id int, code varchar(9), n int, amount decimal(9,2), day date,
-           seen {time}, flag boolean);"
+           seen {time}, flag boolean, opens time);"
     ));
     let (tasks, user, mut wrong) = (Tasks::on(&store.url), User::new(), Vec::new());
     let deleted = || {
@@ -75,6 +76,24 @@ fn assert_conditions_agree(store: &Store, time: &str) {
         wrong.extend((found != [expected; 2]).then(|| format!("{condition} {params}: {found:?}")));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    for (condition, a, expected) in [
+        ("n + 1 > :a", json!("9"), "2"),
+        ("coalesce(n, 0) = :a", json!("0"), "3"),
+        ("substr(code, 3, 1) = :a", json!(7), "1"),
+        ("(select count(*) from (select id from things) t) >= :a", json!("3"), "123"),
+        (
+            "id in (select id from (select id, abs(n) as m from things) t where m < :a)",
+            json!("9"),
+            "1",
+        ),
+        ("opens = :a", json!("09:30"), "123"),
+        ("opens > :a", json!("09:30"), ""),
+    ] {
+        store.run(&format!("{ROWS}\nupdate things set opens = '09:30:00';"));
+        let query = format!("delete from things where {condition}");
+        tasks.run(&json!({"query": query, "params": {"a": a}})).exits(0);
+        assert_eq!(deleted(), expected, "{condition}");
+    }
     store.run(ROWS);
     let all = json!({"query": "delete from things where id not in (:a)", "params": {"a": []}});
     tasks.run(&all).exits(1).prints_stderr("empty");

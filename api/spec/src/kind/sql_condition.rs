@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, ObjectName,
-    Query, SetExpr, Visit as _, Visitor,
+    Query, Select, SelectItem, SetExpr, Visit as _, Visitor,
 };
 use sqlparser::parser::Parser;
 
@@ -19,8 +19,36 @@ const PARAMETER: &str = "quorate_parameter_";
 const WORDS_MAX: usize = 10_000;
 
 /// The functions whose result has the type of their first argument.
-const WRAPPERS: [&str; 8] =
-    ["lower", "upper", "lcase", "ucase", "ltrim", "rtrim", "coalesce", "ifnull"];
+const WRAPPERS: [&str; 11] = [
+    "lower", "upper", "lcase", "ucase", "ltrim", "rtrim", "coalesce", "ifnull", "nullif", "min",
+    "max",
+];
+
+/// SQLite's functions whose result is a number.
+const OF_NUMBERS: [&str; 19] = [
+    "count",
+    "sum",
+    "avg",
+    "total",
+    "abs",
+    "round",
+    "length",
+    "instr",
+    "sign",
+    "mod",
+    "pow",
+    "power",
+    "sqrt",
+    "ceiling",
+    "julianday",
+    "unixepoch",
+    "row_number",
+    "rank",
+    "dense_rank",
+];
+
+/// SQLite's functions whose result is text.
+const OF_TEXT: [&str; 7] = ["strftime", "replace", "printf", "format", "concat", "hex", "substr"];
 
 /// A parameter that is compared with a column.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,6 +68,11 @@ pub struct RowFilter {
     pub bare_columns: Vec<String>,
     /// Every comparison of a column and a parameter.
     pub comparisons: Vec<Comparison>,
+    /// For a whole statement on SQLite, the expressions and aliases whose type the syntax shows. Each
+    /// counts as a column, and has whether it is a number rather than text.
+    pub computed: Option<Vec<(String, bool)>>,
+    /// Whether the statement is a query that ends after a number of rows.
+    pub has_limit: bool,
 }
 
 impl RowFilter {
@@ -65,6 +98,9 @@ impl RowFilter {
         (statement.words.len() <= WORDS_MAX).then_some(())?;
         let parsed = Parser::parse_sql(dialect.profile().base, &with_names(statement)).ok()?;
         let mut found = Found::default();
+        found.filter.computed = (dialect == Dialect::Sqlite).then(Vec::new);
+        found.filter.has_limit =
+            matches!(&parsed[..], [sqlparser::ast::Statement::Query(query)] if has_limit(query));
         let _ = parsed.visit(&mut found);
         Some((found.filter, found.tables))
     }
@@ -131,6 +167,12 @@ impl RowFilter {
             if let Some((name, piece)) = column(one).zip(parameter(other)) {
                 let column = (!is_nested).then(|| name.to_owned());
                 self.comparisons.push(Comparison { piece, column, is_equality: true });
+            } else if let Some(piece) = parameter(other)
+                && let Some((computed, is_number)) = self.computed.as_mut().zip(gives_number(one))
+            {
+                computed.push((one.to_string(), is_number));
+                let column = Some(one.to_string());
+                self.comparisons.push(Comparison { piece, column, is_equality: true });
             }
         }
     }
@@ -150,6 +192,17 @@ impl Visitor for Found {
         ControlFlow::Continue(())
     }
 
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
+        for item in &select.projection {
+            if let SelectItem::ExprWithAlias { expr, alias } = item
+                && let Some(computed) = &mut self.filter.computed
+            {
+                computed.extend(gives_number(unwrapped(expr)).map(|it| (alias.value.clone(), it)));
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         self.filter.visit(expr, false, &mut Vec::new());
         ControlFlow::Continue(())
@@ -161,6 +214,40 @@ fn with_names(statement: &Statement) -> String {
         if at % 2 == 0 { piece.clone() } else { format!(" {PARAMETER}{at} ") }
     };
     statement.pieces.iter().enumerate().map(piece).collect()
+}
+
+fn has_limit(query: &Query) -> bool {
+    query.limit_clause.is_some()
+        || query.fetch.is_some()
+        || matches!(&*query.body, SetExpr::Select(select) if select.top.is_some())
+        || matches!(&*query.body, SetExpr::Query(inner) if has_limit(inner))
+}
+
+/// Returns whether an expression gives a number or else text on SQLite, if its syntax shows that.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others can have any type")]
+fn gives_number(expr: &Expr) -> Option<bool> {
+    use BinaryOperator::{Divide, Minus, Modulo, Multiply, Plus, StringConcat};
+    match expr {
+        Expr::BinaryOp { op: Plus | Minus | Multiply | Divide | Modulo, .. }
+        | Expr::Ceil { .. }
+        | Expr::Floor { .. } => Some(true),
+        Expr::BinaryOp { op: StringConcat, .. } | Expr::Substring { .. } => Some(false),
+        Expr::Function(call) => {
+            let name = call.name.to_string().to_lowercase();
+            let is_number = OF_NUMBERS.contains(&name.as_str());
+            (is_number || OF_TEXT.contains(&name.as_str())).then_some(is_number)
+        }
+        Expr::Subquery(query) => {
+            let SetExpr::Select(select) = &*query.body else { return None };
+            let [SelectItem::UnnamedExpr(only) | SelectItem::ExprWithAlias { expr: only, .. }] =
+                &select.projection[..]
+            else {
+                return None;
+            };
+            gives_number(unwrapped(only))
+        }
+        _ => None,
+    }
 }
 
 fn selection(query: &Query) -> Option<&Expr> {
