@@ -29,8 +29,8 @@ pub(super) fn portable(kind: &Type) -> Type {
 /// The types that the values of each column need.
 pub(super) struct Profile<'f> {
     fields: &'f [Field],
-    /// For each column, the narrowest type so far and the longest fraction.
-    seen: Vec<(Option<Type>, usize)>,
+    /// For each column, the narrowest type so far, the longest fraction and the longest whole part.
+    seen: Vec<(Option<Type>, usize, usize)>,
     /// For each column, whether it has a number that a double would change, or a time that 32 bits
     /// of seconds may not reach.
     pub(super) wide: Vec<bool>,
@@ -38,12 +38,12 @@ pub(super) struct Profile<'f> {
 
 impl<'f> Profile<'f> {
     pub(super) fn new(fields: &'f [Field]) -> Self {
-        Self { fields, seen: vec![(None, 0); fields.len()], wide: vec![false; fields.len()] }
+        Self { fields, seen: vec![(None, 0, 0); fields.len()], wide: vec![false; fields.len()] }
     }
 
     pub(super) fn add(&mut self, batch: &Batch) {
         for row in 0..batch.rows {
-            for ((((form, text), field), (kind, digits)), is_wide) in
+            for ((((form, text), field), (kind, digits, whole)), is_wide) in
                 batch.row(row).zip(self.fields).zip(&mut self.seen).zip(&mut self.wide)
             {
                 // SQLite keeps its times as text.
@@ -51,6 +51,8 @@ impl<'f> Profile<'f> {
                     if (form, field.form) == (Form::Text, Form::Time) { Form::Time } else { form };
                 let Some(own) = of_value(form, text) else { continue };
                 if own == Type::Decimal(None) {
+                    let start = text.trim_start_matches('-').bytes();
+                    *whole = (*whole).max(start.take_while(u8::is_ascii_digit).count());
                     let (exact, double) =
                         (Decimal::parse(text), text.parse::<f64>().unwrap_or_default());
                     *is_wide |= !exact.as_ref().is_some_and(|it| it.is_kept_by(double));
@@ -67,24 +69,28 @@ impl<'f> Profile<'f> {
         }
     }
 
-    /// Returns the type of each column. A decimal without limits gets `precision`, if there is one.
+    /// Returns the type of each column. A decimal without limits gets these, with another scale
+    /// if its values need one.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no limits to choose")]
-    pub(super) fn kinds(&self, precision: Option<i64>) -> Vec<Type> {
-        let all = self.fields.iter().zip(&self.seen).map(|(field, (seen, digits))| {
-            let of_form = || {
-                of_value(
-                    field.form,
-                    if field.form == Form::Time { "2000-01-01 00:00" } else { "0" },
-                )
-            };
-            let declared = field.kind.as_ref().map(portable);
-            match declared.or_else(|| seen.clone()).or_else(of_form).unwrap_or(Type::TEXT) {
-                Type::Decimal(None) => Type::Decimal(precision.map(|it| (it, *digits as i64))),
-                Type::Time(own) => Type::Time(own.max(*digits)),
-                Type::Timestamp(own, zone) => Type::Timestamp(own.max(*digits), zone),
-                other => other,
-            }
-        });
+    pub(super) fn kinds(&self, limits: Option<(i64, i64)>) -> Vec<Type> {
+        let all =
+            self.fields.iter().zip(&self.seen).map(|(field, (seen, digits, whole))| {
+                let of_form = || {
+                    of_value(
+                        field.form,
+                        if field.form == Form::Time { "2000-01-01 00:00" } else { "0" },
+                    )
+                };
+                let declared = field.kind.as_ref().map(portable);
+                match declared.or_else(|| seen.clone()).or_else(of_form).unwrap_or(Type::TEXT) {
+                    Type::Decimal(None) => Type::Decimal(limits.map(|(all, scale)| {
+                        (all, scale.min(all - *whole as i64).max(*digits as i64))
+                    })),
+                    Type::Time(own) => Type::Time(own.max(*digits)),
+                    Type::Timestamp(own, zone) => Type::Timestamp(own.max(*digits), zone),
+                    other => other,
+                }
+            });
         all.collect()
     }
 }

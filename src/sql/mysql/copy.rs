@@ -248,8 +248,12 @@ pub(crate) async fn describe_table(
         ))
         .into());
     }
+    let definition = session.list(&format!("SHOW CREATE TABLE {name}")).await.unwrap_or_default();
+    let definition = definition.concat().concat();
     let columns = rows.iter().filter_map(|row| {
         let [name, declared, collation, is_nullable, ..] = &row[..] else { return None };
+        // MariaDB's `json` is text with this check.
+        let is_json = definition.contains(&format!("CHECK (json_valid({}))", quoted(name, "`")));
         let kind = kind(declared);
         // The server matches a choice by its collation, and may map a character to a similar one.
         let is_mapped = !collation.is_empty() && !collation.starts_with("utf");
@@ -257,7 +261,7 @@ pub(crate) async fn describe_table(
             proof: if kind == Type::Choice || is_mapped { Proof::Shown } else { Proof::Rules },
             // The server stores the current time for a null in some TIMESTAMP columns.
             rejects_null: is_nullable == "NO" && declared.starts_with("timestamp"),
-            ..Column::new(name.clone(), declared.clone(), kind)
+            ..Column::new(name.clone(), if is_json { "json" } else { declared }.to_owned(), kind)
         })
     });
     Ok(Table::new(name, columns.collect()))
@@ -288,7 +292,7 @@ fn text(row: &MySqlRow, at: usize) -> String {
     String::from_utf8_lossy(row.try_get_unchecked::<&[u8], _>(at).unwrap_or_default()).into_owned()
 }
 
-fn string(text: &str, dialect: Dialect) -> String {
+pub(crate) fn string(text: &str, dialect: Dialect) -> String {
     let text = text.replace('\'', "''");
     format!("'{}'", if dialect == Dialect::MySql { text.replace('\\', "\\\\") } else { text })
 }

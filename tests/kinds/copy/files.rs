@@ -179,6 +179,31 @@ fn json_lines_keep_their_digits_and_their_missing_keys() {
 }
 
 #[test]
+fn the_files_of_two_days_have_one_scale() {
+    let (user, Some(store)) = (User::new(), Store::postgres(false)) else { return skipped() };
+    let scales = ["5::numeric", "2.25", "-1e29::numeric(30)"].map(|amount| {
+        let from = query(&store, &format!("select {amount} as amount"));
+        copy(&user, &from, &json!({"parquet": "day.parquet"})).exits(0);
+        python(&user, &["scale", "day.parquet"])
+    });
+    let [Some(whole), Some(fraction), Some(huge)] = scales else { return skipped() };
+    assert_eq!([whole, fraction, huge], ["18", "18", "8"]);
+}
+
+#[test]
+fn json_strings_and_padded_codes_stay_text() {
+    let user = User::new();
+    let mariadb = MySql::start_mariadb().and_then(|it| Store::mysql(it, false));
+    let Some((store, _)) = mariadb.zip(python(&user, &["padded"])) else { return skipped() };
+    store.run("create table t (value json, zip varchar(9), n int);");
+    user.file("a.jsonl", "{\"value\": \"12\"}\n");
+    copy(&user, &json!({"jsonl": "a.jsonl"}), &created(&store, "t")).exits(0);
+    assert_eq!(store.run("select json_type(value) from t;"), "STRING");
+    copy(&user, &json!({"xlsx": "padded.xlsx"}), &created(&store, "t")).exits(0);
+    assert_eq!(store.run("select zip, n from t where value is null;"), "00501|501");
+}
+
+#[test]
 fn a_file_is_published_after_its_check_and_under_a_true_name() {
     let user = User::new();
     let from = Database::sqlite(&user).source("select 1 as a, 2 as b");

@@ -69,7 +69,7 @@ impl Export {
             if !fields.iter().all(is_known) {
                 outlet.spool(|batch| profile.add(batch)).await?;
             }
-            let kinds = profile.kinds(Some(parquet_out::DIGITS_MAX));
+            let kinds = profile.kinds(Some((parquet_out::DIGITS_MAX, parquet_out::USUAL_SCALE)));
             parquet_out::write(file.as_file_mut(), (&columns, &kinds), outlet).await?;
         } else if self.path.to_ascii_lowercase().ends_with(".gz") {
             let mut packed = GzEncoder::new(&mut file, Compression::fast());

@@ -27,6 +27,10 @@ const GROUP_BYTES: usize = 48 << 20;
 /// The most digits of a decimal that other programs read.
 pub(crate) const DIGITS_MAX: i64 = 38;
 
+/// The scale of a decimal that declares none. It must not follow the values, because a reader rounds
+/// all files to the scale of the first. Spark chooses the same.
+pub(crate) const USUAL_SCALE: i64 = 18;
+
 /// Returns the type in which the file keeps the values of a column's type.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others stay as they are")]
 fn stored(kind: &Type) -> Type {

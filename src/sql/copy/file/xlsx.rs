@@ -1,6 +1,6 @@
 //! Reads one sheet of an Excel workbook. A formula gives the value that was saved with it.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::BufReader;
 
@@ -48,15 +48,33 @@ fn open(import: &Import, input: &Input) -> Result<(Workbook, String), String> {
     Ok((book, name))
 }
 
-/// Returns the positions of the cells whose format has a name in [`GENERAL`].
-fn plain_numbers(book: &mut Workbook, sheet: &str) -> Result<HashSet<(u32, u32)>, XlsxError> {
+/// A format of numbers that changes how they are read.
+#[derive(Clone, Copy)]
+enum Shown {
+    /// A name in [`GENERAL`].
+    Plain,
+    /// With leading zeros up to this many digits, as for a postcode.
+    Padded(usize),
+}
+
+impl Shown {
+    fn of(code: &str) -> Option<Self> {
+        let zeros = code.matches('0').count();
+        if GENERAL.iter().any(|name| code.contains(name)) {
+            return Some(Self::Plain);
+        }
+        (zeros > 1 && code.chars().all(|it| "0-\\\" ".contains(it))).then_some(Self::Padded(zeros))
+    }
+}
+
+/// Returns the cells with such a format, by position.
+fn formats(book: &mut Workbook, sheet: &str) -> Result<HashMap<(u32, u32), Shown>, XlsxError> {
     let mut cells = book.worksheet_cells_reader(sheet)?;
     let formats = cells.styles().iter().map(|style| style.number_format.as_ref());
-    let is_general = |code: &str| GENERAL.iter().any(|name| code.contains(name));
-    let marks = Vec::from_iter(formats.map(|it| it.is_some_and(|it| is_general(&it.format_code))));
-    let (mut found, has_some) = (HashSet::new(), marks.contains(&true));
+    let marks = Vec::from_iter(formats.map(|it| Shown::of(&it?.format_code)));
+    let (mut found, has_some) = (HashMap::new(), marks.iter().any(Option::is_some));
     while has_some && let Some((row, column, style)) = cells.next_style_id()? {
-        found.extend((marks.get(style) == Some(&true)).then_some((row, column)));
+        found.extend(marks.get(style).and_then(|it| Some(((row, column), (*it)?))));
     }
     Ok(found)
 }
@@ -66,7 +84,7 @@ fn rows<'b>(
     import: &'b Import,
     (book, sheet): &'b mut (Workbook, String),
 ) -> Result<impl FnMut() -> Result<Option<Row>, String> + 'b, String> {
-    let plain = plain_numbers(book, sheet).map_err(|error| error.to_string())?;
+    let formats = formats(book, sheet).map_err(|error| error.to_string())?;
     let mut cells = book.worksheet_cells_reader(sheet).map_err(|error| error.to_string())?;
     let (mut row, mut has_ended): (Option<Row>, _) = (None, false);
     Ok(move || {
@@ -74,10 +92,16 @@ fn rows<'b>(
             let next = cells.next_cell_with_formula().map_err(|error| error.to_string())?;
             has_ended = next.is_none();
             let Some(mut next) = next.filter(|it| it.pos.0 >= import.skip_lines) else { continue };
-            if let DataRef::DateTime(time) = &next.value
-                && plain.contains(&next.pos)
-            {
-                next.value = DataRef::Float(time.as_f64());
+            match (&next.value, formats.get(&next.pos)) {
+                (DataRef::DateTime(time), Some(Shown::Plain)) => {
+                    next.value = DataRef::Float(time.as_f64());
+                }
+                (&DataRef::Float(code), Some(&Shown::Padded(width)))
+                    if is_digits(&float_text(code)) =>
+                {
+                    next.value = DataRef::String(format!("{:0>width$}", float_text(code)));
+                }
+                _ => {}
             }
             let (number, at, value) = (next.pos.0 + 1, next.pos.1 as usize, value(next));
             if matches!(value, Ok((Form::Null, _))) {

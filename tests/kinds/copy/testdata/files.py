@@ -47,6 +47,19 @@ def differences(one, other):
     print(*(name for name, values in one.items() if other.get(name) != values))
 
 
+def scale(path):
+    print(parquet.read_schema(path)[0].type.scale)
+
+
+def padded():
+    book = openpyxl.Workbook()
+    book.active.append(["zip", "n"])
+    book.active.append([501, 501])
+    for cell in book.active[2]:
+        cell.number_format = "00000"
+    book.save("padded.xlsx")
+
+
 def defaults():
     days = [date(2026, 3, 1), date(2026, 3, 2)]
     columns = {"id": [1, 2], "name": ["007", None], "amount": [1.5, None], "day": days}
