@@ -6,7 +6,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use quorate_runtime::task::{Failure, log_line};
-use quorate_spec::sql::Dialect;
+use quorate_spec::sql::{Dialect, RowFilter};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -33,6 +33,9 @@ const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts WHERE database = 
 
 /// A transaction that is older than this many seconds is named in the log.
 const QUIET_SECONDS_MAX: u64 = 60;
+
+/// The furthest that a clock is behind UTC, with an hour for a clock that is about to go back.
+const BEHIND_MAX: SignedDuration = SignedDuration::from_hours(13);
 
 /// The column that shows when a row has changed.
 #[derive(Debug, Deserialize)]
@@ -81,8 +84,15 @@ impl Cursor {
     ) -> Result<Value, Fault> {
         let refuse = |problem: String| Failure::permanent(format!("cursor: {problem}"));
         let column = identifier::name(&self.column, task.dialect)?;
-        let mut bounds = vec!["1 = 1".to_owned()];
-        let from = (!range.from.is_null()).then(|| self.lower(&range.from, clock));
+        if RowFilter::of_statement(&task.statements[0], task.dialect)
+            .is_some_and(|it| it.0.has_limit)
+        {
+            return Err(
+                refuse("every load would get the same rows; remove the LIMIT".into()).into()
+            );
+        }
+        let (mut bounds, start) = (vec!["1 = 1".to_owned()], passed(&range.from, clock));
+        let from = (!start.is_null()).then(|| self.lower(&start, clock));
         let from = from.transpose().map_err(refuse)?;
         let until = Some(range.to.clone()).filter(|it| !it.is_null());
         for (name, operator, value) in [(FROM, ">=", from), (UNTIL, "<=", until)] {
@@ -95,15 +105,22 @@ impl Cursor {
                 String::new(),
             ]);
         }
-        let next = if range.to.is_null() {
+        let mut next = if range.to.is_null() {
             self.next(session, (task, clock), (&column, &bounds)).await?
         } else {
             range.to.clone()
         };
+        if next.is_null() && task.values.get(FROM).is_some_and(Value::is_number) {
+            log_line(
+                "reading all rows instead, because the source's numbers are below the position",
+            );
+            bounds = vec!["1 = 1".to_owned()];
+            next = self.next(session, (task, clock), (&column, &bounds)).await?;
+        }
         // A row without a value has no place in the order, so every load reads it.
         bounds[0].insert_str(0, &format!("{column} IS NULL OR "));
         *task = wrapped(task, "*", &bounds);
-        Ok(if next.is_null() { range.from.clone() } else { next })
+        Ok(if next.is_null() { start } else { next })
     }
 
     /// Returns the first value to read. A time that the clock shows twice goes back by that much more.
@@ -180,15 +197,26 @@ impl Cursor {
             return Ok(latest);
         }
         self.lower(&latest, clock).map_err(refuse)?;
-        let text = latest.as_str().unwrap_or_default();
-        let Some(moment) = Moment::parse(text) else { return Ok(latest) };
-        // One row with a time in the future must not hide all that come before then.
-        let second = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
-        let now = Moment { civil: jiff::tz::Offset::UTC.to_datetime(second), offset: Some(0) };
-        let local = || Moment { civil: clock.time(&now).unwrap_or(now.civil), offset: None };
-        let now = if moment.offset.is_some() { Moment { ..now } } else { local() };
-        Ok(if moment.in_utc() > now.in_utc() { spelled(text, &now) } else { latest })
+        Ok(passed(&latest, clock))
     }
+}
+
+/// Moves a position back to a time that has surely passed, so that it hides no row which is yet to
+/// come. A time without an offset can be on any clock, unless the author's zone fits it.
+fn passed(position: &Value, clock: &Clock) -> Value {
+    let text = position.as_str().unwrap_or_default();
+    let Some(moment) = Moment::parse(text) else { return position.clone() };
+    let second = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
+    let mut limit = Moment { civil: jiff::tz::Offset::UTC.to_datetime(second), offset: Some(0) };
+    if moment.offset.is_none() {
+        let local = clock.time(&limit).ok().filter(|_| clock.is_stated);
+        if local.is_some_and(|now| moment.civil < now.saturating_add(SignedDuration::from_secs(1)))
+        {
+            return position.clone();
+        }
+        limit = Moment { civil: limit.civil.saturating_sub(BEHIND_MAX), offset: None };
+    }
+    if moment.in_utc() > limit.in_utc() { spelled(text, &limit) } else { position.clone() }
 }
 
 /// Writes a time as a date, a local time or an instant, like `model`.

@@ -15,7 +15,8 @@ use super::changes;
 use super::cursor::Range;
 use super::driver::Catalog;
 use super::pipe::Fault;
-use super::table::Field;
+use super::table::{Field, Table};
+use super::witnesses::Witnesses;
 use crate::session::{Session, Values};
 
 /// Creates the table if it is missing. A user who may write to it may lack the privilege for that.
@@ -53,6 +54,8 @@ struct Position {
     source: [String; 2],
     /// The time of the last reset that has been applied.
     reset: u64,
+    #[serde(default)]
+    witnesses: Witnesses,
 }
 
 /// The changed rows that the cluster may not know of.
@@ -78,6 +81,10 @@ fn digest(parts: &Value) -> String {
 }
 
 impl Start {
+    pub(super) fn witnesses(&mut self) -> &mut Witnesses {
+        &mut self.known.witnesses
+    }
+
     /// Makes the load read all rows if part `at` of its source has changed. Returns whether it must.
     fn is_outdated(&mut self, at: usize, part: &Value) -> bool {
         let known = std::mem::replace(&mut self.known.source[at], digest(part));
@@ -184,14 +191,19 @@ impl<'f> Ledger<'f> {
     pub(super) async fn start(
         &self,
         session: &mut impl Catalog,
-        table: &str,
+        table: &Table,
         source: &Value,
     ) -> Result<Start, Fault> {
         let LoadFacts { counts, is_older, own, reset: (reset, first), .. } = self.facts;
-        let is_empty = session.list(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty();
-        let was_emptied = is_empty && self.forget(session).await?;
-        let known: Position = self.get(session, &self.cursor_key()).await?;
+        let any = session.list(&format!("SELECT 1 FROM {} LIMIT 1", table.name)).await?;
+        let was_emptied = any.is_empty() && self.forget(session).await?;
+        let mut known: Position = self.get(session, &self.cursor_key()).await?;
         let is_reset = *reset > known.reset;
+        if is_reset || any.is_empty() {
+            known.witnesses = Witnesses::default();
+        } else if known.witnesses.are_gone(session, table).await? {
+            known.value = Value::Null;
+        }
         let value = if is_reset { first.clone() } else { known.value.clone() };
         let repeated = Range::deserialize(own).ok().filter(|it| *counts && !it.to.is_null());
         let range = match repeated.filter(|_| !value.is_null()) {
@@ -208,7 +220,7 @@ impl<'f> Ledger<'f> {
                 "reading all rows, because the source, the query or its parameters have changed",
             );
         } else if start.range.from.is_null() {
-            log_line("reading all rows, because the table is empty or has no cursor yet");
+            log_line("reading all rows, because the table has lost its rows or has no cursor yet");
         } else {
             log_line(format_args!("reading the rows that have changed since {}", start.range.from));
         }

@@ -31,6 +31,7 @@ pub(super) mod table;
 mod transfer;
 mod upsert;
 pub(super) mod verify;
+mod witnesses;
 pub(super) mod zones;
 
 use std::cell::Cell;

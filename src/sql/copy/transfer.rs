@@ -79,7 +79,7 @@ async fn load<S: Driver>(
         ledger = Some(Ledger::of(session, &table.name, facts).await?);
     }
     if let Some((ledger, origin)) = ledger.as_ref().zip(origin) {
-        start = Some(ledger.start(session, &table.name, &json!([origin, load.columns])).await?);
+        start = Some(ledger.start(session, &table, &json!([origin, load.columns])).await?);
     }
     let columns = (load.columns.as_deref(), &table.columns[..]);
     let mut source = reading.open(columns, start.as_ref().map(|it| &it.range), identity).await?;
@@ -101,6 +101,9 @@ async fn load<S: Driver>(
     let (count, deleted) = Box::pin(write(session, job, (source, target), params)).await?;
     let mut counts = json!({"count": count, "deleted": deleted});
     if let Some(upsert) = upsert {
+        if let Some(start) = &mut start {
+            start.witnesses().add(session, &table).await?;
+        }
         let merged = Box::pin(upsert.merge(session, count, (is_incremental, dated))).await?;
         (counts["updated"], counts["inserted"]) = (merged.updated.into(), merged.inserted.into());
         if let Some(ledger) = ledger.as_ref().filter(|_| dated.is_some()) {
@@ -109,7 +112,9 @@ async fn load<S: Driver>(
             ledger.report(session, dates, &mut outputs).await?;
         }
     }
-    if let Some((ledger, start)) = ledger.zip(start) {
+    if let Some((ledger, mut start)) = ledger.zip(start) {
+        // A key that the table stores in another form proves nothing.
+        start.witnesses().are_gone(session, &table).await?;
         ledger.advance(session, (start, next), &mut outputs).await?;
     }
     Ok((counts, outputs))

@@ -20,7 +20,7 @@ use quorate_runtime::task::{Failure, log_line};
 pub(super) const NULL_KEY: &str =
     "the value is NULL, but `upsert` needs a key in every row; leave such rows out of the source";
 
-const STAGING: &str = "quorate_upsert";
+pub(super) const STAGING: &str = "quorate_upsert";
 
 /// Lists the columns of the unique indexes of the table `{table}` that cover all its rows. Only the
 /// columns of the key have an operator class.

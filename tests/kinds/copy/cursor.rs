@@ -89,6 +89,14 @@ fn assert_only_changes_are_loaded(store: &Store, time: &str) {
     by_id["from"]["overlap"] = json!(1);
     assert_loads(&by_id, &counts, [7, 0, 0]);
     assert_loads(&by_id, &counts, [2, 0, 0]);
+
+    // A rebuilt table has a row for unknown orders, and a rebuilt source counts from 1.
+    store.run("delete from copied;\ninsert into copied (id) values (0);");
+    assert_loads(&by_id, &counts, [7, 7, 0]);
+    store.run("delete from orders;\ninsert into orders (id, n) values (1, 50);");
+    assert_loads(&by_id, &counts, [1, 0, 1]);
+    by_id["from"]["query"] = json!("select * from orders order by id limit 100");
+    load(&user, &by_id, &counts).exits(1).prints_stderr("remove the LIMIT");
 }
 
 #[test]
@@ -114,6 +122,25 @@ fn mysql_loads_only_changes() {
 fn sqlite_loads_only_changes() {
     let Some(store) = Store::sqlite() else { return skipped() };
     assert_only_changes_are_loaded(&store, "datetime");
+}
+
+#[test]
+fn a_time_ahead_of_an_unknown_clock_hides_no_row() {
+    let Some(store) = Store::sqlite() else { return skipped() };
+    store.run(
+        "create table orders (id int primary key, changed datetime);
+         create table copied (id int primary key, changed datetime);",
+    );
+    let (user, task) = (User::new(), task(&store.url, ("overlap", "10m")));
+    let future = json!({"counts": true, "reset": [1, "2037-01-01 00:00:00"]});
+    // The application writes the time of Los Angeles.
+    for (id, hours, facts) in
+        [(1, -1, json!({"counts": true})), (2, -8, json!({"counts": true})), (3, -8, future)]
+    {
+        store.run(&format!("insert into orders values ({id}, datetime('now', '{hours} hours'));"));
+        load(&user, &task, &facts).exits(0);
+        assert_eq!(store.run("select count(*) from copied;"), id.to_string());
+    }
 }
 
 #[test]
