@@ -146,6 +146,18 @@ fn only_the_right_name_and_password_sign_in() {
 }
 
 #[test]
+fn the_console_signs_in_through_the_directory() {
+    let both = Slapd::start("127.0.0.1").zip(quorate_test_support::browser::Browser::start());
+    let Some((slapd, browser)) = both else { return skipped() };
+    let site = Site::start(&slapd.settings(&[&slapd.ldaps]));
+    browser.open(&format!("{}/runs", site.server.url));
+    browser.type_text("[name=user]", "用户");
+    browser.type_text("[name=password]", &format!("{PASSWORD}\u{e007}"));
+    browser.until("/ldap:用户\\s*operator/.test(document.querySelector('.me')?.innerText)");
+    assert_eq!(browser.text("h1"), "Runs");
+}
+
+#[test]
 fn group_gets_a_namespace_and_a_local_user_survives_an_outage() {
     let Some(slapd) = Slapd::start("127.0.0.1") else { return skipped() };
     let mut site = Site::start(&slapd.settings(&[&slapd.ldaps]));

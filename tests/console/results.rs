@@ -27,7 +27,7 @@ def make() -> pd.DataFrame:
 
 @task(shell="PYTHON")
 def split(frame: pd.DataFrame):
-    return {"polars": pl.DataFrame({"a": [1, None]}), "arrow": [pa.table({"b": ["c"]})], "one": frame["订单"][:0]}
+    return {"polars": pl.DataFrame({"a": [0.1, None]}, {"a": pl.Float32}), "arrow": [pa.table({"b": ["c"]})], "one": pd.Series([5], [2024])}
 
 @workflow
 def frames():
@@ -185,5 +185,5 @@ fn data_frames_have_their_labels_and_types() {
     browser.open(&format!("{}/runs/{run}/tasks/split", server.url));
     let names = ["result['polars']", "result['arrow'][0]", "result['one']"];
     assert_eq!(texts(&browser, "#results summary b"), json!(names));
-    assert_eq!(texts(&browser, "#results td"), json!(["1", "null", "c"]));
+    assert_eq!(texts(&browser, "#results td"), json!(["0.1", "null", "c", "2024", "5"]));
 }

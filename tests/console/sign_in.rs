@@ -139,10 +139,11 @@ fn admin_creates_a_user_who_signs_in_and_changes_the_password() {
     };
     browser.open(&format!("{}/users", server.url));
     browser.type_text("input[name='token']", &format!("{admin}{ENTER}"));
-    browser.type_text("#make [name='name']", "ann");
-    browser.type_text("#make [name='password']", &format!("first long password{ENTER}"));
-    browser.click("#edit-ann summary");
-    browser.type_text("#edit-ann [name='groups']", &format!("finance{ENTER}"));
+    browser.type_text("[id='/users'] [name='name']", "ann");
+    browser.type_text("[id='/users'] [name='password']", &format!("first long password{ENTER}"));
+    browser.click("[id='/users/ann/update'] summary");
+    browser.type_text("[id='/users/ann/update'] [name='groups']", "finance");
+    browser.click("[id='/users/ann/update'] button");
     browser.until("document.querySelector('#user-ann')?.innerText.includes('finance')");
     let mut low_contrast = browser.check_both_themes("users");
     browser.click("form[action='/sign-out'] button");

@@ -28,6 +28,19 @@ fn assert_only_the_store_has(node: &Node, run: &str, content: &[u8]) {
 }
 
 #[test]
+fn the_console_shows_a_preview_that_only_the_store_has() {
+    let Some(minio) = minio() else { return skipped() };
+    let node = Node::started(&flags(&minio, &minio.endpoint));
+    let script = "head -c 5M /dev/urandom > file; seq 41 42 > a.csv";
+    let run = node
+        .succeed("w", &format!("tasks: [{{id: t, run: '{script}', artifacts: [file, a.csv]}}]"));
+    eventually("the local files are removed", || !node.has_files_of(&run));
+    let page = format!("{}/runs/{run}/tasks/t", node.user.address);
+    let page = std::process::Command::new("curl").args(["-qs", "--noproxy", "*", &page]).output();
+    assert!(String::from_utf8(page.unwrap().stdout).unwrap().contains(">42</td>"));
+}
+
+#[test]
 fn outage_and_wrong_key_delay_an_upload_without_losing_it() {
     let Some(mut minio) = minio() else { return skipped() };
     let flags = flags(&minio, &minio.endpoint);

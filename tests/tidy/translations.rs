@@ -61,6 +61,8 @@ fn every_message_has_a_translation() {
     for call in [
         format!(r"[^\w.](?:t!?|term)\(\s*{STRING}"),
         format!(r"[: ]state\(\S+, {STRING}\)"),
+        format!(r"(?:Action::(?:button|line|sheet|confirm)|\.hint|\.or|new_password)\(\s*{STRING}"),
+        format!(r"Field::(?:text|lines|number|secret\w*|checks?|choice)\(\S+, {STRING}"),
         format!(r"Action::\w+\(context, \S+, \S+, {STRING},\s*{STRING}"),
     ] {
         for found in regex(&call).captures_iter(&code) {

@@ -158,13 +158,14 @@ impl Client {
         self.view(expecting(request, expected)).await
     }
 
-    /// Deletes a setting.
+    /// Deletes a setting. `force` deletes a variable, an environment or a secret that is in use.
     ///
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn delete_setting<T: Content>(&self, name: &str) -> Result<(), Error> {
+    pub async fn delete_setting<T: Content>(&self, name: &str, force: bool) -> Result<(), Error> {
         let request = Request::write(Method::DELETE, path::<T>(name));
+        let request = request.query_if("force", force.then_some("true"));
         self.endpoints.bytes(request, self.deadline).await.map(drop)
     }
 }

@@ -115,15 +115,22 @@ def _columns(head: Any, library: str) -> Iterator[Column]:
     if library == "pandas":
         return ((label, it.dtype, _values(it)) for label, it in head.items())
     if library == "polars":
-        return ((it.name, it.dtype, it.to_list()) for it in head.get_columns())
+        return ((it.name, it.dtype, _exact(it, it.dtype).to_list()) for it in head.get_columns())
     names = head.schema.names
-    return ((names[at], it.type, it.to_pylist()) for at, it in enumerate(head.columns))
+    return ((names[at], it.type, _exact(it, it.type).to_pylist()) for at, it in enumerate(head.columns))
+
+
+def _exact(column: Any, kind: Any) -> Any:
+    """Python's floats have more digits, so a float32 becomes text in its own library."""
+    text = {"Float32": str, "float": "string"}.get(str(kind))
+    return column.cast(text) if text else column
 
 
 def _index(index: Any) -> list[Column]:
-    """An index of unnamed integers only numbers the rows."""
+    """An unnamed index that counts from 0 only numbers the rows."""
     levels = [index.get_level_values(at) for at in range(index.nlevels)]
-    if len(levels) == 1 and index.name is None and index.dtype.kind in "iu":
+    is_plain = len(levels) == 1 and index.name is None and index.dtype.kind in "iu"
+    if is_plain and _values(index) == list(range(len(index))):
         return []
     return [(level.name, level.dtype, _values(level)) for level in levels]
 

@@ -1,6 +1,7 @@
 //! An in-process client for this server's API.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
@@ -12,11 +13,13 @@ use quorate_model::Namespace;
 use quorate_wire::encoding::{ascii_url, percent_encode};
 use quorate_wire::error::{Code, Problem};
 use quorate_wire::header::NAMESPACE;
+use quorate_wire::view::CallerView;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
 
 use super::selection::ALL;
+use crate::server::caller::Caller;
 use crate::server::error::ApiError;
 use crate::server::middleware::auth;
 use crate::server::middleware::csrf::cookie;
@@ -68,6 +71,13 @@ impl Api {
         query: &[(&str, &str)],
     ) -> Result<T, PageError> {
         parse(self.open(path, query).await?).await
+    }
+
+    /// Returns the user, both as the API shows and as it checks them.
+    pub(crate) async fn me(&self) -> Result<(CallerView, Arc<Caller>), PageError> {
+        let mut response = self.open("/v1/auth/me", &[]).await?;
+        let caller = response.extensions_mut().remove().unwrap_or_default();
+        Ok((parse(response).await?, caller))
     }
 
     /// Sends a `GET` request and returns the response for streaming.

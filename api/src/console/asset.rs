@@ -38,6 +38,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
     asset!(JS, "groups.js"),
     asset!(JS, "log.js"),
     asset!(JS, "bulk.js"),
+    asset!(JS, "paste.js"),
     asset!(JS, "repair.js"),
     asset!(JS, "docs.js"),
     asset!(CSS, "docs.css"),

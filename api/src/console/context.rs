@@ -1,6 +1,7 @@
 //! The context of a page request: the user, the cluster status, the query and the navigation.
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::header;
@@ -12,12 +13,14 @@ use quorate_wire::page::Page;
 use quorate_wire::time::{Time, now};
 use quorate_wire::view::{CallerView, ClusterView, MemberView};
 use serde::de::DeserializeOwned;
+use uuid::Uuid;
 
 use super::Console;
 use super::api::PageError;
 use super::clock::Clock;
-use super::form::{Form, back_to};
+use super::form::{Form, Refusal, back_to};
 use super::selection;
+use crate::server::caller::Caller;
 use crate::server::middleware::csrf::cookie;
 
 /// A navigation entry.
@@ -84,6 +87,12 @@ pub(crate) struct PageContext {
     pub(crate) console: Console,
     /// The user's identity and permissions.
     pub(crate) me: CallerView,
+    /// The same user, for the API's own checks of what to offer.
+    pub(crate) caller: Arc<Caller>,
+    /// The form that the user has just sent in vain.
+    pub(crate) refusal: Option<Arc<Refusal>>,
+    /// A random value for the page's forms.
+    pub(crate) nonce: String,
     /// The namespace of the page.
     pub(crate) namespace: Namespace,
     /// Whether the page shows all of the user's namespaces. `namespace` is then `default`.
@@ -123,7 +132,7 @@ impl PageContext {
         let tz = pairs.iter().find(|pair| pair.0 == "tz").map(|pair| pair.1.as_str());
         let clock = Clock::of(Time(now()), headers, tz);
         let api = console.api.on_behalf_of(parts);
-        let mut me: CallerView = api.get("/v1/auth/me", &[]).await?;
+        let (mut me, caller) = api.me().await?;
         if me.is_cluster_admin() {
             // The API's list would compute the usage of every namespace for every page.
             me.namespaces = console.app.with_state(|state| {
@@ -144,6 +153,9 @@ impl PageContext {
                 .filter(|_| me.name.is_empty())
                 .unwrap_or_else(|| me.name.clone()),
             me,
+            caller,
+            refusal: parts.extensions.get().cloned(),
+            nonce: Uuid::now_v7().to_string(),
             scheme: console.app.nodes.scheme(&parts.extensions),
             path: uri.path().to_owned(),
             pairs,
@@ -172,6 +184,24 @@ impl PageContext {
         let next = (!token.is_empty()).then_some(("page_token", token));
         let query: Vec<_> = next.into_iter().chain(query.iter().copied()).collect();
         self.get(path, &query).await
+    }
+
+    /// Reads all pages of a list.
+    pub(crate) async fn get_all<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Vec<T>, PageError> {
+        let (mut all, mut token) = (Vec::new(), None::<String>);
+        loop {
+            let mut query = vec![("limit", "1000")];
+            query.extend(token.as_deref().map(|token| ("page_token", token)));
+            let page: Page<T> = self.get(path, &query).await?;
+            all.extend(page.items);
+            token = page.next_page_token;
+            if token.is_none() {
+                return Ok(all);
+            }
+        }
     }
 
     /// Returns a query parameter, or an empty string if it is missing.
@@ -206,7 +236,9 @@ impl PageContext {
 
     /// Whether the user may open a place. Users belong to the cluster, not to a namespace.
     pub(crate) fn may_open(&self, place: &NavItem) -> bool {
-        self.role >= place.role && (place.path != "/users" || self.me.is_cluster_admin())
+        let others = self.me.namespaces.values().filter(|_| self.is_spanning);
+        let fits = place.path == "/audit" && others.max() >= Some(&place.role);
+        (fits || self.role >= place.role) && (place.path != "/users" || self.me.is_cluster_admin())
     }
 
     /// Returns the entries of the switcher: a name or `*`, a link, and whether it is selected.
@@ -263,11 +295,9 @@ impl PageContext {
         self.me.role_in(workflow.namespace_str()) >= Some(Role::Author)
     }
 
-    /// Returns the `disabled` attribute for buttons if the user cannot make changes now.
+    /// Returns the `disabled` attribute for buttons while no change can be committed.
     pub(crate) fn lock(&self) -> &'static str {
-        let others = self.me.namespaces.values().filter(|_| self.is_spanning);
-        let may_change = others.chain([&self.role]).any(|role| *role > Role::Viewer);
-        if self.can_change() && may_change { "" } else { "disabled" }
+        if self.can_change() { "" } else { "disabled" }
     }
 
     /// Returns the other members, for failover.

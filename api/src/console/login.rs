@@ -44,6 +44,17 @@ pub(crate) fn show_form(console: &Console, back: &str, fault: &str) -> PageResul
     Ok((StatusCode::UNAUTHORIZED, render(&page)?).into_response())
 }
 
+#[derive(Template)]
+#[template(path = "no_access.html")]
+struct NoAccessPage<'a> {
+    problem: &'a Problem,
+}
+
+/// Renders the page of a user who is signed in, but may read nothing.
+pub(crate) fn without_access(problem: &Problem) -> PageResult {
+    Ok((StatusCode::FORBIDDEN, render(&NoAccessPage { problem })?).into_response())
+}
+
 /// Renders the sign-in form in place of the requested page. `why` is the authentication error.
 /// `refusal` is shown instead, if signing in would not help.
 pub(crate) fn prompt(

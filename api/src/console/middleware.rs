@@ -1,7 +1,10 @@
 //! The console's outermost middleware. It rejects cross-site requests, renders error pages and adds
 //! security headers.
 
+use std::sync::Arc;
+
 use askama::Template;
+use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
@@ -11,7 +14,8 @@ use quorate_wire::cluster::Member;
 use quorate_wire::error::{Code, Problem};
 
 use super::api::PageError;
-use super::context::PageContext;
+use super::context::{PageContext, set_cookie};
+use super::form::{self, Form, Refusal};
 use super::fragment::DRAWN;
 use super::render::{PageResult, render};
 use super::selection::{self, Selected};
@@ -20,6 +24,7 @@ use super::{Console, language_choice, links, login, widgets};
 use crate::server::error::ApiError;
 use crate::server::middleware::csrf::check_origin;
 use crate::server::middleware::proxy::Arrival;
+use crate::server::request::read_body_with_timeout;
 
 /// The content security policy: only same-origin resources, and no inline scripts or styles.
 const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; \
@@ -76,14 +81,29 @@ pub(crate) async fn finalize(
     let checked = check_origin(console.app.auth_mode, &request);
     let (mut parts, body) = request.into_parts();
     parts.extensions.insert(Selected::default());
-    let request = Request::from_parts(parts.clone(), body);
-    let mut response = match checked {
-        Ok(()) => next.run(request).await,
-        Err(failure) => PageError::from(failure).into_response(),
+    let read = async {
+        checked?;
+        let is_sent = parts.method == Method::POST;
+        let body = if is_sent { read_body_with_timeout(body).await? } else { Bytes::new() };
+        Ok::<_, ApiError>(is_sent.then(|| Form::parse(&body)))
+    };
+    let (mut response, form) = match read.await {
+        Ok(form) => {
+            let mut request = Request::from_parts(parts.clone(), Body::empty());
+            request.extensions_mut().insert(form.clone().unwrap_or_default());
+            (next.run(request).await, form)
+        }
+        Err(failure) => (PageError::from(failure).into_response(), None),
     };
     let failure = response.extensions_mut().remove::<ApiError>().map(PageError::from);
     if let Some(trouble) = failure.or_else(|| response.extensions_mut().remove()) {
         response = error_page(&console, &parts, &trouble).await;
+        if let Some(form) = form {
+            let (path, problem) = (parts.uri.path().to_owned(), trouble.0);
+            response.extensions_mut().insert(Arc::new(Refusal { path, form, problem }));
+        }
+    } else if let Some(by) = form.as_ref().and_then(|it| it.all("by").next()) {
+        set_cookie(&mut response, "by", by);
     }
     finish(&console, &parts, response).await
 }
@@ -141,6 +161,9 @@ async fn error_page(console: &Console, parts: &Parts, PageError(problem): &PageE
             let refusal = is_refusal.then_some(problem.detail.as_str());
             login::prompt(console, parts, &why, refusal).into_response()
         }
+        Err(PageError(why)) if why.code == Code::Forbidden.text() => {
+            login::without_access(&why).into_response()
+        }
         Err(PageError(error)) => (StatusCode::INTERNAL_SERVER_ERROR, error.detail).into_response(),
     }
 }
@@ -158,7 +181,9 @@ async fn finish(console: &Console, parts: &Parts, mut response: Response) -> Res
     }
     response = selection::keep_in_links(parts, response).await;
     if may_be_proxied(parts) {
-        response = links::make_relative(parts.uri.path(), response).await;
+        let refusal = parts.extensions.get::<Arc<Refusal>>();
+        let shown = refusal.map_or_else(|| parts.uri.path(), |it| &it.path);
+        response = links::make_relative(shown, response).await;
     }
     for (name, value) in HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));

@@ -10,7 +10,6 @@
 //!             │ rejects cross-site requests, renders error pages
 //! ```
 
-mod actions;
 mod api;
 mod asset;
 mod clock;
@@ -79,13 +78,13 @@ pub(crate) fn router(api: Router, app: Arc<AppState>) -> Router {
     let finalize = from_fn_with_state(console.clone(), middleware::finalize);
     let not_found_page = from_fn_with_state(console.clone(), middleware::not_found_page);
     let cookies = from_fn_with_state(console.clone(), cookies::adjust);
-    routes()
+    let pages = routes()
         .method_not_allowed_fallback(middleware::redirect_to_form)
         .layer(finalize)
         .layer(from_fn(language_choice::apply))
         .with_state(console)
-        .fallback_service(Router::new().fallback_service(api).layer(not_found_page))
-        .layer(cookies)
+        .fallback_service(Router::new().fallback_service(api).layer(not_found_page));
+    Router::new().fallback_service(pages).layer(from_fn(form::show_again)).layer(cookies)
 }
 
 macro_rules! routes {
@@ -108,15 +107,15 @@ routes! {
     "/runs/bulk" => get pages::bulk::preview, post pages::bulk::submit;
     "/runs/{run}" => get run::page;
     "/runs/{run}/events" => get run::events;
-    "/runs/{run}/logs" => get run::logs;
+    "/runs/{run}/logs" => get pages::logs::page;
     "/runs/{run}/data" => get run::data;
     "/runs/{run}/retry" => get pages::retry::page, post pages::retry::start;
-    "/runs/{run}/{act}" => post actions::send;
+    "/runs/{run}/{act}" => post form::send;
     "/runs/{run}/tasks/{task}" => get task::page;
     "/runs/{run}/tasks/{task}/log" => get log::follow;
     "/runs/{run}/tasks/{task}/models" => get pages::models::page;
     "/runs/{run}/tasks/{task}/approve" => post approval::answer;
-    "/runs/{run}/tasks/{task}/{act}" => post actions::send;
+    "/runs/{run}/tasks/{task}/{act}" => post form::send;
     "/workflows" => get workflow::list;
     "/workflows/{name}" => get workflow::page;
     "/workflows/{name}/logs" => get log_search::page;
@@ -127,47 +126,47 @@ routes! {
     "/workflows/{name}/edit" => get editor::page, post editor::save;
     "/workflows/{name}/run" => get start::page, post start::submit;
     "/workflows/{name}/repair" => get pages::repair::page, post pages::repair::start;
-    "/workflows/{name}/{act}" => post actions::send;
+    "/workflows/{name}/{act}" => post form::send;
     "/dependencies" => get dependency::page;
     "/new" => get editor::blank, post editor::create;
     "/check" => post editor::check;
     "/schedules" => get schedule::list;
     "/schedules/{schedule}" => get schedule::page;
-    "/schedules/{schedule}/{act}" => post actions::send;
+    "/schedules/{schedule}/{act}" => post form::send;
     "/assets" => get pages::asset::page;
     "/deploys" => get deploy::list;
     "/deploys/{deploy}" => get deploy::page;
     "/backfills" => get backfill::list, post backfill::start;
-    "/backfills/{backfill}/{act}" => post actions::send;
+    "/backfills/{backfill}/{act}" => post form::send;
     "/approvals" => get approval::page;
-    "/pools" => get pool::list, post pool::set;
+    "/pools" => get pool::list, post form::send;
     "/pools/{name}" => get pool::page;
     "/pools/{name}/delete" => post pool::delete;
-    "/connections" => get connection::list, post connection::create;
-    "/connections/{name}" => get connection::page, post connection::update;
-    "/connections/{name}/test" => post connection::test;
+    "/connections" => get connection::list, post connection::save;
+    "/connections/{name}" => get connection::page, post connection::save;
+    "/connections/{name}/test" => post form::send;
     "/connections/{name}/delete" => post connection::delete;
-    "/channels" => get channel::page;
-    "/channels/{name}/{act}" => post actions::send;
+    "/channels" => get channel::page, post form::send;
+    "/channels/{name}/{act}" => post form::send;
     "/workers" => get worker::list;
     "/workers/{worker}" => get worker::page;
-    "/workers/{worker}/{act}" => post actions::send;
+    "/workers/{worker}/{act}" => post form::send;
     "/settings" => get setting::list;
     "/settings/{kind}" => post setting::set;
-    "/settings/{kind}/delete" => post setting::delete;
+    "/settings/{kind}/delete" => post form::send;
     "/tokens" => get token::list, post token::create;
-    "/tokens/{name}/revoke" => post token::revoke;
+    "/tokens/{name}/revoke" => post form::send;
     "/users" => get user::list, post user::create;
     "/users/{name}/update" => post user::update;
-    "/users/{name}/password" => post user::reset;
-    "/users/{name}/delete" => post user::delete;
+    "/users/{name}/password" => post form::send;
+    "/offboard" => get pages::offboard::page, post pages::offboard::revoke;
     "/account" => get user::account, post user::set_password;
-    "/account/revoke" => post user::revoke;
+    "/account/revoke" => post form::send;
     "/namespaces" => get pages::namespace::page;
-    "/namespaces/{act}" => post pages::namespace::change;
+    "/namespaces/{act}" => post form::send;
     "/audit" => get audit::page;
     "/cluster" => get cluster::page;
-    "/cluster/{act}" => post actions::send;
+    "/cluster/{act}" => post form::send;
     "/docs" => get docs::page;
     "/docs/{name}" => get docs::file;
     "/sign-in" => post login::sign_in;

@@ -24,8 +24,8 @@ const NAMED: [&str; 6] = ["connections", "workflows", "schedules", "pools", "cha
 pub(crate) const ALL: &str = "*";
 
 /// The pages that can show several namespaces.
-pub(crate) const SPANNING: [&str; 6] =
-    ["/", "/runs", "/runs/bulk", "/workflows", "/schedules", "/approvals"];
+pub(crate) const SPANNING: [&str; 7] =
+    ["/", "/runs", "/runs/bulk", "/workflows", "/schedules", "/approvals", "/audit"];
 
 /// The request extension through which the middleware learns the namespace of the page.
 #[derive(Clone, Debug, Default)]

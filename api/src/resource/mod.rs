@@ -16,6 +16,7 @@ pub(crate) mod reveal;
 pub(crate) mod run;
 pub(crate) mod schedule;
 pub(crate) mod setting;
+pub(crate) mod setting_use;
 pub(crate) mod task;
 pub(crate) mod token_terms;
 pub(crate) mod upload;

@@ -26,7 +26,7 @@ const READS_MAX: usize = 20;
 pub(super) async fn list(context: RequestContext) -> ApiResult {
     #[rustfmt::skip]
     let query = context.query(&[
-        "who", "verb", "subject", "workflow", "after", "before", "limit", "page_token", "count",
+        "q", "who", "verb", "subject", "workflow", "after", "before", "limit", "page_token", "count",
         READ_PARAMETERS[0], READ_PARAMETERS[1], READ_PARAMETERS[2],
     ])?;
     let (filter, limit) = (Filter::of(&context, query)?, query.limit()?);
@@ -56,6 +56,8 @@ struct Filter {
     namespaces: Option<BTreeMap<Namespace, LogIndex>>,
     /// Whether to add the changes to all namespaces themselves, as part of the cluster's records.
     with_cluster: bool,
+    /// The words of a search, in lower case. A record needs all of them.
+    words: Vec<String>,
     who: Vec<String>,
     verbs: Vec<String>,
     /// `run/ID`, or a kind: `run`.
@@ -84,6 +86,7 @@ impl Filter {
         });
         let all = |name| query.all(name).map(str::to_owned).collect();
         Ok(Self {
+            words: query.all("q").flat_map(str::split_whitespace).map(str::to_lowercase).collect(),
             who: all("who"),
             verbs: all("verb"),
             subjects: all("subject"),
@@ -107,7 +110,14 @@ impl Filter {
             .namespaces
             .as_ref()
             .is_none_or(|all| all.get(&owner).is_some_and(|first| mark.index >= *first));
+        let has_words = || {
+            let parts =
+                [&asker.who, &asker.from, &gist.verb, &gist.subject, workflow.unwrap_or_default()];
+            let text = parts.join(" ").to_lowercase();
+            self.words.iter().all(|word| text.contains(word))
+        };
         (is_owned || (self.with_cluster && kind == "namespace"))
+            && (self.words.is_empty() || has_words())
             && (self.who.is_empty() || self.who.contains(&asker.who))
             && (self.verbs.is_empty() || self.verbs.contains(&gist.verb))
             && (self.subjects.is_empty() || self.subjects.iter().any(is_match))

@@ -8,7 +8,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_model::workflow::{Action, Definition, Relation, Wait};
-use quorate_model::{AssetCondition, Name, Run, RunId, RunSelection, State, WorkflowUse};
+use quorate_model::{
+    AssetCondition, Name, Run, RunId, RunSelection, ScheduleId, State, WorkflowUse,
+};
 use quorate_wire::error::Code;
 use quorate_wire::time::Time;
 use quorate_wire::view::{
@@ -269,7 +271,14 @@ fn view(
     let workflow = |name: &Name| {
         let found = stored.get(name);
         let omitted = adjacency.at(name).iter().filter(|one| shown.binary_search(one).is_err());
+        let schedules = found.iter().flat_map(|it| &it.definition.schedules);
+        let ids = schedules.map(|it| ScheduleId { workflow: name.clone(), name: it.name.clone() });
+        let is_paused = |state: &State, id: &ScheduleId| {
+            state.schedule(id).is_some_and(|it| it.pause.is_some())
+        };
         Ok(MappedWorkflowView {
+            paused_schedules: app
+                .with_state(|state| ids.filter(|id| is_paused(state, id)).collect()),
             name: name.clone(),
             exists: (found.is_some() || caller.may_learn_of(name)).then_some(found.is_some()),
             paused: found.is_some_and(|found| found.is_paused),

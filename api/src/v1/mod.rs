@@ -545,7 +545,7 @@ routes! {
         /// Set a variable
         put_variable: put AUTHOR setting::put_variable(Variable) => 201 Put | 200 Put,
         /// Delete a variable permanently
-        delete_variable: delete AUTHOR setting::delete::<Variable> => 204;
+        delete_variable: delete AUTHOR setting::delete_unused::<Variable> => 204;
     "/v1/environments" Namespace:
         /// List environments
         list_environments: get VIEWER [Shared] setting::list::<EnvironmentDefinition>
@@ -558,7 +558,7 @@ routes! {
         put_environment: put AUTHOR setting::put_environment(EnvironmentDefinition)
             => 201 Put | 200 Put,
         /// Delete an environment permanently
-        delete_environment: delete AUTHOR setting::delete::<EnvironmentDefinition> => 204;
+        delete_environment: delete AUTHOR setting::delete_unused::<EnvironmentDefinition> => 204;
     "/v1/connections" Namespace:
         /// List connections
         list_connections: get VIEWER [Filtered] connection::list => 200 Page<ConnectionView>;
@@ -591,7 +591,7 @@ routes! {
         /// The receiving node encrypts the value before it is replicated.
         put_secret: put AUTHOR setting::put_secret(SecretValue, SecretScope) => 201 Put | 200 Put,
         /// Delete a secret permanently
-        delete_secret: delete AUTHOR setting::delete::<Secret> => 204;
+        delete_secret: delete AUTHOR setting::delete_unused::<Secret> => 204;
     "/v1/secrets/{name}/source" Namespace:
         /// Set a secret that is read from a file or from Vault
         ///

@@ -1,5 +1,6 @@
 //! The numeric outputs and row counts of a workflow's logical dates.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_model::plan::DateSource as _;
@@ -31,6 +32,10 @@ pub(super) async fn list(Path(name): Path<Name>, context: RequestContext) -> Api
     cursor.narrow(query)?;
     cursor.searches_upstream = states.has_stale();
     let (app, limit) = (Arc::clone(&context.app), limit.min(cursor.batch_max));
+    let is_divided = app.with_state(|state| {
+        let all = state.latest_definition(&name).map_or(&[][..], |it| &it.schedules);
+        all.iter().any(|it| it.params != all[0].params)
+    });
     let (items, rest) = read(&context.app, move |dates| {
         let (mut items, mut count) = (Vec::<DateNumbersView>::new(), 0);
         while items.len() < limit && cursor.can_continue() {
@@ -44,7 +49,13 @@ pub(super) async fn list(Path(name): Path<Name>, context: RequestContext) -> Api
                     return Ok((items, cursor.range));
                 }
                 let mut view = DateNumbersView::of(date, cursor.zone.date_time(date.at.0));
-                fill(&app, &mut view, date, task.as_deref())?;
+                let schedules = if is_divided { date.run_schedules() } else { BTreeSet::new() };
+                if schedules.is_empty() {
+                    fill(&app, &mut view, (date, None), task.as_deref())?;
+                }
+                for own in schedules {
+                    fill(&app, &mut view, (&date.of_schedule(own), Some(own)), task.as_deref())?;
+                }
                 count += view.numbers.len();
                 items.push(view);
             }
@@ -72,7 +83,7 @@ fn check_task(app: &AppState, workflow: &Name, task: &str) -> Result<(), ApiErro
 fn fill(
     app: &AppState,
     view: &mut DateNumbersView,
-    date: &Date,
+    (date, schedule): (&Date, Option<&Name>),
     only: Option<&str>,
 ) -> Result<(), String> {
     // A repaired date has its results in a few runs.
@@ -88,7 +99,9 @@ fn fill(
                 view.truncated = true;
                 return Ok(());
             }
-            view.numbers.push(NumberView::new(id.clone(), output.clone(), value.clone(), run));
+            let mut number = NumberView::new(id.clone(), output.clone(), value.clone(), run);
+            number.schedule = schedule.cloned();
+            view.numbers.push(number);
         }
     }
     Ok(())

@@ -7,8 +7,8 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use quorate_model::command::DeleteSetting;
 use quorate_model::{
-    Command, LogIndex, Name, PATTERNS_MAX, Sealed, Setting, SettingKind, SettingValue, VersionTag,
-    WorkflowPattern, check_secret_length,
+    Command, LogIndex, Name, PATTERNS_MAX, Sealed, Setting, SettingKind, SettingValue, State,
+    VersionTag, WorkflowPattern, check_secret_length,
 };
 use quorate_spec::check_variable;
 use quorate_wire::error::Code;
@@ -16,9 +16,11 @@ use quorate_wire::page::Page;
 use quorate_wire::request::{Attribution, SecretReference, SecretScope, SecretValue};
 use quorate_wire::view::{Content, Secret, SecretTested, SettingView};
 
+use crate::planning::document::blocking;
 use crate::resource::precondition::{Precondition, etag};
 use crate::resource::reveal;
 use crate::resource::setting::{calendar, environment, put, put_limited, variable};
+use crate::resource::setting_use::check_unused;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::feed::Topic;
@@ -128,12 +130,37 @@ pub(super) async fn put_calendar(Path(name): Path<Name>, write: WriteRequest) ->
 
 pub(super) async fn delete<T: Content>(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
+    remove(T::KIND, name, &write, Ok(())).await
+}
+
+/// Deletes a setting whose use the state machine does not check.
+pub(super) async fn delete_unused<T: Content>(
+    Path(name): Path<Name>,
+    write: WriteRequest,
+) -> ApiResult {
+    let RequestContext { app, caller, .. } = &write.context;
+    let mut checked = Ok(());
+    // A task may delete the values that it has stored.
+    if !write.context.query(&["force"])?.flag("force")? && caller.attempt.is_none() {
+        app.backend.catch_up().await?;
+        let (state, caller, name) = (app.with_state(State::clone), caller.clone(), name.clone());
+        checked = blocking(move || check_unused(&state, &caller, (T::KIND, &name))).await?;
+    }
+    remove(T::KIND, name, &write, checked).await
+}
+
+async fn remove(
+    kind: SettingKind,
+    name: Name,
+    write: &WriteRequest,
+    checked: Result<(), ApiError>,
+) -> ApiResult {
     let expected = match Precondition::for_existing(&write.context)? {
         Precondition::Version(tag) => Some(tag),
         Precondition::None | Precondition::Present | Precondition::Absent => None,
     };
-    let command = DeleteSetting { kind: T::KIND, name, expected };
-    let done = write.commit(Ok(Command::DeleteSetting(command))).await?;
+    let command = Command::DeleteSetting(DeleteSetting { kind, name, expected });
+    let done = write.commit(checked.map(|()| command)).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
 
-use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use axum::{Extension, Json};
 use quorate_model::command::{CreateToken, RevokeToken};
 use quorate_model::format::Since;
 use quorate_model::{
@@ -19,7 +20,7 @@ use quorate_wire::time::{Span, SpanError, Time, now};
 use quorate_wire::token::mint;
 use quorate_wire::view::{CallerView, NewToken, TokenView};
 
-use crate::resource::account::check_patterns;
+use crate::resource::account::{check_other_admin, check_patterns};
 use crate::server::body::{invalid, read_five};
 use crate::server::caller::Caller;
 use crate::server::error::ApiError;
@@ -145,17 +146,20 @@ fn lifetime(text: &str) -> Result<DurationMs, ApiError> {
 
 pub(super) async fn revoke(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
-    let done = write.commit(Ok(Command::RevokeToken(RevokeToken { name }))).await?;
+    let checked = check_other_admin(&write.context, name.as_str()).await;
+    let done = write.commit(checked.map(|()| Command::RevokeToken(RevokeToken { name }))).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn me(context: RequestContext) -> ApiResult {
     context.query(&[])?;
+    // The console asks this caller which forms to offer.
+    let whole = Extension(Arc::new(context.caller.clone()));
     let Caller { asker, roles: mut namespaces, workflows, readable, session, .. } = context.caller;
     let role = namespaces.remove(&Namespace::DEFAULT);
     let (name, role, no_role) = (asker.who, role.unwrap_or_default(), role.is_none());
     let groups = session.as_ref().map(|session| session.grant.groups.clone()).unwrap_or_default();
     let session = session.map(|session| SessionId::of(session.digest).to_string());
     let view = CallerView { name, role, no_role, namespaces, workflows, readable, groups, session };
-    Ok(Json(view).into_response())
+    Ok((whole, Json(view)).into_response())
 }

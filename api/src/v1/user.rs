@@ -6,14 +6,14 @@ use axum::Json;
 use axum::http::StatusCode;
 use quorate_model::command::{CreateUser, DeleteUser, SetPassword, UpdateUser};
 use quorate_model::format::Since;
-use quorate_model::{AccountError, Command, Grant, Identity, Name, Rejection};
+use quorate_model::{AccountError, Command, Grant, Identity, Name, Rejection, Role};
 use quorate_wire::page::Page;
 use quorate_wire::request::{
     CreateUserRequest, DefaultAccess, SetPasswordRequest, UpdateUserRequest,
 };
 use quorate_wire::view::UserView;
 
-use crate::resource::account::{check_patterns, verify_password};
+use crate::resource::account::{check_other_admin, check_patterns, verify_password};
 use crate::server::body::{check_plain, invalid};
 use crate::server::context::AppState;
 use crate::server::error::ApiError;
@@ -70,6 +70,9 @@ pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
         workflows.as_deref().unwrap_or_default(),
         readable.as_deref().unwrap_or_default(),
     )?;
+    if no_role || role.is_some_and(|it| it != Role::Admin) {
+        check_other_admin(&write.context, &format!("user:{name}")).await?;
+    }
     let (role, removes_role) = (role.filter(|_| !no_role), Since(no_role));
     let update = UpdateUser { name: name.clone(), role, workflows, readable, groups, removes_role };
     let done = write.commit(Ok(Command::UpdateUser(update))).await?;
@@ -79,6 +82,7 @@ pub(super) async fn update(Path(name): Path<Name>, write: WriteRequest) -> ApiRe
 
 pub(super) async fn delete(Path(name): Path<Name>, write: WriteRequest) -> ApiResult {
     write.context.query(&[])?;
+    check_other_admin(&write.context, &format!("user:{name}")).await?;
     let done = write.commit(Ok(Command::DeleteUser(DeleteUser { name }))).await?;
     Ok(done.on(StatusCode::NO_CONTENT))
 }

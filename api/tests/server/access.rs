@@ -404,7 +404,7 @@ async fn user_signs_in_with_a_token_and_signs_out() {
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Lax"), "{cookie}");
     let cookie = ("cookie", cookie.split(';').next().unwrap());
     let page = site.send(Method::GET, "/pools", &[cookie], Body::empty()).await;
-    assert!(page.text.contains("ann") && page.text.contains("disabled"), "{}", page.text);
+    assert!(page.text.contains("ann") && !page.text.contains("action=\"/pools"), "{}", page.text);
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.contains(" http://127.0.0.1:7002"), "must allow the other nodes: {policy}");
     let set = site.send(Method::POST, "/pools", &[cookie, form], "name=p&slots=1").await;

@@ -8,7 +8,7 @@ use crate::site::Site;
 async fn connection_is_created_edited_tested_and_deleted() {
     let site = Site::new();
     site.bare.has_secret_key(KeyId(1));
-    let new = "name=dw&url=jdbc:x://etl:hunter2@db/a;token%3Dhunter3&jars=/a%0D%0A/b";
+    let new = "expected=new&name=dw&url=jdbc:x://etl:hunter2@db/a;token%3Dhunter3&jars=/a%0D%0A/b";
     assert_eq!(site.submit_form("/connections", new).await.status, 303);
     assert_eq!(site.submit_form("/connections", new).await.status, 412);
     let edit = "url=jdbc:x://db/a;token%3D***&user=etl&password=&options=connect_timeout%3D5";

@@ -173,10 +173,10 @@ async fn forms_perform_api_actions() {
     let page = site.page("/approvals").await;
     assert!(page.contains("Print &#60;it&#62;?") && page.contains("inputs.copies"), "{page}");
     let task = format!("/runs/{approval_run}/tasks/sign_off");
-    let wrong = "inputs.copies=many&by=ann&comment=why+not";
+    let wrong = "inputs.copies=many&by=ann&comment=why+not&back=/approvals";
     let wrong = site.submit_form(&format!("{task}/approve"), wrong).await;
-    assert_eq!(wrong.status, 200, "{}", wrong.text);
-    for kept in ["Not approved.", "value=\"many\"", "value=\"ann\"", "value=\"why not\""] {
+    assert_eq!(wrong.status, 422, "{}", wrong.text);
+    for kept in ["class=\"fault\"", "value=\"many\"", "value=\"ann\"", "value=\"why not\""] {
         assert!(wrong.text.contains(kept), "{kept}: {}", wrong.text);
     }
     assert_eq!(site.submit_form(&format!("{task}/approve"), "inputs.copies=2").await.status, 303);
@@ -303,14 +303,15 @@ async fn backfill_is_previewed_before_it_starts() {
 }
 
 #[tokio::test]
-async fn settings_can_be_set_and_values_stay_hidden() {
+async fn settings_can_be_set_and_secrets_stay_hidden() {
     let site = Site::new();
     site.bare.has_secret_key(KeyId(1));
     for kind in ["variables", "secrets"] {
         let path = format!("/settings/{kind}");
         assert_eq!(site.submit_form(&path, "name=REGION&value=europe").await.status, 303);
         let page = site.page("/settings").await;
-        assert!(page.contains("REGION") && !page.contains("europe"), "{page}");
+        assert!(page.contains("REGION"), "{page}");
+        assert_eq!(page.contains("europe"), kind == "variables", "{page}");
         assert_eq!(site.submit_form(&format!("{path}/delete"), "name=REGION").await.status, 303);
     }
     assert!(!site.page("/settings").await.contains("REGION"));
@@ -352,7 +353,7 @@ async fn rejected_input_stays_in_the_form() {
     site.put_yaml("/v1/workflows/typed", &[], typed).await.is(201);
     for (given, expected) in [("params.n=many", "many"), ("", "n")] {
         let page = site.submit_form("/workflows/typed/run", given).await;
-        assert_eq!(page.status, 200);
+        assert_eq!(page.status, 422);
         assert!(
             page.text.contains("class=\"fault\"") && page.text.contains(expected),
             "{}",

@@ -25,14 +25,14 @@ const places = () => /** @type {HTMLElement[]} */ ([...document.querySelectorAll
   .filter(one => (one.dataset.go || one.checkVisibility()) && !one.closest('.question, #nested'))
   .map(pressed => ({ name: pressed.ariaLabel ?? pressed.textContent?.trim() ?? '', kind: '', href: pressed.getAttribute('href') ?? '', pressed }))
 
-/** Clicks an element and focuses the form it opens. @param {HTMLElement} wanted */
+/** @param {HTMLElement} wanted */
 function press(wanted) {
   wanted.click()
   const field = /** @type {HTMLElement | null} */ (wanted.parentElement?.querySelector('.act[open] input:not([type=hidden])'))
   field?.focus()
 }
 
-/** Maps an API path to its console page. @param {string} path */
+/** @param {string} path */
 const page = path => scoped(prefixed(path.replace('/v1', '').replace(/^\/(variables|environments|secrets|calendars)\/.*/, '/settings').replace(/^(\/channels)\/.*/, '$1')))
 
 /** @param {string} path */
@@ -171,7 +171,6 @@ document.addEventListener('submit', event => {
 const button = document.getElementById('find')
 if (button) { button.hidden = false; button.addEventListener('click', find) }
 
-// Scroll to the current link.
 for (const here of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('nav [aria-current]'))) {
   const row = /** @type {HTMLElement} */ (here.closest('nav'))
   row.scrollLeft = here.getBoundingClientRect().left - row.getBoundingClientRect().left - 40

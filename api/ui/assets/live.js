@@ -5,18 +5,15 @@ import { prefixed, read } from './stream.js'
 
 const topic = document.body.dataset.topic
 /** Pages with a form or a new token keep their main content. */
-const isTheirs = topic === 'quorum'
+const isTheirs = topic === 'quorum' || 'refused' in document.body.dataset
 const parts = isTheirs ? ['side', 'unled'] : ['side', 'main']
 /** An idle `/bell` stream sends a heartbeat every 5 s. */
 const SILENCE_MS = 15_000
 /** After a slower update, wait equally long to limit server load. */
 const SLOW_MS = 100
-/** How long a leader change is shown. */
 const NEWS_MS = 8_000
-/** Delay before switching nodes. */
 const NOTICE_MS = 10_000
 const [away, onward, news] = ['away', 'onward', 'news'].map(id => /** @type {HTMLElement} */ (document.getElementById(id)))
-/** Returns the leader label, such as `node 1 is leader`. */
 const leads = () => document.querySelector('#quorum small')?.getAttribute('data-leader') ?? ''
 let led = leads()
 let newsTimer = 0
@@ -126,7 +123,6 @@ async function draw() {
 
 let retry = 0
 
-/** Updates the page, with retries. */
 function redraw() {
   clearTimeout(retry)
   draw().catch(() => { drawing = false; retry = setTimeout(redraw, 1_000) })
@@ -140,13 +136,12 @@ function leave() {
 
 const isLost = () => document.getElementById('unled')?.hidden === false
 
-/** Enables the buttons when quorum returns. */
 function free() {
-  const locked = /** @type {NodeListOf<HTMLButtonElement>} */ (document.querySelectorAll('#main button:disabled'))
+  const locked = /** @type {NodeListOf<HTMLButtonElement>} */ (document.querySelectorAll('#main button:disabled:not([hidden])'))
   for (const button of locked) button.disabled = false
 }
 
-/** Announces a new leader. The page itself shows a missing leader. */
+/** The page itself shows a missing leader. */
 function announceLeaderChange() {
   const now = leads()
   if (now === led || !now) return
@@ -156,7 +151,7 @@ function announceLeaderChange() {
   newsTimer = setTimeout(() => { news.textContent = '' }, NEWS_MS)
 }
 
-/** Shows whether this node is unreachable. @param {boolean} is */
+/** @param {boolean} is */
 function setUnreachable(is) {
   if (!is) { stay(); leaving = 0 }
   // Under a prefix, failover is the proxy's job.

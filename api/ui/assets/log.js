@@ -13,7 +13,7 @@ const ROWS_MAX = 5_000
 /** @param {HTMLElement | null} button */
 const isOn = button => button?.getAttribute('aria-pressed') === 'true'
 
-/** Shows a toggle button and binds it once. @param {HTMLElement | null} button @param {() => void} then */
+/** @param {HTMLElement | null} button @param {() => void} then */
 function toggle(button, then) {
   if (!button?.hidden) return
   button.hidden = false
@@ -22,6 +22,17 @@ function toggle(button, then) {
 
 const toEnd = () => isOn(follow) && scrollTo(0, document.body.scrollHeight)
 const leave = () => isOn(follow) && follow?.click()
+
+/** @param {Element | null | undefined} row */
+const offset = row => row?.querySelector('a')?.hash.slice(2) ?? ''
+
+/** @param {HTMLElement} list */
+function dropFirst(list) {
+  list.firstElementChild?.remove()
+  const earlier = document.querySelector('[id^=earlier-]')
+  earlier?.removeAttribute('hidden')
+  earlier?.querySelector('a')?.setAttribute('href', `?attempt=${list.id.slice(6)}&until=${offset(list.firstElementChild)}`)
+}
 
 /** @param {HTMLElement} list @param {string} path */
 async function goOn(list, path) {
@@ -37,9 +48,8 @@ async function goOn(list, path) {
         list.insertAdjacentHTML('beforeend', line)
         // A progress bar is sent again whenever it changes.
         const before = list.lastElementChild?.previousElementSibling
-        if (before?.id === list.lastElementChild?.id) before?.remove()
-        while (list.childElementCount > ROWS_MAX) list.firstElementChild?.remove()
-        // Scroll once per frame.
+        if (offset(before) === offset(list.lastElementChild)) before?.remove()
+        if (list.childElementCount > ROWS_MAX) dropFirst(list)
         cancelAnimationFrame(frame)
         frame = requestAnimationFrame(toEnd)
       })
@@ -48,7 +58,7 @@ async function goOn(list, path) {
       // The log is gone.
       if (/** @type {any} */ (error).status === 404) return
       last = list.lastElementChild
-      if (last) url.searchParams.set('offset', last.id.slice(1))
+      if (last) url.searchParams.set('offset', offset(last))
       await new Promise(resolve => setTimeout(resolve, 1_000))
     }
   }

@@ -12,6 +12,7 @@
 //! `quorate-api`, and the HTTP client is in `quorate-client`.
 
 #[doc(hidden)]
+pub mod access;
 pub mod artifact_list;
 pub mod bundle;
 #[doc(hidden)]

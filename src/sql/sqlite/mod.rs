@@ -60,6 +60,13 @@ impl Session for Sqlite {
         // The driver's flag for memory would also keep attached files and exports in memory.
         if options.get_filename().to_string_lossy().starts_with("file:sqlx-in-memory-") {
             options = options.in_memory(false).shared_cache(false).filename(":memory:");
+        } else if ["mode=rw", "mode=ro"]
+            .iter()
+            .any(|it| target.url.split(['?', '&']).any(|x| x == *it))
+            && !options.get_filename().exists()
+        {
+            let missing = format!("file {} not found", options.get_filename().display());
+            return Err(Error::Configuration(missing.into()));
         }
         let clock = target.timezone.as_deref().map(|it| Clock::named(it, true)).unwrap_or_default();
         let own = clock.clone();

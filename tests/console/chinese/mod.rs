@@ -37,11 +37,11 @@ const BAD_FORMS: &[(&str, &str, &str)] = &[
     ("/workflows/日报/run", ".sheet", "{'params.行数': '0'}"),
     ("/workflows/日报/run", ".sheet", "{logical_time: '昨天'}"),
     ("/pools", ".line-up", "{name: '两 个', slots: '1'}"),
-    ("/settings", "#set-secrets", "{name: '口令', value: '1'}"),
-    ("/connections", "#connection-form", "{name: '新库', url: '无效'}"),
-    ("/tokens", "#make", "{name: '发布'}"),
-    ("/users", "#make", "{name: '小王', password: '短'}"),
-    ("/namespaces", "#make", "{name: '销售'}"),
+    ("/settings", "[id='/settings/secrets']", "{name: '口令', value: '1'}"),
+    ("/connections", ".sheet", "{name: '新库', url: '无效'}"),
+    ("/tokens", ".line-up", "{name: '发布'}"),
+    ("/users", ".line-up", "{name: '小王', password: '短'}"),
+    ("/namespaces", "[id$=create]", "{name: '销售'}"),
     (
         "/new",
         "#editor",
@@ -233,7 +233,7 @@ fn switch_works_before_and_after_sign_in_and_forms_send_the_same_values() {
     assert!(browser.value("untranslated()").to_string().contains("User name"));
     switch("zh-CN");
     reader.screenshot("sign in");
-    for (password, shown) in [("wrong", ".fault"), ("a long password", "#make")] {
+    for (password, shown) in [("wrong", ".fault"), ("a long password", ".line-up")] {
         browser.type_text("#password [name='user']", "小李");
         browser.type_text("#password [name='password']", &format!("{password}{ENTER}"));
         reader.shows(shown);

@@ -1,7 +1,7 @@
 //! The audit trail.
 
 use askama::Template;
-use quorate_model::RunId;
+use quorate_model::{Name, RunId, WorkerId};
 use quorate_wire::page::Page;
 use quorate_wire::view::AuditRecordView;
 
@@ -10,25 +10,17 @@ use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 
-/// The query parameter and label of each filter.
-const FILTERS: [(&str, &str); 3] =
-    [("who", "Token"), ("subject", "Resource (run/ID, secret)"), ("workflow", "Workflow")];
-
 #[derive(Template)]
 #[template(path = "audit.html")]
 struct AuditPage<'a> {
     context: &'a PageContext,
-    filters: &'static [(&'static str, &'static str)],
     deeds: Page<AuditRecordView>,
 }
 
 /// `GET /audit`.
 pub(crate) async fn page(context: PageContext) -> PageResult {
-    let names = FILTERS.iter().map(|(name, _)| *name).chain(["page_token"]);
-    let filters = names.map(|name| (name, context.param(name)));
-    let query: Vec<_> = filters.filter(|(_, value)| !value.is_empty()).collect();
-    let deeds = context.get("/v1/audit", &query).await?;
-    render(&AuditPage { context: &context, filters: &FILTERS, deeds })
+    let query = Vec::from_iter(context.params("q").map(|text| ("q", text.trim())));
+    render(&AuditPage { deeds: context.get_page("/v1/audit", &query).await?, context: &context })
 }
 
 impl AuditPage<'_> {
@@ -41,13 +33,31 @@ impl AuditPage<'_> {
         subject.split('/').map(part).collect::<Vec<_>>().join("/")
     }
 
-    /// Returns the console path of a subject, if it has a page.
-    fn path(subject: &str) -> Option<String> {
+    /// Returns the console path of a subject, if it still has a page.
+    fn path(&self, subject: &str) -> Option<String> {
         let (kind, id) = subject.split_once('/')?;
-        match kind {
-            "run" | "workflow" | "schedule" | "pool" | "worker" => Some(format!("/{kind}s/{id}")),
-            "task" => id.split_once('/').map(|(run, task)| format!("/runs/{run}/tasks/{task}")),
-            _ => None,
+        let (app, (first, task)) =
+            (&self.context.console.app, id.split_once('/').unwrap_or((id, "")));
+        if ["run", "task"].contains(&kind) {
+            app.run(first.parse().ok()?).ok()??;
+            return Some(if task.is_empty() {
+                format!("/runs/{id}")
+            } else {
+                format!("/runs/{first}/tasks/{task}")
+            });
         }
+        app.with_state(|state| {
+            let exists = match kind {
+                "worker" => {
+                    let worker: WorkerId = id.parse().ok()?;
+                    return state.workers().get(&worker).map(|_| format!("/workers/{}", worker.0));
+                }
+                "workflow" => state.workflows().contains_key(&Name::parse_full(id).ok()?),
+                "pool" => state.pools().contains_key(&Name::parse_full(id).ok()?),
+                "schedule" => state.schedule(&id.parse().ok()?).is_some(),
+                _ => false,
+            };
+            exists.then(|| format!("/{kind}s/{id}"))
+        })
     }
 }

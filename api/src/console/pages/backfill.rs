@@ -6,23 +6,25 @@ use quorate_expression::Zone;
 use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::time::Time;
-use quorate_wire::view::{BackfillAccepted, BackfillView, ScheduleView, ScheduledTimeView};
-use serde_json::{Value, json};
+use quorate_wire::view::{BackfillView, DateView, ScheduleView, ScheduledTimeView};
 
-use crate::console::actions::{Action, KEEP_RESULTS, REPEAT_SUCCESSES};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::form::{Form, back_to};
+use crate::console::form::{self, Action, Form, KEEP_RESULTS, REPEAT_SUCCESSES};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::calendar::Calendar;
+use crate::language::t;
 
 /// The fields of the backfill form.
 const FIELDS: [&str; 5] = ["schedule", "from", "to", "parallel", KEEP_RESULTS];
 
 /// The most repeated successes that a preview lists.
 const REPEATS_MAX: usize = 20;
+
+/// The newest failed backfills whose dates are looked up.
+const CHECKED_MAX: usize = 50;
 
 #[derive(Template)]
 #[template(path = "backfills.html")]
@@ -36,8 +38,12 @@ struct BackfillsPage<'a> {
 }
 
 impl BackfillsPage<'_> {
-    fn wishes() -> [&'static str; 5] {
-        FIELDS
+    fn form(&self, plan: &Plan) -> Action<'_> {
+        let context = self.context;
+        let form = Action::sheet("Backfills", context, "/backfills").only("by", &context.by);
+        let form = FIELDS.into_iter().fold(form, |form, name| form.only(name, context.param(name)));
+        let form = if self.repeats_success() { form.only(REPEAT_SUCCESSES, true) } else { form };
+        form.says(t!("Start {runs} run{s}", plan.runs))
     }
 
     fn repeats_success(&self) -> bool {
@@ -73,11 +79,17 @@ struct Plan {
 
 /// `GET /backfills`. Also previews a backfill if the query describes one.
 pub(crate) async fn list(context: PageContext) -> PageResult {
-    let backfills = context.get("/v1/backfills", &[("limit", "1000")]).await?;
+    let mut backfills: Page<BackfillView> =
+        context.get("/v1/backfills", &[("limit", "1000")]).await?;
+    for failed in backfills.items.iter_mut().filter(|it| it.state == "failed").take(CHECKED_MAX) {
+        drop_repaired(&context, failed).await;
+    }
     let schedules = context.get("/v1/schedules", &[("limit", "1000")]).await?;
     let (mut plan, mut problem) = (None, None);
     if !context.param("from").is_empty() {
-        let body = request_body(|name| context.param(name));
+        let wishes =
+            Form(FIELDS.map(|name| (name.to_owned(), context.param(name).to_owned())).into());
+        let body = wishes.request(&context)?.body;
         let path = "/v1/backfills?dry_run=true";
         match context
             .console
@@ -97,28 +109,25 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
     render(&BackfillsPage { context: &context, backfills, schedules, plan, problem })
 }
 
-/// `POST /backfills`: starts the previewed backfill.
-pub(crate) async fn start(context: PageContext, form: Form) -> PageResult {
-    let mut body = request_body(|name| form.one(name));
-    body[REPEAT_SUCCESSES] = (!form.one(REPEAT_SUCCESSES).is_empty()).into();
-    body["by"] = Value::from(context.by.as_str());
-    let api = &context.console.api;
-    api.send::<BackfillAccepted>(Method::POST, "/v1/backfills", &[], &body).await?;
-    Ok(back_to("/backfills"))
+/// Keeps only the failed times whose dates have not succeeded since.
+async fn drop_repaired(context: &PageContext, backfill: &mut BackfillView) {
+    let (from, to) = (backfill.first.min(backfill.last), backfill.first.max(backfill.last));
+    let (from, to) = (from.to_string(), to.to_string());
+    let states = ["failed", "missing", "incomplete", "running"].map(|state| ("state", state));
+    let range = [("from", &*from), ("to", &*to), ("skip_upstream", "true"), ("limit", "1000")];
+    let path = format!("/v1/workflows/{}/dates", backfill.schedule.workflow);
+    let Ok(open) = context.get::<Page<DateView>>(&path, &[range, states].concat()).await else {
+        return;
+    };
+    // The list of failed times has a limit, so other dates may be among them.
+    let is_whole = backfill.failed == backfill.failed_instants.len() || open.items.is_empty();
+    if is_whole && open.next_page_token.is_none() {
+        backfill.failed_instants.retain(|at| open.items.iter().any(|it| it.logical_time == *at));
+    }
 }
 
-/// Builds the API request body from the form. Empty fields are omitted.
-fn request_body<'a>(field: impl Fn(&'static str) -> &'a str) -> Value {
-    let mut body = json!({});
-    for name in FIELDS {
-        let text = field(name);
-        if name == KEEP_RESULTS {
-            body[name] = (!text.is_empty()).into();
-        } else if !text.is_empty() {
-            // An invalid number is passed on, so that the API reports the error.
-            let number = text.parse::<u32>().ok().filter(|_| name == "parallel");
-            body[name] = number.map_or_else(|| Value::from(text), Value::from);
-        }
-    }
-    body
+/// `POST /backfills`: starts the previewed backfill.
+pub(crate) async fn start(context: PageContext, form: Form) -> PageResult {
+    form.request(&context)?.send::<serde_json::Value>().await?;
+    Ok(form::back_to("/backfills"))
 }

@@ -9,11 +9,9 @@ use quorate_wire::error::Code;
 use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::view::{BulkItem, BulkOutcome, BulkReport};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
-use crate::console::actions::{KEEP_RESULTS, REPEAT_SUCCESSES};
-use crate::console::context::{PageContext, set_cookie};
-use crate::console::form::{Form, back_to};
+use crate::console::context::PageContext;
+use crate::console::form::{Action, Field, Form, KEEP_RESULTS, KEY, REPEAT_SUCCESSES, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::run_filter::{FILTERS, UNDER_WAY, api_filters};
 use crate::console::translate::Translate;
@@ -94,12 +92,10 @@ struct BulkPage<'a> {
     report: BulkReport,
     /// Whether this is the preview, and not the result.
     is_preview: bool,
-    /// The idempotency key of the page's form.
-    key: String,
     /// The page token of the next batch. Empty if no more runs match.
     next: String,
-    /// The submitted name and reason. A repeat with the same key must send them unchanged.
-    words: [&'a str; 2],
+    /// The form that the result answers. A repeat must send its key, name and reason unchanged.
+    sent: &'a Form,
 }
 
 impl BulkPage<'_> {
@@ -147,6 +143,30 @@ impl BulkPage<'_> {
         self.report.selected > 0 || (!self.is_preview && self.has_temporary_error())
     }
 
+    fn form(&self) -> Action<'_> {
+        let runs = self.report.items.iter().filter(|item| self.is_sent(item));
+        let form = Action::confirm("Try again", self.context).only("next", &self.next);
+        let mut form = runs.fold(form, |form, item| form.only("run", item.id));
+        if self.repeats_success() {
+            form = form.only(REPEAT_SUCCESSES, true);
+        }
+        if !self.is_preview {
+            let form = form.only(BATCH, batch_key(self.sent));
+            return ["by", "reason"]
+                .into_iter()
+                .fold(form, |form, it| form.only(it, self.sent.one(it)));
+        }
+        form = form.says(self.title()).or_back_to(self.list());
+        if self.verb.route != "retry" {
+            form = form.destructive("");
+        }
+        if self.verb.route == "delete" {
+            form
+        } else {
+            form.signed(Field::text("reason", "Reason"))
+        }
+    }
+
     fn has_temporary_error(&self) -> bool {
         self.report.items.iter().any(|item| item.retryable)
     }
@@ -179,6 +199,14 @@ impl BulkPage<'_> {
             BulkOutcome::Failed => widgets::state("failed", "error"),
         }
     }
+}
+
+/// The field with the key of the first try.
+const BATCH: &str = "batch";
+
+/// Unlike that of other forms, this key does not depend on the runs. The API applies it to each.
+fn batch_key(form: &Form) -> &str {
+    form.all(BATCH).next().unwrap_or_else(|| form.one(KEY))
 }
 
 fn counted(runs: usize) -> String {
@@ -225,9 +253,8 @@ pub(crate) async fn preview(context: PageContext) -> PageResult {
     }
     let path = with_query(&format!("/v1/bulk/runs/{}", verb.route), query);
     let mut report: BulkReport = context.console.api.send(Method::POST, &path, &[], &body).await?;
-    let (key, next) = (Uuid::now_v7().to_string(), report.next_page_token.take());
-    let (next, words) = (next.unwrap_or_default(), [""; 2]);
-    render(&BulkPage { context: &context, verb, report, is_preview: true, key, next, words })
+    let (next, sent) = (report.next_page_token.take().unwrap_or_default(), &Form::default());
+    render(&BulkPage { context: &context, verb, report, is_preview: true, next, sent })
 }
 
 /// `POST /runs/bulk`: applies the action to the runs in the form, and shows each result.
@@ -241,7 +268,7 @@ pub(crate) async fn submit(context: PageContext, form: Form) -> PageResult {
     for field in ["by", "reason"].into_iter().filter(|field| !form.one(field).is_empty()) {
         body[field] = json!(form.one(field));
     }
-    let (path, key) = (format!("/v1/bulk/runs/{}", verb.route), form.one("key"));
+    let (path, key) = (format!("/v1/bulk/runs/{}", verb.route), batch_key(&form));
     let headers = [(IDEMPOTENCY_KEY, key)];
     // Only a dry run describes the runs, and a deleted run can no longer be described.
     let (api, mut dry) = (&context.console.api, body.clone());
@@ -253,12 +280,6 @@ pub(crate) async fn submit(context: PageContext, form: Form) -> PageResult {
             item.describe_as(preview);
         }
     }
-    let (key, next) = (key.to_owned(), form.one("next").to_owned());
-    let words = [form.one("by"), form.one("reason")];
-    let page = BulkPage { context: &context, verb, report, is_preview: false, key, next, words };
-    let mut response = render(&page)?;
-    if !form.one("by").is_empty() {
-        set_cookie(&mut response, "by", form.one("by"));
-    }
-    Ok(response)
+    let next = form.one("next").to_owned();
+    render(&BulkPage { context: &context, verb, report, is_preview: false, next, sent: &form })
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use quorate_model::{Name, RunId};
+use quorate_model::{ManualAction, Name, RunId};
 use quorate_wire::view::{RunView, TaskState, TaskView};
 
 use super::log::Part;
-use crate::console::actions::Action;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::memo::Memo;
 use crate::console::widgets;
-use crate::language;
+use crate::language::{self, t};
 
 /// Lines at the end of a log in which an item's `::label` is sought.
 const LABEL_LINES: usize = 10;
@@ -52,7 +52,11 @@ impl Cause {
 
     /// Describes the failure. Empty if nothing is known.
     pub(super) fn error(&self) -> String {
-        let TaskView { attempts, note, note_code, .. } = &self.task;
+        let TaskView { attempts, note, note_code, decision, .. } = &self.task;
+        let endings = [ManualAction::Failed, ManualAction::Killed];
+        if decision.as_ref().is_some_and(|it| endings.contains(&it.verdict)) {
+            return decided(&self.task).unwrap_or_default();
+        }
         let note = note.as_ref().map(|note| language::reason(note, note_code.as_ref()));
         let mut parts: Vec<_> =
             attempts.last().map(widgets::ending).into_iter().chain(note).collect();
@@ -65,6 +69,33 @@ impl Cause {
 /// Whether the task has ended with an error of its own.
 pub(super) fn has_failed(task: &TaskView) -> bool {
     [TaskState::Failed, TaskState::TimedOut, TaskState::Lost].contains(&task.state) && !task.held
+}
+
+/// Whether the task has made its run fail, by its own error or because somebody has killed it.
+pub(super) fn is_at_fault(task: &TaskView) -> bool {
+    let is_killed = task.decision.as_ref().is_some_and(|it| it.verdict == ManualAction::Killed);
+    has_failed(task) || is_killed && task.state == TaskState::Cancelled
+}
+
+/// Says what a person has decided about a task, and who and why.
+pub(super) fn decided(task: &TaskView) -> Option<String> {
+    let made = task.decision.as_ref()?;
+    let verdict = match (made.verdict, task.kind == "approval") {
+        (ManualAction::Succeeded, true) => language::term("approved"),
+        (ManualAction::Failed, true) => language::term("rejected"),
+        (ManualAction::Succeeded, false) => language::term("marked as succeeded"),
+        (ManualAction::Failed, false) => language::term("marked as failed"),
+        (ManualAction::Retry, _) => language::term("retried"),
+        (ManualAction::Skipped, _) => language::term("skipped"),
+        (ManualAction::Killed, _) => language::term("killed"),
+    };
+    let by = if made.by.is_empty() {
+        verdict.to_owned()
+    } else {
+        t!("{verdict} by {by}", verdict, made.by)
+    };
+    let colon = if made.comment.is_empty() { "" } else { language::term(": ") };
+    Some(format!("{by}{colon}{}", made.comment))
 }
 
 /// Names a task by its label, its item or its title.

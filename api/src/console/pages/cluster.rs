@@ -5,6 +5,7 @@ use quorate_wire::page::Page;
 use quorate_wire::view::{ClusterView, MemberView};
 
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

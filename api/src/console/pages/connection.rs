@@ -1,22 +1,16 @@
 //! The pages that list, edit and test connections.
 
-use std::collections::BTreeMap;
-
 use askama::Template;
-use axum::http::{Method, header};
 use quorate_model::Name;
-use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::view::{Connection, ConnectionView, Put, Started};
-use serde_json::{Value, json};
+use quorate_wire::view::{Connection, ConnectionView, Put};
 
-use crate::console::actions::Action;
+use super::setting::tag;
 use crate::console::context::PageContext;
-use crate::console::form::{Form, back_to};
+use crate::console::form::{Action, Field, Form, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
-use crate::server::error::ApiError;
 use crate::server::request::Path;
 
 #[derive(Template)]
@@ -24,13 +18,13 @@ use crate::server::request::Path;
 struct ConnectionsPage<'a> {
     context: &'a PageContext,
     connections: Page<ConnectionView>,
-    form: Connection,
 }
 
-/// `GET /connections`.
-pub(crate) async fn list(context: PageContext) -> PageResult {
-    let connections = context.get_page("/v1/connections", &[]).await?;
-    render(&ConnectionsPage { context: &context, connections, form: Connection::default() })
+impl ConnectionsPage<'_> {
+    fn form(&self) -> Action<'_> {
+        let form = Action::sheet("Create", self.context, "/connections").expects(None);
+        with_fields(form.field(Field::text("name", "Name").required()), &Connection::default())
+    }
 }
 
 #[derive(Template)]
@@ -38,63 +32,58 @@ pub(crate) async fn list(context: PageContext) -> PageResult {
 struct ConnectionPage<'a> {
     context: &'a PageContext,
     one: &'a ConnectionView,
-    form: &'a Connection,
+}
+
+impl ConnectionPage<'_> {
+    fn form(&self) -> Action<'_> {
+        let stored = &self.one.connection;
+        let form = Action::sheet("Save", self.context, format!("/connections/{}", stored.name));
+        with_fields(form.expects(Some(tag(stored))), &stored.content)
+    }
+}
+
+fn with_fields<'a>(form: Action<'a>, now: &Connection) -> Action<'a> {
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    let url = Field::text("url", "URL").value(&now.url).required();
+    form.fields([
+        url.hint("For example, postgres://db.example.com/sales"),
+        Field::text("user", "User").value(text(&now.user)),
+        Field::secret("password", "Password or token", "new-password"),
+    ])
+    .more([
+        Field::text("secret", "Secret that holds the password").value(text(&now.secret)),
+        Field::secret_lines("private_key", "SSH private key"),
+        Field::lines("jars", "JDBC driver files, one per line").items(&now.jars),
+        Field::text("driver", "JDBC driver class").value(text(&now.driver)),
+        Field::lines("options", "Options").pairs(&now.options).hint("One KEY=VALUE per line."),
+        Field::check("no_password", "Use no password"),
+    ])
+}
+
+/// `GET /connections`.
+pub(crate) async fn list(context: PageContext) -> PageResult {
+    let connections = context.get_page("/v1/connections", &[]).await?;
+    render(&ConnectionsPage { context: &context, connections })
 }
 
 /// `GET /connections/{name}`.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let one: ConnectionView = context.get(&format!("/v1/connections/{name}"), &[]).await?;
-    render(&ConnectionPage { context: &context, one: &one, form: &one.connection.content })
+    render(&ConnectionPage { context: &context, one: &one })
 }
 
-/// `POST /connections`: creates a connection.
-pub(crate) async fn create(context: PageContext, form: Form) -> PageResult {
-    let name = form.one("name").trim().parse::<Name>().map_err(|_| {
-        ApiError::new(Code::Validation, "invalid name; use letters, digits, '.', '_' or '-'")
-    })?;
-    let (path, if_new) = (format!("/v1/connections/{name}"), [(header::IF_NONE_MATCH, "*")]);
-    let put: Put = context.console.api.send(Method::PUT, &path, &if_new, &body(&form)).await?;
-    Ok(back_to(&format!("/connections/{}", put.name)))
-}
-
-/// `POST /connections/{name}`: replaces a connection.
-pub(crate) async fn update(Path(name): Path<Name>, context: PageContext, form: Form) -> PageResult {
-    let path = format!("/v1/connections/{name}");
-    context.console.api.send::<Put>(Method::PUT, &path, &[], &body(&form)).await?;
-    Ok(back_to(&format!("/connections/{name}")))
-}
-
-fn body(form: &Form) -> Value {
-    let text = |field| Some(form.one(field).trim()).filter(|text| !text.is_empty());
-    let lines = |field| form.one(field).lines().map(str::trim).filter(|line| !line.is_empty());
-    let mut options: BTreeMap<&str, String> = BTreeMap::new();
-    for (key, value) in lines("options").map(|line| line.split_once('=').unwrap_or((line, ""))) {
-        // A value with several lines repeats its key.
-        let all = options.entry(key.trim()).and_modify(|all| all.push('\n')).or_default();
-        all.push_str(value.trim());
+/// `POST /connections` and `POST /connections/{name}`.
+pub(crate) async fn save(context: PageContext, form: Form) -> PageResult {
+    let mut request = form.request(&context)?;
+    let none = form.all("no_password").map(|_| "");
+    if let Some(password) = form.all("password").chain(form.all("private_key")).chain(none).next() {
+        request.body["password"] = password.into();
     }
-    let password = match (form.one("password"), text("key")) {
-        ("", Some(key)) => Some(key.replace("\r\n", "\n")),
-        ("", None) => text("no_password").map(|_| String::new()),
-        (password, _) => Some(password.to_owned()),
-    };
-    json!({
-        "url": form.one("url"), "user": text("user"), "password": password,
-        "secret": text("secret"), "driver": text("driver"), "options": options,
-        "jars": lines("jars").collect::<Vec<_>>(),
-    })
-}
-
-/// `POST /connections/{name}/test`: starts the test, and shows its run.
-pub(crate) async fn test(Path(name): Path<Name>, context: PageContext) -> PageResult {
-    let path = format!("/v1/connections/{name}/test");
-    let run: Started = context.console.api.send(Method::POST, &path, &[], &json!({})).await?;
-    Ok(back_to(&format!("/runs/{}", run.id)))
+    Ok(back_to(&format!("/connections/{}", request.send::<Put>().await?.name)))
 }
 
 /// `POST /connections/{name}/delete`.
-pub(crate) async fn delete(Path(name): Path<Name>, context: PageContext) -> PageResult {
-    let path = format!("/v1/connections/{name}");
-    context.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
+pub(crate) async fn delete(context: PageContext, form: Form) -> PageResult {
+    form.request(&context)?.send::<()>().await?;
     Ok(back_to("/connections"))
 }

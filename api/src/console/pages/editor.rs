@@ -52,7 +52,7 @@ impl Edit {
         let version = form.one("version").parse().unwrap_or(0);
         let began = VersionTag { version, index: form.one("index").parse().ok().map(LogIndex) };
         // Browsers do not keep line endings, so the form has a field for those of the stored file.
-        let source = form.one("source").replace("\r\n", "\n");
+        let source = form.one("source").to_owned();
         let has_crlf = form.one("endings") == "crlf";
         let source = if has_crlf { source.replace('\n', "\r\n") } else { source };
         Self { began, bundle: form.one("bundle").parse().ok(), source, is_submitted: true }
@@ -73,6 +73,12 @@ struct EditorPage<'a> {
     edit: Edit,
     findings: Findings,
     problem: Option<Box<Problem>>,
+}
+
+impl EditorPage<'_> {
+    fn may_save(&self) -> bool {
+        self.name.map_or_else(|| self.context.may("/new"), |name| self.context.may_edit(name))
+    }
 }
 
 /// The validation results and graph preview of a workflow file.

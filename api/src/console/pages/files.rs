@@ -9,9 +9,9 @@ use quorate_wire::error::Code;
 use quorate_wire::page::Page;
 use quorate_wire::view::{BundleFileView, WorkflowView};
 
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

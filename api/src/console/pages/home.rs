@@ -11,8 +11,8 @@ use quorate_wire::view::{
     DateView, QueuedView, RunView, ScheduleView, ScheduledTimeView, TaskView, WorkflowSummary,
 };
 
+use super::approval::PendingDecision;
 use super::cause::Cause;
-use super::run::PendingDecision;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
 use crate::console::render::{PageResult, render};

@@ -24,7 +24,7 @@ use crate::server::request::Path;
 /// Maximum lines per page. A browser still lays out this many quickly.
 pub(crate) const LINES_MAX: usize = 2_000;
 
-/// How far back the previous page starts, in bytes: roughly one page of lines.
+/// How far back the previous page may start, in bytes.
 const PAGE_BYTES: u64 = 150 * 1_024;
 
 /// Bytes of context shown before a linked line.
@@ -62,6 +62,10 @@ impl Row {
         format!("{}#b{}", self.page, self.at)
     }
 
+    fn link(&mut self, task: &str, attempt: u32) {
+        self.page = format!("{task}?attempt={attempt}&from={}", self.at.saturating_sub(LEAD_BYTES));
+    }
+
     /// Whether the line is non-blank output of the task itself.
     fn is_output(&self) -> bool {
         let is_notice = NOTICES.iter().any(|notice| self.plain.starts_with(notice));
@@ -86,8 +90,10 @@ struct LineDecoder {
     partial: Option<(u64, LogLine)>,
     /// The text style at the end of the last row.
     style: Style,
-    /// Whether lines are filtered, in which case a style does not carry over to the next row.
-    has_gaps: bool,
+    /// The text that a search wants, in lower case. A style then does not carry over to the next row.
+    wanted: String,
+    /// The attempt to which the rows of a followed search link.
+    attempt: u32,
 }
 
 impl LineDecoder {
@@ -138,7 +144,7 @@ impl LineDecoder {
     }
 
     fn row(&mut self, (at, line): (u64, LogLine)) -> Row {
-        if self.has_gaps {
+        if !self.wanted.is_empty() {
             self.style = Style::default();
         }
         let time = line.ts.split_once('T').map_or("", |(_, time)| time);
@@ -181,7 +187,25 @@ impl Part {
             (None, "") => ("tail", tail.as_str()),
             _ => ("offset", offset.as_str()),
         };
-        Self::take(context, log, place, text, LINES_MAX).await
+        Self::take(context, log, place, text, LINES_MAX, u64::MAX).await
+    }
+
+    /// Reads the lines that start before the offset `until`, as many as fit on a page.
+    pub(crate) async fn before(
+        context: &PageContext,
+        log: &str,
+        until: u64,
+    ) -> Result<Self, PageError> {
+        let from = until.saturating_sub(PAGE_BYTES).to_string();
+        let mut part = Self::take(context, log, ("offset", &from), "", usize::MAX, until).await?;
+        // The first line may have lost its start, so the next page shows it.
+        let cut = usize::from(part.begin > 0 && part.rows.len() > 1);
+        let extra = part.rows.len().saturating_sub(LINES_MAX).max(cut);
+        if extra > 0 {
+            part.rows.drain(..extra);
+            part.begin = part.rows[0].at;
+        }
+        Ok(part)
     }
 
     /// Reads the last lines of a log.
@@ -190,7 +214,7 @@ impl Part {
         log: &str,
         lines: usize,
     ) -> Result<Self, PageError> {
-        Self::take(context, log, ("tail", &lines.to_string()), "", LINES_MAX).await
+        Self::take(context, log, ("tail", &lines.to_string()), "", LINES_MAX, u64::MAX).await
     }
 
     /// Reads the first lines of a log.
@@ -199,7 +223,7 @@ impl Part {
         log: &str,
         lines: usize,
     ) -> Result<Self, PageError> {
-        Self::take(context, log, ("offset", "0"), "", lines).await
+        Self::take(context, log, ("offset", "0"), "", lines, u64::MAX).await
     }
 
     /// Keeps a line that describes the attempt. Returns `false` for any other line.
@@ -223,6 +247,7 @@ impl Part {
         place: (&str, &str),
         text: &str,
         lines_max: usize,
+        until: u64,
     ) -> Result<Self, PageError> {
         let query = [place, ("format", "ndjson"), ("stale", "true")];
         let response = context.console.api.open(log, &query).await?;
@@ -232,14 +257,14 @@ impl Part {
         let mut part = Self { begin, end: begin, ..Self::default() };
         let wanted = text.to_lowercase();
         let mut decoder =
-            LineDecoder { at: begin, has_gaps: !wanted.is_empty(), ..LineDecoder::default() };
+            LineDecoder { at: begin, wanted: wanted.clone(), ..LineDecoder::default() };
         let mut body = response.into_body().into_data_stream();
         let mut noted = 0;
         while let Some(bytes) = body.next().await {
             let bytes =
                 bytes.map_err(|error| ApiError::new(Code::WorkerUnreachable, error.to_string()))?;
             for (at, line) in decoder.push(&bytes) {
-                if part.rows.len() + noted == lines_max {
+                if part.rows.len() + noted == lines_max || at >= until {
                     (part.has_more, part.end) = (true, at);
                     return Ok(part);
                 }
@@ -255,11 +280,6 @@ impl Part {
         part.rows.extend(rest.map(|line| decoder.row(line)));
         part.end = decoder.at;
         Ok(part)
-    }
-
-    /// Returns the offset of the previous page, or `None` at the start of the log.
-    pub(crate) fn earlier(&self) -> Option<u64> {
-        (self.begin > 0).then(|| self.begin.saturating_sub(PAGE_BYTES))
     }
 
     /// Finds the line that most likely explains a failure: the last with an error word, else the
@@ -280,10 +300,7 @@ impl Part {
 
     /// Links each line to its position in the attempt's log on the task page.
     pub(crate) fn link(&mut self, task: &str, attempt: u32) {
-        for row in &mut self.rows {
-            let from = row.at.saturating_sub(LEAD_BYTES);
-            row.page = format!("{task}?attempt={attempt}&from={from}");
-        }
+        self.rows.iter_mut().for_each(|row| row.link(task, attempt));
     }
 }
 
@@ -295,7 +312,7 @@ fn contains(line: &str, wanted: &str) -> bool {
 }
 
 /// `GET /runs/{run}/tasks/{task}/log?attempt=1&offset=0`: streams one HTML row per line until the
-/// attempt finishes. Empty lines are heartbeats.
+/// attempt finishes. Empty lines are heartbeats. `find` filters the lines.
 pub(crate) async fn follow(
     Path((run, task)): Path<(RunId, Name)>,
     context: PageContext,
@@ -308,7 +325,12 @@ pub(crate) async fn follow(
     let response = context.console.api.open(&path, &query).await?;
     let following = (
         response.into_body().into_data_stream(),
-        LineDecoder { at: offset, ..LineDecoder::default() },
+        LineDecoder {
+            at: offset,
+            wanted: context.param("find").to_lowercase(),
+            attempt: number,
+            ..LineDecoder::default()
+        },
     );
     let body = Body::from_stream(stream::unfold(following, next));
     Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response())
@@ -327,7 +349,10 @@ async fn next((mut body, mut decoder): Follower) -> Option<(Result<Bytes, Error>
     if decoder.at > before {
         rows.extend(decoder.progress_row());
     }
-    for row in rows {
+    for mut row in rows.into_iter().filter(|row| contains(&row.plain, &decoder.wanted)) {
+        if !decoder.wanted.is_empty() {
+            row.link("", decoder.attempt);
+        }
         text.push_str(&row.render().unwrap_or_default());
         text.push('\n');
     }

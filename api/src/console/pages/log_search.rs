@@ -5,10 +5,10 @@ use quorate_model::Name;
 use quorate_wire::time::TimeRange;
 use quorate_wire::view::{LogSearchView, WorkflowView};
 
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

@@ -1,21 +1,17 @@
 //! The list of namespaces, and the limits, members and grants of the selected one.
 
 use askama::Template;
-use axum::http::Method;
-use quorate_model::Role;
-use quorate_wire::encoding::percent_encode;
-use quorate_wire::error::Code;
+use quorate_model::{Member, NamespaceGrant};
 use quorate_wire::page::Page;
 use quorate_wire::view::{NamespaceView, ShareView};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use crate::console::context::PageContext;
-use crate::console::form::{Form, back_to};
+use crate::console::form::{Action, Field};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
-use crate::server::error::ApiError;
-use crate::server::request::Path;
+use crate::language::{t, term};
 
 /// The API field and the label of each quota.
 const QUOTAS: [(&str, &str); 4] = [
@@ -41,6 +37,45 @@ impl NamespacesPage<'_> {
         let limit = |field: &str| set[field].as_u64().map(|it| it.to_string()).unwrap_or_default();
         QUOTAS.map(|(field, label)| (field, label, limit(field)))
     }
+
+    fn limit(&self) -> Action<'_> {
+        let quotas = self.quotas().map(|(field, label, limit)| {
+            Field::number(&format!("quotas.{field}"), label)
+                .value(limit)
+                .hint("Empty means no limit.")
+        });
+        let weight = Field::number("weight", "Weight").value(self.selected.weight).required();
+        Action::line("Save", self.context, "/namespaces/limit").field(weight).fields(quotas)
+    }
+
+    fn add(&self) -> Action<'_> {
+        let who =
+            Field::text("who", "Member").required().hint("For example, group:sales or user:ann");
+        Action::line("Save", self.context, "/namespaces/add")
+            .fields([who, Field::role(false, None)])
+    }
+
+    fn remove(&self, who: &Member) -> Action<'_> {
+        let effect = t!("{who} loses this role in {namespace} at once.", who, self.selected.name);
+        let form = Action::button("Remove", self.context, "/namespaces/remove").warns(who, effect);
+        form.in_row(who).only("who", who)
+    }
+
+    fn grant(&self) -> Action<'_> {
+        let ways = ["wait", "call"].map(|way| (way.to_owned(), term(way).to_owned()));
+        Action::line("Grant", self.context, "/namespaces/grant").fields([
+            Field::text("to", "To namespace").required(),
+            Field::choice("access", "Access", ways.into()).value("wait"),
+            Field::text("workflows", "Workflows").hint("For example, orders-*. Empty means all."),
+        ])
+    }
+
+    fn revoke(&self, NamespaceGrant { to, access, workflows, .. }: &NamespaceGrant) -> Action<'_> {
+        let effect = t!("The workflows of {to} lose this access to {workflows}.", to, workflows);
+        let form = Action::button("Revoke", self.context, "/namespaces/revoke").warns(to, effect);
+        let form = form.in_row(format!("{to}:{access}:{workflows}"));
+        form.only("to", to).only("access", access).only("workflows", workflows)
+    }
 }
 
 /// `GET /namespaces`.
@@ -49,37 +84,4 @@ pub(crate) async fn page(context: PageContext) -> PageResult {
     let selected = context.get(&format!("/v1/namespaces/{}", context.namespace), &[]).await?;
     let shares = context.get("/v1/shares", &[("limit", "1000")]).await?;
     render(&NamespacesPage { context: &context, all, selected, shares })
-}
-
-/// `POST /namespaces/{act}`: creates a namespace, or changes the selected one.
-pub(crate) async fn change(
-    Path(act): Path<String>,
-    context: PageContext,
-    form: Form,
-) -> PageResult {
-    let text = |field: &str| Some(form.one(field).trim()).filter(|text| !text.is_empty());
-    // An invalid number is passed on, so that the API reports the error.
-    let number = |field: &str| {
-        form.one(field).parse::<u64>().map_or_else(|_| json!(text(field)), Value::from)
-    };
-    let own = format!("/v1/namespaces/{}", context.namespace);
-    let member = format!("{own}/members/{}", percent_encode(form.one("who").trim()));
-    let grant = json!({"to": text("to"), "access": text("access"), "workflows": text("workflows")});
-    let (method, path, body) = match act.as_str() {
-        "create" => {
-            let body = json!({"name": text("name"), "description": text("description")});
-            (Method::POST, "/v1/namespaces".to_owned(), body)
-        }
-        "limit" => {
-            let quotas = Map::from_iter(QUOTAS.map(|(field, _)| (field.to_owned(), number(field))));
-            (Method::PATCH, own, json!({"weight": number("weight"), "quotas": quotas}))
-        }
-        "add" => (Method::PUT, member, json!({"role": text("role")})),
-        "remove" => (Method::DELETE, member, Value::Null),
-        "grant" => (Method::POST, format!("{own}/grants"), grant),
-        "revoke" => (Method::POST, format!("{own}/grants/revoke"), grant),
-        _ => return Err(ApiError::new(Code::NoSuchRoute, format!("unknown action {act}")).into()),
-    };
-    context.console.api.send::<Value>(method, &path, &[], &body).await?;
-    Ok(back_to("/namespaces"))
 }

@@ -14,9 +14,9 @@ use quorate_wire::view::TaskState::{
 use quorate_wire::view::{RunView, TaskState, TaskView};
 
 use super::cause::{self, Cause, Lineage};
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::memo::Memo;
 use crate::console::translate::Translate;
 use crate::console::widgets;

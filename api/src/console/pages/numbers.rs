@@ -7,8 +7,8 @@ use quorate_model::Name;
 use quorate_wire::page::Page;
 use quorate_wire::view::{DateNumbersView, NumberView, WorkflowView};
 
-use crate::console::actions::Action;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
@@ -25,6 +25,7 @@ const TASK_PLOTS_MAX: usize = 51;
 /// The same number of the same task on each date.
 struct Series<'a> {
     output: Option<&'a str>,
+    schedule: Option<&'a Name>,
     numbers: Vec<Option<&'a NumberView>>,
 }
 
@@ -69,12 +70,13 @@ fn series(dates: &[DateNumbersView], limit: usize) -> (Vec<Series<'_>>, bool) {
     let (mut all, mut positions, mut is_cut) = (Vec::new(), BTreeMap::new(), false);
     for (at, date) in dates.iter().enumerate().rev() {
         for number in &date.numbers {
-            let (task, output) = (number.task.as_str(), number.output.as_deref());
-            if all.len() < limit && !positions.contains_key(&(task, output)) {
-                positions.insert((task, output), all.len());
-                all.push(Series { output, numbers: vec![None; dates.len()] });
+            let (output, schedule) = (number.output.as_deref(), number.schedule.as_ref());
+            let key = (&number.task, output, schedule);
+            if all.len() < limit && !positions.contains_key(&key) {
+                positions.insert(key, all.len());
+                all.push(Series { output, schedule, numbers: vec![None; dates.len()] });
             }
-            match positions.get(&(task, output)) {
+            match positions.get(&key) {
                 Some(&position) => all[position].numbers[at] = Some(number),
                 None => is_cut = true,
             }

@@ -1,22 +1,17 @@
 //! The queue and pool pages. A pool has slots that the tasks of all workflows share.
 
 use askama::Template;
-use axum::http::Method;
 use quorate_model::Name;
-use quorate_wire::error::Code;
 use quorate_wire::page::Page;
-use quorate_wire::view::{PoolAccepted, PoolView, QueuedView, RunView};
-use serde_json::{Value, json};
+use quorate_wire::view::{PoolView, QueuedView, RunView};
 
-use crate::console::actions::Action;
 use crate::console::context::PageContext;
-use crate::console::form::{Form, back_to};
+use crate::console::form::{Action, Field, Form, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::chart::Chart;
 use crate::console::widgets::metrics::{self, Metric};
-use crate::server::error::ApiError;
 use crate::server::request::Path;
 
 /// Maximum queued tasks, and queued runs, shown.
@@ -56,21 +51,8 @@ pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageRe
     render(&PoolPage { context: &context, pool })
 }
 
-/// `POST /pools`: creates a pool or changes its number of slots.
-pub(crate) async fn set(context: PageContext, form: Form) -> PageResult {
-    let name = Name::parse_full(form.one("name"));
-    let name = name.map_err(|error| ApiError::new(Code::Validation, error.to_string()))?;
-    // An invalid number is passed on, so that the API reports the error.
-    let slots = form.one("slots");
-    let slots = slots.parse::<u32>().map_or_else(|_| Value::from(slots), Value::from);
-    let (path, body) = (format!("/v1/pools/{name}"), json!({ "slots": slots }));
-    context.console.api.send::<PoolAccepted>(Method::PUT, &path, &[], &body).await?;
-    Ok(back_to("/pools"))
-}
-
 /// `POST /pools/{name}/delete`.
-pub(crate) async fn delete(Path(name): Path<Name>, context: PageContext) -> PageResult {
-    let path = format!("/v1/pools/{name}");
-    context.console.api.send::<Value>(Method::DELETE, &path, &[], &Value::Null).await?;
+pub(crate) async fn delete(context: PageContext, form: Form) -> PageResult {
+    form.request(&context)?.send::<()>().await?;
     Ok(back_to("/pools"))
 }

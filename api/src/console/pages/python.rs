@@ -5,9 +5,9 @@ use askama::Template;
 use quorate_wire::view::WorkflowView;
 
 use super::files::Preview;
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

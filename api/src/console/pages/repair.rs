@@ -2,21 +2,19 @@
 
 use askama::Template;
 use axum::http::Method;
-use quorate_model::{Name, Role};
+use quorate_expression::Zone;
+use quorate_model::Name;
 use quorate_wire::error::{Problem, ValidationIssue};
-use quorate_wire::header::IDEMPOTENCY_KEY;
 use quorate_wire::view::{BackfillAccepted, RepairDateView, RepairPlan, WorkflowView};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
-use crate::console::actions::KEEP_RESULTS;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::form::{Form, back_to};
+use crate::console::form::{self, Action, Field, Form, KEEP_RESULTS, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
-use crate::language::{self, Topic, term};
+use crate::language::{self, Topic, t, term};
 use crate::server::request::Path;
 
 #[derive(Template)]
@@ -25,14 +23,25 @@ struct RepairPage<'a> {
     context: &'a PageContext,
     workflow: WorkflowView,
     plan: Option<RepairPlan>,
-    /// The idempotency key, so that a double click starts only one repair.
-    key: Uuid,
     problem: Option<Box<Problem>>,
 }
 
 impl RepairPage<'_> {
     fn repeats_success(&self) -> bool {
         self.plan.iter().flat_map(|plan| &plan.named_warnings).any(ValidationIssue::repeats_success)
+    }
+
+    /// Returns the start of the range. By default, it is the oldest overdue date.
+    fn first(&self) -> String {
+        let zone = Zone::named(&self.workflow.timezone).unwrap_or_default();
+        let overdue = self.workflow.overdue.as_ref().map(|it| zone.date_time(it.logical_time.0.0));
+        self.context.params("from").next().map(str::to_owned).or(overdue).unwrap_or_default()
+    }
+
+    fn form(&self, plan: &RepairPlan) -> Action<'_> {
+        let form = Action::confirm("Repair", self.context).only("digest", &plan.digest);
+        let form = form.says(t!("Repair {repairable} date{s}", plan.repairable()));
+        form.signed(Field::text("reason", "Reason"))
     }
 
     /// Formats a date of the plan. That of a downstream workflow has its own UTC offset.
@@ -59,49 +68,30 @@ impl RepairPage<'_> {
 
 /// `GET /workflows/{name}/repair`. Select with `from` and `to`, or with `cell=DATE[/TASK]`.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
-    show(&context, &name, None).await
-}
-
-/// `POST /workflows/{name}/repair`: starts the plan that the page showed for the same query.
-pub(crate) async fn start(Path(name): Path<Name>, context: PageContext, form: Form) -> PageResult {
-    let mut body = selection(&context);
-    for field in ["digest", "by", "reason"] {
-        body[field] = form.one(field).into();
-    }
-    let key = [(IDEMPOTENCY_KEY, form.one("key"))];
-    let key = if form.one("key").is_empty() { &key[..0] } else { &key[..] };
-    match context
-        .console
-        .api
-        .send::<BackfillAccepted>(Method::POST, &route(&name), key, &body)
-        .await
-    {
-        Ok(_) => Ok(back_to(&format!("/workflows/{name}"))),
-        // The dates have changed since the preview, so show the new plan.
-        Err(PageError(problem)) if problem.status == 409 => {
-            show(&context, &name, Some(problem)).await
-        }
-        Err(error) => Err(error),
-    }
-}
-
-async fn show(context: &PageContext, name: &Name, mut problem: Option<Box<Problem>>) -> PageResult {
     let workflow = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
     let has_selection = !context.param("from").is_empty() || !context.param("cell").is_empty();
-    let mut plan = None;
-    if has_selection && context.role > Role::Viewer {
-        let mut body = selection(context);
+    let (mut plan, mut problem) = (None, None);
+    if has_selection && context.may(&context.path) {
+        let mut body = selection(&context);
         body["dry_run"] = true.into();
-        match context.console.api.send(Method::POST, &route(name), &[], &body).await {
+        let route = format!("/v1/workflows/{name}/repairs");
+        match context.console.api.send(Method::POST, &route, &[], &body).await {
             Ok(found) => plan = Some(found),
             Err(PageError(found)) => problem = Some(found),
         }
     }
-    render(&RepairPage { context, workflow, plan, key: Uuid::now_v7(), problem })
+    render(&RepairPage { context: &context, workflow, plan, problem })
 }
 
-fn route(name: &Name) -> String {
-    format!("/v1/workflows/{name}/repairs")
+/// `POST /workflows/{name}/repair`: starts the plan that the page showed for the same query.
+pub(crate) async fn start(Path(name): Path<Name>, context: PageContext, form: Form) -> PageResult {
+    let mut request = form.request(&context)?;
+    request.body = selection(&context);
+    for field in ["digest", "by", "reason"] {
+        request.body[field] = form.one(field).into();
+    }
+    request.send::<BackfillAccepted>().await?;
+    Ok(back_to(&format!("/workflows/{name}")))
 }
 
 fn selection(context: &PageContext) -> Value {

@@ -2,17 +2,16 @@
 
 use askama::Template;
 use axum::http::Method;
-use quorate_model::{Role, RunId};
+use quorate_model::RunId;
 use quorate_wire::error::{Problem, ValidationIssue};
 use quorate_wire::view::{Preview, RunView, TaskView};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::later::LaterRun;
-use crate::console::actions::{KEEP_RESULTS, REPEAT_SUCCESSES, forward_form};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::form::Form;
+use crate::console::form::{self, Action, Field, Form, KEEP_RESULTS, REPEAT_SUCCESSES};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
@@ -72,7 +71,7 @@ impl<'a> RetryPage<'a> {
         let path = format!("/v1/runs/{id}");
         let run: RunView = context.get(&path, &[]).await?;
         let (mut plan, mut problem, mut can_keep) = (None, None, false);
-        if context.role > Role::Viewer {
+        if context.may(&context.path) {
             let mut body = json!({"dry_run": true});
             for name in OPTIONS.into_iter().filter(|name| !context.param(name).is_empty()) {
                 body[name] =
@@ -98,6 +97,12 @@ impl<'a> RetryPage<'a> {
         self.plan.as_ref().map_or(self.can_keep, |plan| plan.repeats_success)
     }
 
+    fn form(&self) -> Action<'a> {
+        let form = Action::confirm("Retry", self.context).only(DIGEST, self.digest());
+        let form = OPTIONS.into_iter().fold(form, |form, it| form.only(it, self.context.param(it)));
+        form.signed(Field::text("reason", "Reason").key("r"))
+    }
+
     fn digest(&self) -> String {
         let plan = self.plan.as_ref().map(|plan| {
             let tasks: Vec<_> = plan.groups.iter().map(|(_, names)| names).collect();
@@ -114,21 +119,15 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
 }
 
 /// `POST /runs/{run}/retry`: starts the rerun, unless its plan has changed since the page showed it.
-pub(crate) async fn start(
-    Path(id): Path<RunId>,
-    context: PageContext,
-    mut form: Form,
-) -> PageResult {
+pub(crate) async fn start(Path(id): Path<RunId>, context: PageContext, form: Form) -> PageResult {
+    let mut request = form.request(&context)?;
     if !form.one(DIGEST).is_empty() {
         let page = RetryPage::read(&context, id).await?;
         if page.digest() != form.one(DIGEST) {
             return render(&RetryPage { has_changed: page.plan.is_some(), ..page });
         }
         // The user has confirmed this very plan.
-        form.0.extend(
-            page.repeats_success().then(|| (REPEAT_SUCCESSES.to_owned(), "true".to_owned())),
-        );
+        request.body[REPEAT_SUCCESSES] = page.repeats_success().into();
     }
-    form.0.retain(|(name, _)| name != DIGEST);
-    forward_form(&context, &form).await
+    request.finish().await
 }

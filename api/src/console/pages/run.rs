@@ -1,32 +1,29 @@
-//! The pages of a run: graph and timeline, logs, events, and inputs and outputs.
+//! The pages of a run: graph and timeline, events, and inputs and outputs.
 
 use askama::Template;
-use futures_util::future::join_all;
 use quorate_model::RunId;
-use quorate_wire::error::Problem;
 use quorate_wire::page::Page;
 use quorate_wire::view::{ArtifactView, RunState, RunView, TaskState, TaskView, TransitionView};
 
+use super::approval::PendingDecision;
 use super::calls::Calls;
 use super::cause::{self, Cause};
 use super::later::LaterRun;
 use super::log::{Part, Row};
-use crate::console::actions::{Action, BACK, INPUT};
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::form::Form;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
-use crate::console::widgets::field::{Field, attach_error, fields};
 use crate::console::widgets::picture::{self, Picture};
 use crate::console::widgets::timeline::Timeline;
 use crate::console::worker_names::WorkerNames;
-use crate::language::{self, Topic, t, term};
+use crate::language::{self, Topic, t};
 use crate::server::request::Path;
 
 /// Maximum tasks fetched for a run page.
-const TASKS_MAX: &str = "1000";
+pub(super) const TASKS_MAX: &str = "1000";
 
 /// Maximum rows in the task table.
 const ROWS_MAX: usize = 200;
@@ -34,10 +31,6 @@ const ROWS_MAX: usize = 200;
 /// Lines of context around the error line.
 const LINES_BEFORE: usize = 4;
 const LINES_AFTER: usize = 1;
-
-/// Maximum logs per page, and lines per log.
-const LOGS_MAX: usize = 40;
-const LOG_LINES: usize = 50;
 
 #[derive(Template)]
 #[template(path = "run.html")]
@@ -64,65 +57,6 @@ impl RunPage<'_> {
     }
 }
 
-/// A task that waits for a person.
-#[derive(Clone, Debug, Template)]
-#[template(path = "question.html")]
-pub(crate) struct PendingDecision<'a> {
-    context: &'a PageContext,
-    run: RunId,
-    task: TaskView,
-    fields: Vec<Field>,
-    /// The page to return to afterwards.
-    back: String,
-    by: String,
-    comment: String,
-}
-
-impl askama::filters::HtmlSafe for PendingDecision<'_> {}
-
-impl<'a> PendingDecision<'a> {
-    /// Fetches all tasks of a run that wait for a person.
-    pub(crate) async fn all(
-        context: &'a PageContext,
-        run: &RunView,
-    ) -> Result<Vec<Self>, PageError> {
-        if run.tasks.asking + run.tasks.held == 0 {
-            return Ok(Vec::new());
-        }
-        let path = format!("/v1/runs/{}/tasks", run.id);
-        let asking = [("asking", "true"), ("limit", TASKS_MAX)];
-        let tasks: Page<TaskView> = context.get(&path, &asking).await?;
-        Ok(Self::of(context, run.id, &tasks.items))
-    }
-
-    /// Returns the prompt.
-    pub(crate) fn words(&self) -> &str {
-        if self.task.held {
-            return term("The task's worker was lost, so its progress is unknown.");
-        }
-        self.task.question.as_deref().unwrap_or_else(|| term("Continue?"))
-    }
-
-    /// Builds a form for each task that awaits approval or is held.
-    pub(crate) fn of(context: &'a PageContext, run: RunId, tasks: &[TaskView]) -> Vec<Self> {
-        let pending = tasks.iter().filter(|task| task.held || task.state == TaskState::Asking);
-        let question = |task: &TaskView| {
-            let (fields, back) = (fields(INPUT, &task.inputs), context.path.clone());
-            let (task, by, comment) = (task.clone(), context.by.clone(), String::new());
-            Self { context, run, task, fields, back, by, comment }
-        };
-        pending.map(question).collect()
-    }
-
-    /// Refills the form after a rejected submission, with the user's input and the errors.
-    pub(crate) fn refused(mut self, form: &Form, problem: &Problem) -> Self {
-        let value = |name: &str| form.one(name).to_owned();
-        self.fields.iter_mut().for_each(|field| field.value = value(&field.name));
-        problem.errors.iter().for_each(|fault| attach_error(&mut self.fields, fault));
-        Self { back: value(BACK), by: value("by"), comment: value("comment"), ..self }
-    }
-}
-
 /// `GET /runs/{run}`. With `tasks=all`, lists all tasks of a run that is too large for this page.
 pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageResult {
     let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
@@ -136,7 +70,7 @@ pub(crate) async fn page(Path(id): Path<RunId>, context: PageContext) -> PageRes
     if has_more {
         tasks.extend(notable_tasks_after(&context, &path, &tasks).await?);
     }
-    let failed = tasks.iter().find(|task| cause::has_failed(task) && !task.is_handled);
+    let failed = tasks.iter().find(|task| cause::is_at_fault(task) && !task.is_handled);
     let failed = failed.filter(|_| run.state.is_final() || !run.failed_tasks.is_empty());
     let mut failure = None;
     if let Some(task) = failed {
@@ -221,50 +155,6 @@ async fn error_excerpt(context: &PageContext, run: RunId, task: &TaskView) -> Lo
     let at = Some(part.rows[line].at);
     part.rows.truncate(line + 1 + LINES_AFTER);
     LogExcerpt { rows: part.rows.split_off(line.saturating_sub(LINES_BEFORE)), at }
-}
-
-#[derive(Template)]
-#[template(path = "logs.html")]
-struct LogsPage<'a> {
-    context: &'a PageContext,
-    run: &'a RunView,
-    later: Option<LaterRun>,
-    /// Each started task, with the tail of its log or the error from reading it.
-    logs: Vec<(&'a TaskView, Part, Option<Box<Problem>>)>,
-    /// Position of the first task on the next page.
-    next: Option<usize>,
-}
-
-/// `GET /runs/{run}/logs`: the log tail of each task, in start order.
-pub(crate) async fn logs(Path(id): Path<RunId>, context: PageContext) -> PageResult {
-    let run: RunView = context.get(&format!("/v1/runs/{id}"), &[]).await?;
-    let path = format!("/v1/runs/{id}/tasks");
-    let tasks: Page<TaskView> = context.get(&path, &[("limit", TASKS_MAX)]).await?;
-    let mut started: Vec<_> = tasks.items.iter().filter(|task| !task.attempts.is_empty()).collect();
-    started.sort_by_key(|task| (task.started_at, task.position));
-    let from: usize = context.param("from").parse().unwrap_or(0);
-    let next = Some(from.saturating_add(LOGS_MAX)).filter(|&next| next < started.len());
-    let shown = started.into_iter().skip(from).take(LOGS_MAX);
-    let logs = join_all(shown.map(|task| end_of_log(&context, id, task))).await;
-    let later = LaterRun::of(&context, &run).await;
-    render(&LogsPage { context: &context, run: &run, later, logs, next })
-}
-
-/// Returns a task with the tail of its log, or with the error from reading it.
-async fn end_of_log<'a>(
-    context: &PageContext,
-    run: RunId,
-    task: &'a TaskView,
-) -> (&'a TaskView, Part, Option<Box<Problem>>) {
-    let number = task.attempts.last().map_or(1, |attempt| attempt.attempt);
-    let path = format!("/runs/{run}/tasks/{}", task.id);
-    match Part::end(context, &format!("/v1{path}/attempts/{number}/log"), LOG_LINES).await {
-        Ok(mut log) => {
-            log.link(&path, number);
-            (task, log, None)
-        }
-        Err(PageError(problem)) => (task, Part::default(), Some(problem)),
-    }
 }
 
 #[derive(Template)]

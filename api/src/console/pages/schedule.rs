@@ -7,10 +7,10 @@ use quorate_wire::page::Page;
 use quorate_wire::time::Time;
 use quorate_wire::view::{ScheduleOutcomeView, ScheduleView, ScheduledTimeView};
 
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

@@ -3,46 +3,31 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use axum::http::Method;
 use quorate_expression::Zone;
 use quorate_model::{Name, RunId};
-use quorate_wire::error::{Code, Problem};
-use quorate_wire::header::IDEMPOTENCY_KEY;
+use quorate_wire::error::Code;
 use quorate_wire::view::{RunView, Started, WorkflowView};
-use serde_json::{Map, Value, json};
-use uuid::Uuid;
+use serde_json::{Value, json};
 
 use super::later::local_date;
-use crate::console::actions::REPEAT_SUCCESSES;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::form::{Form, back_to};
+use crate::console::form::params::{Params, text};
+use crate::console::form::{Action, Field, Form, REPEAT_SUCCESSES, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
-use crate::console::widgets::field::{Field, attach_error, fields};
+use crate::language::t;
+use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::Path;
-
-/// Prefix of the parameter fields, which keeps them from clashing with other fields.
-const PARAM: &str = "params.";
-
-/// Prefix of the variable fields.
-const VAR: &str = "vars.";
 
 #[derive(Template)]
 #[template(path = "start.html")]
 struct StartPage<'a> {
     context: &'a PageContext,
     workflow: &'a WorkflowView,
-    fields: Vec<Field>,
-    logical_time: &'a str,
-    old_date: Option<&'a str>,
-    labels: &'a str,
-    vars: Vec<VarField>,
-    /// The idempotency key, so that a double click starts only one run.
-    key: Uuid,
-    problem: Option<Box<Problem>>,
+    earlier: Earlier,
 }
 
 /// The warnings of a start, which the run's own page does not have.
@@ -53,31 +38,43 @@ struct StartedPage<'a> {
     started: Started,
 }
 
-/// A variable of the workflow or of the earlier run. An empty field overrides nothing.
-struct VarField {
-    name: Name,
-    text: String,
-    default: String,
-}
-
 impl StartPage<'_> {
     /// Returns the successes that the run was refused for repeating.
     fn repeats(&self) -> Vec<&str> {
-        let found = self.problem.iter().flat_map(|it| &it.errors).filter(|it| it.repeats_success());
-        found.map(|it| it.message.as_str()).collect()
+        let errors = self.context.refusal.iter().flat_map(|it| &it.problem.errors);
+        errors.filter(|it| it.repeats_success()).map(|it| it.message.as_str()).collect()
     }
 
-    fn has_options(&self) -> bool {
-        let vars = self.vars.iter().map(|var| var.text.as_str());
-        vars.chain([self.logical_time, self.labels]).any(|text| !text.is_empty())
+    fn form(&self) -> Action<'_> {
+        let Self { context, workflow, earlier } = self;
+        let consent = Field::check(REPEAT_SUCCESSES, "Repeat it where needed");
+        let date = Field::text("logical_time", "Logical date")
+            .value(&earlier.logical_time)
+            .hint("Write a day or a time, such as 2026-11-20 or 2026-11-20T09:30.")
+            .hint("Empty means now, and last means the newest scheduled date.")
+            .note(&t!("Dates are in {tz}.", workflow.timezone.as_str()));
+        let variable = |name: &Name| {
+            let field = Field::plain(format!("vars.{name}"), &t!("Variable {name}", name));
+            let default =
+                workflow.vars.get(name).map(|it| format!("{} {}", t!("default:"), text(it)));
+            let value = earlier.vars.get(name).map(text).unwrap_or_default();
+            field.value(value).note(&default.unwrap_or_default())
+        };
+        Action::sheet("verb|Run", context, &context.path)
+            .with_query()
+            .fields((!self.repeats().is_empty()).then_some(consent))
+            .fields(earlier.params(workflow).fields())
+            .more([date, earlier.labels()])
+            .more(earlier.variables(workflow).map(variable))
+            .or_back_to(format!("/workflows/{}", workflow.name))
     }
 }
 
 /// The values of the run that the form repeats. A field that is left unchanged keeps its exact
-/// value, even if one line of text cannot express it.
+/// value, even if its text cannot express it.
 #[derive(Default)]
 struct Earlier {
-    params: Option<Value>,
+    params: Value,
     logical_time: String,
     /// The run's own name for its date, if the workflow's time zone has changed since.
     old_date: Option<String>,
@@ -101,140 +98,65 @@ impl Earlier {
         {
             (vars, parent) = (above.vars.into_iter().chain(vars).collect(), above.parent);
         }
-        Ok(Self { params: run.params, logical_time, old_date, labels: run.labels, vars })
+        Ok(Self {
+            params: run.params.unwrap_or_else(|| json!({})),
+            logical_time,
+            old_date,
+            labels: run.labels,
+            vars,
+        })
     }
 
-    fn labels_text(&self) -> String {
-        let pairs = self.labels.iter().map(|(name, value)| format!("{name}={value}"));
-        one_line(&pairs.collect::<Vec<_>>().join(", ").into())
+    fn params<'p>(&'p self, workflow: &'p WorkflowView) -> Params<'p> {
+        Params { object: "params", declared: &workflow.params, earlier: &self.params }
     }
 
-    fn var_fields(&self, workflow: &WorkflowView) -> Vec<VarField> {
+    fn labels(&self) -> Field {
+        Field::lines("labels", "Labels").pairs(&self.labels).hint("One KEY=VALUE per line.")
+    }
+
+    /// Lists the variables of the workflow, and the others of the earlier run.
+    fn variables<'v>(&'v self, workflow: &'v WorkflowView) -> impl Iterator<Item = &'v Name> {
         let others = self.vars.keys().filter(|name| !workflow.vars.contains_key(*name));
-        let field = |name: &Name| VarField {
-            name: name.clone(),
-            text: self.vars.get(name).map(one_line).unwrap_or_default(),
-            default: workflow.vars.get(name).map(one_line).unwrap_or_default(),
-        };
-        workflow.vars.keys().chain(others).map(field).collect()
+        workflow.vars.keys().chain(others)
     }
-
-    fn var_values(&self, fields: &[VarField]) -> Map<String, Value> {
-        let value = |VarField { name, text, .. }: &VarField| {
-            let same = self.vars.get(name).filter(|value| one_line(value) == *text).cloned();
-            Some((name.to_string(), same.or_else(|| (!text.is_empty()).then(|| json!(text)))?))
-        };
-        fields.iter().filter_map(value).collect()
-    }
-}
-
-fn one_line(value: &Value) -> String {
-    widgets::value(value).replace(['\r', '\n'], " ")
 }
 
 /// `GET /workflows/{name}/run`. With `from`, the form is prefilled from that run.
 pub(crate) async fn page(Path(name): Path<Name>, context: PageContext) -> PageResult {
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    let (mut fields, earlier) =
-        (fields(PARAM, &workflow.params), Earlier::read(&context, &workflow).await?);
-    if let Some(params) = &earlier.params {
-        for field in &mut fields {
-            field.value = params.get(&field.label).map(widgets::value).unwrap_or_default();
-        }
-    }
-    render(&StartPage {
-        context: &context,
-        workflow: &workflow,
-        fields,
-        logical_time: &earlier.logical_time,
-        old_date: earlier.old_date.as_deref(),
-        labels: &earlier.labels_text(),
-        vars: earlier.var_fields(&workflow),
-        key: Uuid::now_v7(),
-        problem: None,
-    })
+    let earlier = Earlier::read(&context, &workflow).await?;
+    render(&StartPage { context: &context, workflow: &workflow, earlier })
 }
 
 /// `POST /workflows/{name}/run`.
 pub(crate) async fn submit(Path(name): Path<Name>, context: PageContext, form: Form) -> PageResult {
     let workflow: WorkflowView = context.get(&format!("/v1/workflows/{name}"), &[]).await?;
-    let mut fields = fields(PARAM, &workflow.params);
-    let params = fill_in(&workflow, &mut fields, &form)?;
     let earlier = Earlier::read(&context, &workflow).await?;
-    let mut vars = earlier.var_fields(&workflow);
-    for var in &mut vars {
-        form.one(&format!("{VAR}{}", var.name)).clone_into(&mut var.text);
-    }
-    let problem = if fields.iter().any(|field| field.fault.is_some()) {
-        None
-    } else {
-        let is_same = form.one("labels") == earlier.labels_text();
-        let labels =
-            if is_same { json!(earlier.labels) } else { json!(labels(form.one("labels"))) };
-        let mut body =
-            json!({ "params": params, "labels": labels, "vars": earlier.var_values(&vars) });
-        if !form.one("logical_time").is_empty() {
-            body["logical_time"] = form.one("logical_time").into();
-        }
-        body[REPEAT_SUCCESSES] = (!form.one(REPEAT_SUCCESSES).is_empty()).into();
-        let path = format!("/v1/workflows/{name}/runs");
-        let key = [(IDEMPOTENCY_KEY, form.one("key"))];
-        let key = if form.one("key").is_empty() { &key[..0] } else { &key[..] };
-        match context.console.api.send::<Started>(Method::POST, &path, key, &body).await {
-            Ok(started) if !started.warnings.is_empty() => {
-                return render(&StartedPage { context: &context, started });
-            }
-            Ok(started) => return Ok(back_to(&format!("/runs/{}", started.id))),
-            Err(PageError(problem)) => Some(problem),
-        }
-    };
-    for fault in problem.iter().flat_map(|problem| &problem.errors) {
-        attach_error(&mut fields, fault);
-    }
-    render(&StartPage {
-        context: &context,
-        workflow: &workflow,
-        fields,
-        logical_time: form.one("logical_time"),
-        old_date: earlier.old_date.as_deref(),
-        labels: form.one("labels"),
-        vars,
-        key: Uuid::now_v7(),
-        problem,
-    })
-}
-
-/// Parses the submitted parameters by type. Errors are attached to their fields.
-fn fill_in(
-    workflow: &WorkflowView,
-    fields: &mut [Field],
-    form: &Form,
-) -> Result<Map<String, Value>, ApiError> {
-    let mut params = Map::new();
-    // Parse values as the CLI does, so that both interpret them the same way.
     let definition = workflow.outline().ok_or_else(|| {
         let text = "is no longer valid; open it in the editor to see the errors";
         ApiError::new(Code::Validation, format!("{} {text}", workflow.name))
     })?;
-    for field in fields {
-        field.value = form.one(&field.name).replace("\r\n", "\n");
-        if field.value.is_empty() && !field.empty_is_value() {
-            continue;
-        }
-        match quorate_spec::coerce(&definition, &field.label, &field.value) {
-            Ok(value) => drop(params.insert(field.label.clone(), value)),
-            Err(found) => field.fault = Some(found.message),
+    // The CLI reads values in the same way.
+    let params = earlier.params(&workflow).values(&form, |name, text| {
+        let read = quorate_spec::coerce(&definition, name.as_str(), text);
+        read.map_err(|found| invalid(&format!("params.{name}"), found.message))
+    });
+    let mut request = form.request(&context)?;
+    request.body["params"] = params?.into();
+    if form.one("labels") == earlier.labels().text_value() {
+        request.body["labels"] = json!(earlier.labels);
+    }
+    for name in earlier.variables(&workflow) {
+        let typed = form.one(&format!("vars.{name}"));
+        let same = earlier.vars.get(name).filter(|value| text(value) == typed).cloned();
+        if let Some(value) = same.or_else(|| (!typed.is_empty()).then(|| json!(typed))) {
+            request.body["vars"][name.as_str()] = value;
         }
     }
-    Ok(params)
-}
-
-/// Parses labels such as `team=data, tier=gold`. A label without `=` has an empty value.
-fn labels(text: &str) -> Map<String, Value> {
-    let pairs = text.split(',').map(str::trim).filter(|pair| !pair.is_empty());
-    let pair = |pair: &str| {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (name.trim().to_owned(), Value::from(value.trim()))
-    };
-    pairs.map(pair).collect()
+    let started: Started = request.send().await?;
+    if started.warnings.is_empty() {
+        return Ok(back_to(&format!("/runs/{}", started.id)));
+    }
+    render(&StartedPage { context: &context, started })
 }

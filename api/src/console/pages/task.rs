@@ -7,17 +7,18 @@ use quorate_model::{Name, RunId, UNSAVED_VERSION};
 use quorate_wire::error::Problem;
 use quorate_wire::view::{AttemptState, AttemptView, RunState, RunView, TaskState, TaskView};
 
+use super::approval::PendingDecision;
 use super::calls::Calls;
 use super::cause::{self, Cause, Lineage};
 use super::later::LaterRun;
 use super::log::Part;
 use super::nested::Nested;
 use super::previews::Previews;
-use super::run::{PendingDecision, pairs};
+use super::run::pairs;
 use super::steps::Steps;
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
@@ -74,6 +75,7 @@ impl<'a> Head<'a> {
 
     fn may_repair(&self) -> bool {
         widgets::needs_repair(self.lineage.root())
+            && self.context.may_run(&self.lineage.root().workflow)
     }
 
     /// Whether this is a good result of a stored workflow's date. Its data may still be wrong.
@@ -139,12 +141,12 @@ impl TaskPage<'_> {
     /// Whether the page should follow the log for new lines.
     fn is_followed(&self) -> bool {
         let runs = self.tried.is_some_and(|attempt| attempt.state == AttemptState::Running);
-        runs && self.context.param("find").is_empty() && !self.log.has_more
+        runs && !self.log.has_more
     }
 }
 
 /// `GET /runs/{run}/tasks/{task}?attempt=1`. Defaults to the last attempt. `find` filters the log
-/// lines, and `from` is the byte offset to start at.
+/// lines, and `from` or `until` is the byte offset to start or end at.
 pub(crate) async fn page(
     Path((id, name)): Path<(RunId, Name)>,
     context: PageContext,
@@ -182,7 +184,7 @@ pub(crate) async fn page(
     let cause = OptionFuture::from(cause.then(|| Cause::of(&context, id, &task))).await;
     let label = cause::label(&context, id, &task).await;
     let outputs = pairs(task.outputs.as_ref());
-    let questions = PendingDecision::of(&context, id, std::slice::from_ref(&task));
+    let questions = Vec::from_iter(PendingDecision::of(&context, &lineage.0[0], &task));
     let ids = attempt.map(|attempt| attempt.worker).into_iter().collect();
     let workers = WorkerNames::fetch(&context, ids).await;
     let (context, task) = (&context, &task);
@@ -212,7 +214,11 @@ pub(crate) async fn page(
 
 async fn read(context: &PageContext, path: &str) -> (Part, Option<Box<Problem>>) {
     let from = context.param("from").parse().ok();
-    match Part::read(context, path, from, context.param("find")).await {
+    let read = match context.param("until").parse() {
+        Ok(until) => Part::before(context, path, until).await,
+        Err(_) => Part::read(context, path, from, context.param("find")).await,
+    };
+    match read {
         Ok(log) => (log, None),
         Err(PageError(problem)) => (Part::default(), Some(problem)),
     }

@@ -4,9 +4,9 @@ use askama::Template;
 use quorate_model::Name;
 use quorate_wire::view::{TrendBucketView, TrendView, WorkflowView};
 
-use crate::console::actions::Action;
 use crate::console::clock::Clock;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

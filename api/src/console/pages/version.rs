@@ -10,9 +10,9 @@ use tokio::task::spawn_blocking;
 
 use super::files::{self, Preview};
 use super::python;
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
@@ -85,6 +85,14 @@ pub(super) async fn compare(
     if let Some(own) = shown.python_file() {
         // The Python file comes first, because the other changes are generated from it.
         changes.sort_by_key(|change| change.path.strip_prefix("files.") != Some(own.as_str()));
+    } else if before.python_file().is_none() {
+        // The workflow's own file shows all other changes as their author has written them.
+        changes.retain(|change| change.path.starts_with("files."));
+        let [old, new] =
+            [before, shown].map(|it| Some(format!("{}\n", it.source.trim_end()).into()));
+        if old != new {
+            changes.insert(0, Change { path: String::new(), before: old, after: new });
+        }
     }
     let omitted = changes.len().saturating_sub(CHANGES_MAX);
     changes.truncate(CHANGES_MAX);
@@ -107,7 +115,7 @@ async fn with_patches(
             let old = text(context, before.as_ref().and(old_bundle), file).await?;
             old.zip(text(context, after.as_ref().and(new_bundle), file).await?)
         } else if let (Some(Value::String(old)), Some(Value::String(new))) = (before, after)
-            && [old, new].iter().any(|text| text.trim_end().contains('\n'))
+            && (path.is_empty() || [old, new].iter().any(|text| text.trim_end().contains('\n')))
         {
             compared += 1;
             Some((old.clone(), new.clone()))

@@ -5,8 +5,8 @@ use futures_util::future::try_join_all;
 use quorate_wire::page::Page;
 use quorate_wire::view::{MachineView, RunView, WorkerState, WorkerView};
 
-use crate::console::actions::Action;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;

@@ -10,15 +10,16 @@ use quorate_wire::view::{
     DateView, RunView, ScheduleView, ScheduledTimeView, TriggerView, WorkflowSummary, WorkflowView,
 };
 
-use crate::console::actions::Action;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
+use crate::console::form::Action;
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::console::widgets::bars::Bars;
 use crate::console::widgets::grid::{COLUMNS_MAX, Grid};
 use crate::console::widgets::picture::{self, Picture};
+use crate::language::t;
 use crate::server::request::Path;
 
 /// Workflows per page. Each costs a query for its runs.
@@ -84,9 +85,12 @@ impl Listed {
         self.workflow.triggers.len().saturating_sub(TRIGGERS_SHOWN)
     }
 
-    /// Returns the action of the pause switch.
-    fn switch(&self) -> &'static str {
-        if self.workflow.pause.is_some() { "Resume" } else { "Pause" }
+    fn switch<'a>(&self, context: &'a PageContext) -> Action<'a> {
+        let (name, is_on) = (&self.workflow.name, self.workflow.pause.is_none());
+        let label = if is_on { "Pause" } else { "Resume" };
+        let form =
+            Action::button(label, context, format!("/workflows/{name}/{}", label.to_lowercase()));
+        form.switch(is_on, t!("{name} is active", context.name(name)))
     }
 }
 

@@ -60,6 +60,10 @@ pub(crate) fn status(workflow: &MappedWorkflowView) -> (&'static str, String) {
     match (workflow.exists, workflow.latest_run) {
         (None, _) => ("restricted", t!("no access")),
         (Some(false), _) => ("missing", t!("not found")),
+        (Some(true), _) if workflow.paused => ("paused", t!("paused")),
+        (Some(true), _) if !workflow.paused_schedules.is_empty() => {
+            ("paused", t!("schedule paused"))
+        }
         (Some(true), _) if workflow.overdue.is_some() => ("timed_out", t!("overdue")),
         (Some(true), None) => ("waiting", t!("no runs")),
         (Some(true), Some(run)) => {

@@ -5,12 +5,12 @@ pub(crate) mod ansi;
 pub(crate) mod bars;
 pub(crate) mod calendar;
 pub(crate) mod chart;
-pub(crate) mod field;
 pub(crate) mod grid;
 pub(crate) mod layers;
 pub(crate) mod map;
 pub(crate) mod markdown;
 pub(crate) mod metrics;
+pub(crate) mod overdue;
 pub(crate) mod patch;
 pub(crate) mod picture;
 pub(crate) mod plot;
@@ -258,14 +258,6 @@ pub(crate) fn data_since(run: &RunView, now: &Clock) -> Option<Markup> {
 /// Lists the workflows that a planned run triggers.
 pub(crate) fn triggered(all: &[quorate_wire::view::TriggeredView]) -> String {
     quorate_wire::view::TriggeredView::describe(all, &t!("maybe"))
-}
-
-/// Returns the cause of overdue dates, in the reader's language.
-pub(crate) fn overdue_cause(overdue: &quorate_wire::view::OverdueView) -> String {
-    crate::language::reason(
-        overdue.cause.as_deref().unwrap_or_default(),
-        overdue.cause_code.as_ref(),
-    )
 }
 
 /// Renders the link to the repair of a run's logical date. A name needs no escaping.

@@ -22,7 +22,7 @@ pub(crate) struct Plot<'a> {
     /// The number of each date.
     numbers: &'a [Option<&'a NumberView>],
     latest: &'a NumberView,
-    median: &'a NumberView,
+    median: String,
     /// The ends of the scale, which always includes zero.
     low: f64,
     high: f64,
@@ -42,7 +42,12 @@ impl<'a> Plot<'a> {
         let low = 0.0 - round_up(-value(sorted[0]));
         let high = round_up(value(sorted[sorted.len() - 1]));
         let high = if high > low { high } else { 1.0 };
-        Some(Self { dates, numbers, latest, median: sorted[sorted.len() / 2], low, high })
+        let (below, above) = (sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
+        // Rounding to 15 digits removes the error of binary fractions.
+        let between = format!("{:.14e}", value(below).midpoint(value(above))).parse::<f64>();
+        let between = between.ok().filter(|_| below.value != above.value);
+        let median = between.map_or_else(|| above.value.to_string(), |it| it.to_string());
+        Some(Self { dates, numbers, latest, median, low, high })
     }
 
     fn is_dense(&self) -> bool {
@@ -76,8 +81,16 @@ impl<'a> Plot<'a> {
         path
     }
 
-    fn points(&self) -> impl Iterator<Item = (&DateNumbersView, &NumberView)> {
-        self.dates.iter().zip(self.numbers).filter_map(|(date, number)| Some((date, (*number)?)))
+    /// Returns each point with the edges, in percent, between which it is the nearest.
+    fn points(&self) -> Vec<(&DateNumbersView, &NumberView, f64, f64)> {
+        let all = self.dates.iter().zip(self.numbers);
+        let all = Vec::from_iter(all.filter_map(|(date, number)| Some((date, (*number)?))));
+        let edge = |at: usize| match (at.checked_sub(1), all.get(at)) {
+            (None, _) => -1.0,
+            (_, None) => 101.0,
+            (Some(before), Some(next)) => (self.x(all[before].0) + self.x(next.0)) as f64 / 20.0,
+        };
+        all.iter().enumerate().map(|(at, it)| (it.0, it.1, edge(at), edge(at + 1))).collect()
     }
 
     /// Returns the labels of the scale, from the top.

@@ -137,6 +137,12 @@ impl Caller {
             || self.check_target(app, &Target::Workflow(workflow.clone()), String::new).is_ok()
     }
 
+    /// Whether the caller may do to a target what the route does.
+    pub(crate) fn may_change(&self, app: &AppState, target: Target) -> bool {
+        self.is_cluster_admin()
+            || resolve(app, target).is_ok_and(|it| self.check_target(app, &it, String::new).is_ok())
+    }
+
     /// Whether the caller may read a live run.
     pub(crate) fn may_read_run(&self, state: &State, id: RunId) -> bool {
         state.runs().get(&id).is_some_and(|run| self.may_read(&run.workflow))

@@ -283,7 +283,8 @@ async fn no_console_page_reveals_a_marker() {
     let planted = Planted::new().await;
     // These serve fixed files, a sign-in, or an endless stream without content.
     let skipped = ["/assets/", "/docs", "/sign-in", "/bell"];
-    let of_cluster = ["/account", "/cluster", "/new", "/runs/bulk", "/users", "/workers"];
+    let of_cluster =
+        ["/account", "/cluster", "/new", "/offboard", "/runs/bulk", "/users", "/workers"];
     let pages = CONSOLE_ROUTES.iter().filter(|(method, _)| *method == "get").map(|route| route.1);
     for page in pages.filter(|page| !skipped.iter().any(|start| page.starts_with(start))) {
         let path = planted.path(page);

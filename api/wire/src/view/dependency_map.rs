@@ -33,6 +33,9 @@ pub struct MappedWorkflowView {
     pub exists: Option<bool>,
     /// Whether the workflow is paused. False if the caller may not read it.
     pub paused: bool,
+    /// Schedules of the workflow that are paused by themselves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused_schedules: Vec<quorate_model::ScheduleId>,
     /// Set while a date is overdue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue: Option<OverdueView>,

@@ -38,6 +38,9 @@ pub struct NumberView {
     pub value: Number,
     /// Run that has the result.
     pub run: RunId,
+    /// Schedule of that run, if the workflow's schedules have different parameters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Name>,
 }
 
 impl DateNumbersView {
@@ -53,6 +56,6 @@ impl NumberView {
     /// Describes a number.
     #[must_use]
     pub fn new(task: Name, output: Option<String>, value: Number, run: RunId) -> Self {
-        Self { task, output, value, run }
+        Self { task, output, value, run, schedule: None }
     }
 }

@@ -171,7 +171,14 @@ pub(super) fn pin(
     for (name, is_database) in names.filter(|(name, _)| is_test || !env.contains_key(*name)) {
         let found = state.find_setting(SettingKind::Connection, &namespace, name);
         let reason = match found.map(|found| current(state, found, may_use)) {
-            Some(Ok(pinned)) => {
+            Some(Ok(mut pinned)) => {
+                // A test must not create the file of a mistyped path.
+                let endpoint = &mut pinned.connection.endpoint;
+                if is_test && endpoint.url.starts_with("sqlite:") && !endpoint.url.contains("mode=")
+                {
+                    endpoint.url +=
+                        if endpoint.url.contains('?') { "&mode=rw" } else { "?mode=rw" };
+                }
                 all.pinned.insert(name.clone(), pinned);
                 continue;
             }

@@ -66,6 +66,12 @@ impl Date {
         (failed.params_hash != xxh3_64(params.as_str().as_bytes())).then_some(failed.run)
     }
 
+    /// Returns the schedules for which the date has runs.
+    #[must_use]
+    pub fn run_schedules(&self) -> BTreeSet<&Name> {
+        schedules(&self.runs).into_iter().flatten().collect()
+    }
+
     /// Returns the date without the runs of other schedules.
     #[must_use]
     pub fn of_schedule(&self, name: &Name) -> Self {

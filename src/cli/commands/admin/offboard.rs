@@ -6,7 +6,7 @@ use std::io::Write;
 use quorate_client::{AuditQuery, Client};
 use quorate_model::{Name, Namespace};
 use quorate_spec::Warning;
-use serde::Serialize;
+use quorate_wire::access::{Access, Directory, Kind, is_person};
 
 use crate::render::output::{Cell, Item, OutputArgs, counted, print_list};
 use crate::render::stdio::{eprint_line, eprint_warning};
@@ -35,45 +35,20 @@ pub struct OffboardArgs {
     output: OutputArgs,
 }
 
-/// In the order of removal. A session that is still open could create another token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Kind {
-    Session,
-    Membership,
-    Account,
-    Token,
-}
-
-/// One way in which a person has access.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Access {
-    kind: Kind,
-    /// The ID of the session, or the name of the namespace, the user or the token.
-    name: String,
-    /// The person, as the cluster has stored the name.
-    who: String,
-}
-
-/// Whether the `typed` name means the `stored` person. The names of a directory or a provider match
-/// in any letter case. Two local users may differ only in case.
-pub(super) fn is_person(typed: &str, stored: &str) -> bool {
-    let Some((kind, name)) = stored.split_once(':') else { return false };
-    let typed = typed.strip_prefix(kind).and_then(|rest| rest.strip_prefix(':')).unwrap_or(typed);
-    match kind {
-        "user" => typed == name,
-        "ldap" | "oidc" => typed.to_lowercase() == name.to_lowercase(),
-        _ => false,
-    }
-}
-
 pub(super) async fn run(
     out: &mut dyn Write,
     global: &Global,
     client: &Client,
     args: OffboardArgs,
 ) -> anyhow::Result<()> {
-    let (mut all, unknown) = find(client, &args.who).await?;
+    // The first request fails for everyone but a cluster admin, who alone sees all of the rest.
+    let directory = Directory {
+        users: client.users().await?,
+        sessions: client.sessions().await?,
+        namespaces: client.namespaces().await?,
+        tokens: client.clone().with_all_namespaces().tokens().await?,
+    };
+    let (mut all, unknown) = (directory.access_of(&args.who), directory.unowned_tokens());
     let is_token = |it: &Access, name: &String| it.kind == Kind::Token && it.name == *name;
     if let Some(name) = args.kept.iter().find(|name| !all.iter().any(|it| is_token(it, name))) {
         let failure = Failure::new(Exit::NotFound, format!("{} has no token {name}", args.who));
@@ -116,30 +91,6 @@ pub(super) async fn run(
     }
     eprint_line(format_args!("revoked {}", counted(rows.len(), "item")));
     Ok(())
-}
-
-/// Returns the person's access, and the names of the tokens without a known person.
-async fn find(client: &Client, typed: &str) -> anyhow::Result<(BTreeSet<Access>, Vec<String>)> {
-    let mut all = BTreeSet::new();
-    let mut add = |kind, name: String, who: String| {
-        all.extend(is_person(typed, &who).then_some(Access { kind, name, who }));
-    };
-    // This fails for everyone but a cluster admin, who alone sees all of the rest.
-    for user in client.users().await? {
-        add(Kind::Account, user.name.to_string(), format!("user:{}", user.name));
-    }
-    client.sessions().await?.into_iter().for_each(|it| add(Kind::Session, it.id, it.who));
-    for view in client.namespaces().await? {
-        view.members
-            .keys()
-            .for_each(|it| add(Kind::Membership, view.name.to_string(), it.to_string()));
-    }
-    let mut unknown = Vec::new();
-    for token in client.clone().with_all_namespaces().tokens().await? {
-        unknown.extend(token.created_by.is_empty().then(|| token.name.to_string()));
-        add(Kind::Token, token.name.to_string(), token.person);
-    }
-    Ok((all, unknown))
 }
 
 /// Names the users and worker credentials whose secrets the person has chosen or seen.
@@ -195,12 +146,6 @@ impl Item for Access {
     }
 
     fn cells(&self, _: u64) -> Vec<Cell> {
-        let kind = match self.kind {
-            Kind::Session => "session",
-            Kind::Membership => "member of",
-            Kind::Account => "account",
-            Kind::Token => "token",
-        };
-        vec![kind.into(), self.id().into(), self.who.clone().into()]
+        vec![self.kind.text().into(), self.id().into(), self.who.clone().into()]
     }
 }

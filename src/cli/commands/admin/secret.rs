@@ -10,7 +10,7 @@ use quorate_runtime::text_file;
 use quorate_wire::view::{Secret, SecretKeyView, SettingView};
 use serde::Serialize;
 
-use super::setting::{self, RmArgs, version};
+use super::setting::{self, ForcedRmArgs, version};
 use super::token::patterns;
 use crate::render::output::{Cell, Item, OutputArgs, print_id, print_list};
 use crate::render::rows::age;
@@ -39,7 +39,7 @@ pub enum SecretVerb {
     /// List secrets, without their values
     Ls(OutputArgs),
     /// Delete secrets
-    Rm(RmArgs),
+    Rm(ForcedRmArgs),
     /// Re-encrypt all secrets with the newest key of the contacted node
     Rotate {
         /// Rotate even if a node does not report its keys, for example because it is down
@@ -124,9 +124,9 @@ pub fn secret(global: &Global, verb: SecretVerb) -> anyhow::Result<Exit> {
         SecretVerb::Ls(output) => block_on(async {
             setting::ls::<Secret>(&connect::client(global).await?, &output).await
         }),
-        SecretVerb::Rm(args) => {
-            block_on(async { setting::rm::<Secret>(&connect::client(global).await?, &args).await })
-        }
+        SecretVerb::Rm(args) => block_on(async {
+            setting::rm::<Secret>(&connect::client(global).await?, &args.into()).await
+        }),
         SecretVerb::Rotate { force, output } => block_on(async {
             let client = connect::cluster_client(global).await?;
             let key = if force {

@@ -80,8 +80,10 @@ pub(crate) async fn session(global: &Global, verb: SessionVerb) -> anyhow::Resul
 
 async fn sessions_of(client: &Client, who: &str) -> anyhow::Result<Vec<String>> {
     let all = client.sessions().await?.into_iter();
-    let ids: Vec<String> =
-        all.filter(|one| super::offboard::is_person(who, &one.who)).map(|one| one.id).collect();
+    let ids: Vec<String> = all
+        .filter(|one| quorate_wire::access::is_person(who, &one.who))
+        .map(|one| one.id)
+        .collect();
     if ids.is_empty() {
         let failure = Failure::new(Exit::NotFound, format!("no sessions of {who:?} found"));
         return Err(failure.hint("use a name from the WHO column of `quorate session ls`").into());

@@ -29,7 +29,7 @@ pub enum VariableVerb {
     /// List variables
     Ls(OutputArgs),
     /// Delete variables
-    Rm(RmArgs),
+    Rm(ForcedRmArgs),
 }
 
 /// Subcommands of `quorate environment`.
@@ -42,7 +42,7 @@ pub enum EnvironmentVerb {
     /// List environments
     Ls(OutputArgs),
     /// Delete environments
-    Rm(RmArgs),
+    Rm(ForcedRmArgs),
 }
 
 /// Arguments of `quorate variable set`.
@@ -109,6 +109,24 @@ pub struct RmArgs {
     /// Names to delete
     #[arg(required = true)]
     names: Vec<String>,
+    #[arg(skip)]
+    force: bool,
+}
+
+/// Arguments of an `rm` subcommand that can delete what is in use.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ForcedRmArgs {
+    #[command(flatten)]
+    args: RmArgs,
+    /// Delete them even if they are in use
+    #[arg(long)]
+    force: bool,
+}
+
+impl From<ForcedRmArgs> for RmArgs {
+    fn from(ForcedRmArgs { args, force }: ForcedRmArgs) -> Self {
+        Self { force, ..args }
+    }
 }
 
 /// Runs a `variable` subcommand.
@@ -126,7 +144,7 @@ pub(crate) async fn variable(global: &Global, verb: VariableVerb) -> anyhow::Res
             print(&args.output, &found, &text)
         }
         VariableVerb::Ls(output) => ls::<Variable>(&client, &output).await,
-        VariableVerb::Rm(args) => rm::<Variable>(&client, &args).await,
+        VariableVerb::Rm(args) => rm::<Variable>(&client, &args.into()).await,
     }
 }
 
@@ -149,7 +167,7 @@ pub(crate) async fn environment(global: &Global, verb: EnvironmentVerb) -> anyho
             print(&args.output, &found, &text)
         }
         EnvironmentVerb::Ls(output) => ls::<EnvironmentDefinition>(&client, &output).await,
-        EnvironmentVerb::Rm(args) => rm::<EnvironmentDefinition>(&client, &args).await,
+        EnvironmentVerb::Rm(args) => rm::<EnvironmentDefinition>(&client, &args.into()).await,
     }
 }
 
@@ -227,7 +245,7 @@ where
 
 pub(crate) async fn rm<T: Content>(client: &Client, args: &RmArgs) -> anyhow::Result<Exit> {
     for name in &args.names {
-        client.delete_setting::<T>(name).await?;
+        client.delete_setting::<T>(name, args.force).await?;
     }
     Ok(Exit::Done)
 }

@@ -230,7 +230,7 @@ impl Exports {
             };
             put.with_context(|| failed("variable", name))?;
             if is_encrypted && plain.contains(name.as_str()) {
-                client.delete_setting::<Variable>(name.as_str()).await?;
+                client.delete_setting::<Variable>(name.as_str(), true).await?;
             }
         }
         for (name, slots) in &self.pools {
