@@ -55,6 +55,7 @@ pub(crate) const PAGES: &[&str] = &[
     "/workers/3",
     "/settings",
     "/tokens",
+    "/offboard?who=user:nobody",
     "/audit",
     "/cluster",
     "/docs",

@@ -52,8 +52,10 @@ impl<S: Send + Sync, T: DeserializeOwned + Resolve + Send> FromRequestParts<S> f
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let path = extract::Path::<T>::from_request_parts(parts, state).await;
-        let extract::Path(names) =
-            path.map_err(|error| ApiError::new(Code::BadPath, error.body_text()))?;
+        let extract::Path(names) = path.map_err(|error| {
+            // A form's field may have become this part of the path.
+            ApiError::new(Code::BadPath, error.body_text().trim_start_matches("Invalid URL: "))
+        })?;
         Ok(Self(match parts.extensions.get::<Caller>() {
             Some(caller) => names.resolved(caller.namespace()),
             None => names,

@@ -7,7 +7,7 @@
   /** Names that Chinese text keeps. */
   const NAMES = `Quorate Worker Webhook Shell Python Docker Podman Kubernetes Spark Pod OpenSSH Landlock cgroup cron
     API ASCII CA CPU CSV DAG GET HTTP IANA ID JAR JDBC JSON LDAP PID SQL SSH TLS URL UTC UTF YAML YARN KiB MiB GiB TiB
-    DolphinScheduler MySQL dbt Enter Escape Delete Shift`.split(/\s+/)
+    DolphinScheduler MySQL PostgreSQL dbt Enter Escape Delete Shift`.split(/\s+/)
   /** The first namespace, and the name and label of the test server's worker. */
   const SERVER_DATA = ['default', 'dev', 'disk', 'ssd']
   /** Code in backticks, URLs, accounts, ids, time zones, and the values that a field suggests. */

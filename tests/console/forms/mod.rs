@@ -301,3 +301,18 @@ fn run_again_names_what_a_deploy_has_changed() {
     let params = &site.read(&format!("/runs/{}", params.as_str().unwrap()))["params"];
     assert_eq!(*params, json!({"code": "kept", "zone": "us", "new": "x"}));
 }
+
+#[test]
+fn run_again_computes_defaults_for_the_new_date() {
+    let Some(site) = Site::start() else { return skipped() };
+    let day = "{type: date, default: '${{ run.logical_time | date }}'}";
+    let text = format!("{{params: {{own: {day}, given: {day}}}, run: 'true'}}");
+    site.run(&format!("apply -f {}", site.user.file("dated.yaml", &text)));
+    let run = site.run("submit dated --logical-time 2026-12-01 -p given=2026-01-01 --wait");
+    site.open(&format!("/workflows/dated/run?from={run}"));
+    site.browser.value("document.querySelector('[name=logical_time]').value = '2026-12-02'");
+    site.press("document.querySelector('#main button.main')");
+    let run = &site.read("/runs?limit=1")["items"][0]["id"];
+    let params = &site.read(&format!("/runs/{}", run.as_str().unwrap()))["params"];
+    assert_eq!(*params, json!({"own": "2026-12-02", "given": "2026-01-01"}));
+}

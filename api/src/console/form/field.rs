@@ -36,6 +36,8 @@ pub(crate) struct Field {
     pub(super) is_required: bool,
     pub(super) fault: Option<String>,
     is_secret: bool,
+    /// Whether the control shows names from the API, which are the same in every language.
+    is_verbatim: bool,
     /// The keyboard shortcut.
     key: &'static str,
     autocomplete: &'static str,
@@ -50,6 +52,7 @@ impl Field {
         Self {
             name,
             label,
+            is_verbatim: false,
             control,
             value,
             hint,
@@ -122,6 +125,10 @@ impl Field {
         Self { value: value.to_string(), ..self }
     }
 
+    pub(crate) fn verbatim(self) -> Self {
+        Self { is_verbatim: true, ..self }
+    }
+
     /// Sets a value that has one item in each line.
     pub(crate) fn items(self, items: impl IntoIterator<Item: Display>) -> Self {
         self.value(Vec::from_iter(items.into_iter().map(|it| it.to_string())).join("\n"))
@@ -192,6 +199,7 @@ impl Field {
     fn attributes(&self) -> String {
         let required = if self.is_required { " required" } else { "" };
         let fault = if self.fault.is_some() { r#" aria-invalid="true" autofocus"# } else { "" };
-        format!(r#"{required}{fault} autocomplete="{}""#, self.autocomplete)
+        let verbatim = if self.is_verbatim { r#" translate="no""# } else { "" };
+        format!(r#"{required}{fault}{verbatim} autocomplete="{}""#, self.autocomplete)
     }
 }

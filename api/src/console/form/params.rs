@@ -17,7 +17,7 @@ pub(crate) struct Params<'p> {
     /// The API's field that holds them.
     pub(crate) object: &'static str,
     pub(crate) declared: &'p BTreeMap<Name, ParamView>,
-    /// The values of an earlier run, which take the place of the defaults.
+    /// The values of an earlier run, which take the place of the defaults unless they are null.
     pub(crate) earlier: &'p Value,
 }
 
@@ -27,18 +27,19 @@ pub(crate) fn text(value: &Value) -> String {
 }
 
 /// A template is evaluated when the run starts, so it cannot be filled in.
-fn is_template(value: &Value) -> bool {
+pub(crate) fn is_template(value: &Value) -> bool {
     quorate_expression::is_template(&widgets::value(value))
 }
 
 fn is_allowed(param: &ParamView, value: &Value) -> bool {
-    param.choices.is_empty() || param.choices.iter().any(|it| text(it) == text(value))
+    value.is_null() || param.choices.is_empty() || param.choices.iter().any(|it| text(it) == text(value))
 }
 
 impl Params<'_> {
     /// Returns the value with which a field starts.
     fn first<'v>(&'v self, name: &Name, param: &'v ParamView) -> Option<&'v Value> {
         let earlier = self.earlier.get(name.as_str()).filter(|it| is_allowed(param, it));
+        let earlier = earlier.filter(|it| !it.is_null());
         earlier.or_else(|| param.default.as_ref().filter(|it| !is_template(it)))
     }
 

@@ -60,12 +60,13 @@ fn fields(now: Option<&Channel>) -> [Field; 4] {
     let event = |it: AlertKind| {
         (it.text().to_owned(), term(&format!("alert|{}", it.text().replace('_', " "))).to_owned())
     };
-    let is_sent = |it: &AlertKind| now.map_or_else(|| it.is_problem(), |now| now.when.contains(it));
-    let sent = AlertKind::ALL.into_iter().filter(is_sent).map(|it| it.text());
-    let events = AlertKind::ALL.into_iter().filter(|it| *it != AlertKind::Test || is_sent(it));
+    let usual = || AlertKind::ALL.into_iter().filter(|it| it.is_problem()).collect();
+    let sent = now.map_or_else(usual, |now| now.when.clone());
+    let (events, sent) = (AlertKind::subscribable(), sent.into_iter().map(AlertKind::text));
     [
         Field::choice("kind", "Kind", KINDS.iter().map(kind).collect())
             .value(now.map_or("", |it| it.kind.as_str()))
+            .verbatim()
             .required(),
         Field::lines("options", "Options")
             .pairs(now.into_iter().flat_map(|it| &it.options))

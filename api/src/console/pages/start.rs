@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 use super::later::local_date;
 use crate::console::api::PageError;
 use crate::console::context::PageContext;
-use crate::console::form::params::{Params, text};
+use crate::console::form::params::{Params, is_template, text};
 use crate::console::form::{Action, Field, Form, REPEAT_SUCCESSES, back_to};
 use crate::console::render::{PageResult, render};
 use crate::console::translate::Translate;
 use crate::console::widgets;
 use crate::language::t;
+use crate::planning::latest;
 use crate::server::body::invalid;
 use crate::server::error::ApiError;
 use crate::server::request::Path;
@@ -91,6 +92,17 @@ impl Earlier {
         let old_date = Some(local_date(&run)).filter(|old| *old != local);
         let is_exact = zone.unix_ms(&local) == Some(run.logical_time.0.0);
         let logical_time = if is_exact { local } else { run.logical_time.to_string() };
+        let mut params = run.params.unwrap_or_else(|| json!({}));
+        // What a default has computed, as from the date, is computed again for the new run.
+        let app = &context.console.app;
+        if let (Some(earlier), Some(params)) = (app.run(from)?, params.as_object_mut()) {
+            let given = latest::params(app, &earlier, &earlier.definition, None);
+            let is_computed = |name: &str| {
+                let default = workflow.params.get(name).and_then(|it| it.default.as_ref());
+                default.is_some_and(is_template) && !given.contains_key(name)
+            };
+            params.iter_mut().filter(|it| is_computed(it.0)).for_each(|it| *it.1 = Value::Null);
+        }
         let (mut vars, mut parent) = (run.vars, run.parent);
         // A sub-workflow inherits the variables of its parent runs.
         while let Some(of) = parent.take()
@@ -99,7 +111,7 @@ impl Earlier {
             (vars, parent) = (above.vars.into_iter().chain(vars).collect(), above.parent);
         }
         Ok(Self {
-            params: run.params.unwrap_or_else(|| json!({})),
+            params,
             logical_time,
             old_date,
             labels: run.labels,
