@@ -43,13 +43,16 @@ impl State {
                 let task = after.keys().find(is_new)?.clone();
                 return Some(Restart::Replaced { task, old: id.clone() });
             };
-            let (was, is) = (cursor.usual(old, progress), next.usual(new, progress));
-            let mut left = was.iter().filter(|it| !is.contains(it));
-            let mark = left.find_map(|params| progress.marks_of(params).pop())?;
-            let is_only = progress.cursors().len() == 1;
-            is.iter().any(|it| !was.contains(it)).then(|| Restart::OtherParams {
-                task: task.clone(),
-                position: is_only.then(|| mark.value.clone()),
+            [true, false].into_iter().find_map(|is_scheduled| {
+                let was = cursor.usual(old, progress, is_scheduled);
+                let is = next.usual(new, progress, is_scheduled);
+                let mut left = was.iter().filter(|it| !is.contains(it));
+                let mark = left.find_map(|params| progress.marks_of(params).pop())?;
+                let is_only = progress.cursors().len() == 1;
+                is.iter().any(|it| !was.contains(it)).then(|| Restart::OtherParams {
+                    task: task.clone(),
+                    position: is_only.then(|| mark.value.clone()),
+                })
             })
         })
     }
@@ -74,10 +77,13 @@ impl Run {
 }
 
 impl CursorSpec {
-    /// Returns the parameters that select the cursors of the defaults and of each schedule.
-    fn usual(&self, definition: &Definition, progress: &Progress) -> Vec<Json> {
-        let given = definition.schedules.iter().map(|it| it.params.value());
-        let each = given.chain([Value::Null]).map(|given| {
+    /// Returns the parameters that select the cursors of each schedule, or else that of the defaults.
+    fn usual(&self, definition: &Definition, progress: &Progress, is_scheduled: bool) -> Vec<Json> {
+        let mut given = Vec::from_iter(definition.schedules.iter().map(|it| it.params.value()));
+        if !is_scheduled || given.is_empty() {
+            given = vec![Value::Null];
+        }
+        let each = given.into_iter().map(|given| {
             let values = self.params.iter().filter_map(|name| {
                 let default = || Some(definition.params.get(name)?.default.as_ref()?.value());
                 Some((name.to_string(), given.get(name.as_str()).cloned().or_else(default)?))
