@@ -4,7 +4,7 @@
 # A suite of `scripts/test`, its minutes on two 2.0 GHz cores, and the paths of its area.
 SHARDS='
 cli           5  tests/cli src/cli src/commands src/daemon api/client examples README.md docs
-console       7  tests/console api/ui api/src/console api/src/language
+console      10  tests/console api/ui api/src/console api/src/language
 engines      14  tests/engines src/worker api/spec/src/uses api/import
 kinds         6  tests/kinds src/sql src/worker/task src/worker/remote/sql.rs src/runtime/http api/import
 object_store  2  tests/object_store src/runtime/bucket src/server/object_store src/server/backups

@@ -40,25 +40,26 @@ fn team_works_in_its_own_namespace() {
 
     open("/users");
     submit(&browser, "[name=token]", &token, "No local users");
-    browser.click("#make option[value='']");
-    browser.type_text("#make [name=password]", "a long password");
-    submit(&browser, "#make [name=name]", "seller", "seller");
+    browser.click("[id='/users'] option[value='']");
+    browser.type_text("[id='/users'] [name=password]", "a long password");
+    submit(&browser, "[id='/users'] [name=name]", "seller", "seller");
     open("/namespaces");
-    submit(&browser, "#make [name=name]", "销售", "销售");
+    submit(&browser, "[id='/namespaces/create'] [name=name]", "销售", "销售");
     browser.click("#switcher li:last-child a");
     browser.until("document.querySelector('h1')?.innerText == 'Namespace 销售'");
-    browser.click("#add option:last-child");
-    submit(&browser, "#add [name=who]", "user:seller", "user:seller");
-    submit(&browser, "#grant [name=to]", "default", "Revoke");
-    browser.type_text("#limits [name=slots]", &format!("7{ENTER}"));
-    browser.until("!!document.querySelector('[name=slots][value=\"7\"]')");
+    browser.click("[id='/namespaces/add'] option:last-child");
+    submit(&browser, "[id='/namespaces/add'] [name=who]", "user:seller", "user:seller");
+    submit(&browser, "[id='/namespaces/grant'] [name=to]", "default", "Revoke");
+    browser.type_text("[name='quotas.slots']", &format!("7{ENTER}"));
+    browser.until("!!document.querySelector('[name$=slots][value=\"7\"]')");
     assert_eq!(browser.check_both_themes("namespaces"), Vec::<String>::new());
-    browser.click("#grants button.grave");
+    browser.click("#grants summary.grave");
+    browser.click("#grants details[open] button");
     browser.until("document.body.innerText.includes('No grants')");
 
     browser.click("[data-go=v]");
-    browser.type_text("#set-variables [name=value]", "eu");
-    submit(&browser, "#set-variables [name=name]", "region", "v1");
+    browser.type_text("[id='/settings/variables'] [name=value]", "eu");
+    submit(&browser, "[id='/settings/variables'] [name=name]", "region", "v1");
     assert_eq!(browser.text("#variables td.name"), "region");
     browser.click("[data-go=w]");
     browser.click("a[href^='/new']");

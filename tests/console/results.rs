@@ -82,7 +82,7 @@ fn dip_in_the_plot_leads_to_its_preview_and_to_the_repair_of_its_date() {
     let points = "[...document.querySelectorAll('[data-task=load][data-output=\"\"] circle')]";
     let lowest =
         format!("{points}.reduce((a, b) => b.cy.baseVal.value > a.cy.baseVal.value ? b : a)");
-    browser.value(&format!("{lowest}.id = 'dip'"));
+    browser.value(&format!("{lowest}.previousElementSibling.id = 'dip'"));
     browser.click("#dip");
     browser.until(&format!("location.pathname == '/runs/{}/tasks/load'", runs[5]));
     assert!(browser.text("#results summary").contains("120 rows · 3 columns"));

@@ -68,8 +68,8 @@ fn seal(
         _ if url.contains(HIDDEN) => format!("the URL contains {HIDDEN}; enter all of its credentials again"),
         _ if is_decided => return Ok(None),
         _ if old.is_some() => format!(
-            "the stored password of {name} is kept only for the same URL and user; enter it again, \
-             name a secret, or remove it with --no-password"
+            "the stored password of {name} is kept only for the same URL and user; enter it again \
+             or name a secret; to remove it, pass --no-password"
         ),
         _ if user.is_some() && connection::service(url) == Some(Service::Http) => {
             "the URL has a user but no password, and a user is stored in clear; pass a token as the \

@@ -11,3 +11,8 @@ document.addEventListener('paste', event => {
   input.replaceWith(area)
   area.focus()
 })
+
+// The style sheet hides the button of a plan whose fields have changed.
+document.addEventListener('input', ({ target }) => {
+  if (/** @type {Element} */ (target).closest('main form[method=get]')) document.body.dataset.edited = ''
+})

@@ -238,8 +238,8 @@ fn switch_works_before_and_after_sign_in_and_forms_send_the_same_values() {
         browser.type_text("#password [name='password']", &format!("{password}{ENTER}"));
         reader.shows(shown);
     }
-    browser.click("form[action='/tokens'] option[value=operator]");
-    browser.type_text("form[action='/tokens'] [name='name']", &format!("发布{ENTER}"));
+    browser.click("[id='/tokens'] option[value=operator]");
+    browser.type_text("[id='/tokens'] [name='name']", &format!("发布{ENTER}"));
     reader.shows(".ask code");
     user.run(&format!("quorate --token {admin} token ls")).prints("operator");
     for page in ["/", "/account", "/users"] {

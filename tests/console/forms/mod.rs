@@ -316,3 +316,21 @@ fn run_again_computes_defaults_for_the_new_date() {
     let params = &site.read(&format!("/runs/{}", run.as_str().unwrap()))["params"];
     assert_eq!(*params, json!({"own": "2026-12-02", "given": "2026-01-01"}));
 }
+
+#[test]
+fn plan_does_not_start_after_its_fields_have_changed() {
+    let Some(site) = Site::start() else { return skipped() };
+    for (page, field, text) in [
+        ("/backfills?schedule=daily&from=2024-03-01&to=2024-03-03", "parallel", "2"),
+        ("/backfills?schedule=daily&from=2024-03-01&to=2024-03-03", "to", "0304"),
+        ("/workflows/daily/repair?from=2024-03-01&to=2024-03-03", "to", "0"),
+    ] {
+        site.open(page);
+        let is_offered =
+            "document.querySelector('.confirm, form[id=\"/backfills\"]').checkVisibility()";
+        assert_eq!(site.browser.value(is_offered), true, "{page}");
+        site.browser.type_text(&format!("form[method=get] [name={field}]"), text);
+        site.browser.click("h1");
+        assert_eq!(site.browser.value(is_offered), false, "{page} {field}");
+    }
+}
