@@ -52,6 +52,7 @@ fn admin_token_from_a_file_works_and_stays_revoked_after_a_restart() {
     let file = private_file(&user, "token", &token);
     let flags = format!("--no-worker --admin-token-file {file}");
     let server = start(&mut user, &flags);
+    user.run(&format!("quorate --token @{file} token create other --role admin")).exits(0);
     user.run(&format!("quorate --token @{file} token revoke admin")).exits(0);
     assert!(!(output(&user, "out") + &output(&user, "err")).contains(token.trim()));
     drop(server);

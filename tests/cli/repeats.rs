@@ -48,7 +48,7 @@ impl Office {
 
     /// Lets a run send and then fail. Afterwards, applies each of the `edits` to its environment.
     fn fail(&self, text: &str, edits: &[&str]) -> String {
-        self.run("-y environment rm prod");
+        self.run("-y environment rm prod --force");
         self.run("environment set prod REGION=eu").exits(0);
         self.apply("w", text);
         let run = self.run("submit w --wait -q").exits(3).word();
@@ -231,7 +231,7 @@ fn repair_and_backfill_can_keep_results() {
         ("2024-01-02", "backfill w --at DAY"),
         ("2024-01-03", "backfill --failed-of ID"),
     ] {
-        office.run("-y environment rm prod");
+        office.run("-y environment rm prod --force");
         office.run("environment set prod REGION=eu").exits(0);
         office.apply("w", &format!("schedule: {{cron: 0 0 * * *, paused: true}}\n{MAIL}"));
         let id = office.run(&format!("backfill w --at {day} --wait -q")).exits(3).word();

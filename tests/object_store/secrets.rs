@@ -283,7 +283,7 @@ fn node_without_the_store_says_so_and_asks_a_webhook_to_come_again() {
     let answer = curl.args(["-s", "-d", "{}", &url]).output().unwrap().stdout;
     let problem: Value = serde_json::from_slice(&answer).unwrap();
     assert_eq!((&problem["status"], &problem["retryable"]), (&json!(503), &json!(true)));
-    node.run("secret rm HOOK --yes").exits(0);
+    node.run("secret rm HOOK --yes --force").exits(0);
     eventually("the condition ends", || node.run("cluster health").out.contains("good"));
 }
 

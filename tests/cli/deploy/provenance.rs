@@ -90,7 +90,8 @@ fn console_shows_the_changed_lines_of_scripts_as_text() {
         apply(&repo);
     }
     let shown = page(&repo, "/workflows/etl/versions");
-    for line in ["<del>-# run old</del>", "<del>-file old</del>", "<ins>+file &#60;new&#62;</ins>"]
+    for line in
+        ["<del>-  # run old</del>", "<del>-file old</del>", "<ins>+file &#60;new&#62;</ins>"]
     {
         assert!(shown.contains(line), "{line}: {shown}");
     }
