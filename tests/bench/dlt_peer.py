@@ -12,6 +12,8 @@ from dlt.sources.sql_database import sql_table  # type: ignore[import-not-found]
 
 url, file_format, folder = sys.argv[1:]
 os.environ["RUNTIME__DLTHUB_TELEMETRY"] = "false"
+# dlt demands a password, which this server ignores.
+os.environ["DESTINATION__POSTGRES__CREDENTIALS__PASSWORD"] = "unused"
 began = time.monotonic()
 orders = sql_table(
     f"{url}/postgres".replace("postgresql:", "postgresql+psycopg2:"),
