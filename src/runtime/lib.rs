@@ -22,6 +22,8 @@ pub mod glob;
 pub mod http;
 mod log_filter;
 pub mod logging;
+#[cfg(feature = "mail")]
+pub mod mail;
 pub mod output;
 pub mod protocol;
 pub mod task;

@@ -41,7 +41,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["authority", "csv", "database_url", "escape", "log_filter", "text_file"],
             &["glob", "logging", "http", "protocol"],
-            &["bucket", "output"],
+            &["bucket", "mail", "output"],
             &["task"],
         ],
     ),

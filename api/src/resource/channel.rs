@@ -113,7 +113,7 @@ fn unmasked(
             (Some(stored), Some(given)) => is_shown(name, stored, given),
             (stored, given) => stored == given,
         };
-        stored.kind.as_str() == kind && ["url", "server", "tls"].iter().all(is_same)
+        stored.kind.as_str() == kind && ["url", "server", "tls", "auth"].iter().all(is_same)
     });
     for (name, value) in &mut options {
         if !view::Channel::credentials(name, value).contains(&view::Channel::MASK) {

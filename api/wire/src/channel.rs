@@ -38,7 +38,8 @@ pub const TELEGRAM: Options = http("telegram", &["token", "chat"], URL);
 pub const PAGERDUTY: Options = http("pagerduty", &["key"], URL);
 pub const ALERTMANAGER: Options =
     Options { needs_reminders: true, ..http("alertmanager", URL, &[]) };
-pub const EMAIL: Options = other("email", &["server", "from", "to"], &["user", "password", "tls"]);
+pub const EMAIL: Options =
+    other("email", &["server", "from", "to"], &["user", "password", "tls", "auth", "hello"]);
 pub const SCRIPT: Options = other("script", &["program"], &[]);
 pub const LOG: Options = other("log", &[], &[]);
 

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use quorate_api::channel::{Kind, Transport as By};
 use quorate_model::UnixMs;
 use quorate_runtime::http::{RequestOptions, TlsOptions, address};
+use quorate_runtime::mail::{Server, Tls};
 
-use super::mail::{Server, TlsMode, start_tls};
+use super::mail::{self, start_tls};
 use super::{Destination, Notifier, TIMEOUT};
 
 impl Notifier {
@@ -38,14 +39,17 @@ impl Notifier {
         before: UnixMs,
     ) -> Result<Option<UnixMs>, String> {
         let kind = Kind::named(to.channel.kind.as_str())?;
-        let (url, uses_starttls) = match kind.way {
-            By::Http(_) => (kind.url(options).transpose()?.unwrap_or_default(), false),
+        let (url, hello) = match kind.way {
+            By::Http(_) => (kind.url(options).transpose()?.unwrap_or_default(), None),
             By::Mail => {
-                let Server { host, port, guard } = Server::of(options)?;
-                if guard == TlsMode::None {
+                let server = mail::server(options)?;
+                if server.tls == Tls::None {
                     return Ok(None);
                 }
-                (format!("https://{host}:{port}"), guard == TlsMode::StartTls)
+                let Server { host, .. } = &server;
+                let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+                let hello = (server.tls == Tls::Upgrade).then(|| server.hello("quorate"));
+                (format!("https://{host}:{}", server.port()), hello)
             }
             By::Script | By::Log => return Ok(None),
         };
@@ -68,8 +72,8 @@ impl Notifier {
         }
         let connected = way.connect(&url).await;
         let mut stream = connected.map_err(|failure| failure.message().to_owned())?;
-        if uses_starttls {
-            start_tls(&mut stream).await.map_err(|error| error.to_string())?;
+        if let Some(hello) = hello {
+            start_tls(&mut stream, &hello).await.map_err(|error| error.to_string())?;
         }
         let lapse = way.certificate_expiry(&url, stream, before).await;
         lapse.map_err(|failure| failure.message().to_owned())

@@ -2,96 +2,43 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
-use std::time::Duration;
 
 use lettre::message::header::{self, ContentType};
 use lettre::message::{Mailbox, Mailboxes};
-use lettre::transport::smtp::Error;
-use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
-use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
-use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
-use lettre::transport::smtp::extension::{ClientId, Extension, MailBodyParameter, MailParameter};
 use lettre::{Address, Message};
 use quorate_api::channel::{AlertPayload, Retry};
-use quorate_runtime::http::{Network, resolve_host};
+use quorate_runtime::http::{Network, Proxies};
+use quorate_runtime::mail::{Fault, Server, Session};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
-use super::{Part, Progress, SendError, TIMEOUT};
-
-/// How long an address may take to accept a connection, if there is another address to try.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long an address may take to greet and set up TLS, if there is another address to try.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long to wait for the reply to `QUIT`, which no longer affects the delivery.
-const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
+use super::{Part, Progress, SendError};
 
 /// The tries for a deferred recipient when others have the message. They take about eight minutes,
 /// which outlasts greylisting. Later messages wait for that long.
 const DEFERRED: Retry = Retry::Tries(10);
 
-/// The TLS mode of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TlsMode {
-    /// TLS from the first byte.
-    Tls,
-    /// An upgrade to TLS after the greeting.
-    StartTls,
-    /// No encryption.
-    None,
-}
-
-impl TlsMode {
-    fn named(text: Option<&String>) -> Result<Self, String> {
-        match text.map(String::as_str) {
-            None | Some("starttls") => Ok(Self::StartTls),
-            Some("tls") => Ok(Self::Tls),
-            Some("none") => Ok(Self::None),
-            Some(other) => {
-                Err(format!("invalid tls option {other:?}; expected starttls, tls or none"))
-            }
-        }
+/// Reads the server from a channel's options.
+///
+/// # Errors
+///
+/// Fails if an option is invalid.
+pub(super) fn server(options: &BTreeMap<String, String>) -> Result<Server, String> {
+    let (mut server, option) =
+        (Server::default(), |name: &str| options.get(name).cloned().unwrap_or_default());
+    let address = option("server");
+    let mut host = address.as_str();
+    if let Some((name, port)) = address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+        host = name;
+        server.port = Some(port.parse().map_err(|_| format!("invalid port in {address}"))?);
     }
-
-    /// Returns the standard port for this mode.
-    fn port(self) -> u16 {
-        match self {
-            Self::Tls => 465,
-            Self::StartTls => 587,
-            Self::None => 25,
-        }
+    host.trim_matches(['[', ']']).clone_into(&mut server.host);
+    (server.user, server.password) = (option("user"), option("password"));
+    for (name, value) in ["tls", "auth", "hello"].iter().filter_map(|it| options.get_key_value(*it))
+    {
+        server.set(name, value)?;
     }
-}
-
-/// An SMTP server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Server<'a> {
-    pub(super) host: &'a str,
-    pub(super) port: u16,
-    pub(super) guard: TlsMode,
-}
-
-impl<'a> Server<'a> {
-    /// Parses the server from a channel's options.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the TLS mode or the port is invalid.
-    pub(super) fn of(options: &'a BTreeMap<String, String>) -> Result<Self, String> {
-        let guard = TlsMode::named(options.get("tls"))?;
-        let server = options.get("server").map_or("", String::as_str);
-        let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
-            Some((host, port)) => {
-                (host, port.parse().map_err(|_| format!("invalid port in {server}"))?)
-            }
-            None => (server, guard.port()),
-        };
-        Ok(Self { host, port, guard })
-    }
+    Ok(server)
 }
 
 /// Performs the STARTTLS exchange, up to the TLS handshake.
@@ -99,9 +46,9 @@ impl<'a> Server<'a> {
 /// # Errors
 ///
 /// Fails if the server refuses it.
-pub(super) async fn start_tls(stream: &mut TcpStream) -> io::Result<()> {
+pub(super) async fn start_tls(stream: &mut TcpStream, hello: &str) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    for command in ["", "EHLO quorate\r\n", "STARTTLS\r\n"] {
+    for command in ["", &format!("EHLO {hello}\r\n"), "STARTTLS\r\n"] {
         stream.write_all(command.as_bytes()).await?;
         let mut line = String::new();
         // In a multi-line reply, every line but the last has a dash after the status code.
@@ -130,7 +77,7 @@ pub(super) async fn send(
     progress: &Progress,
 ) -> Result<Vec<Part>, SendError> {
     let option = |name: &str| options.get(name).map_or("", String::as_str);
-    let server = Server::of(options).map_err(SendError::outage)?;
+    let server = server(options).map_err(SendError::outage)?;
     let from = mailbox(option("from")).map_err(SendError::outage)?;
     let part = |recipient: &dyn std::fmt::Display| format!("{} {recipient}", payload.key());
     let (mut to, mut parts) = (Vec::new(), Vec::new());
@@ -152,14 +99,10 @@ pub(super) async fn send(
     }
     let mail =
         compose(&from, &to, payload).map_err(|reason| SendError::new(reason, Retry::NEVER))?;
-    let addresses = resolve_host(allowed, server.name(), server.port).await;
-    let addresses = addresses.map_err(|failure| SendError::outage(failure.message()))?;
-    let mut session = Session::open(server, &addresses).await?;
-    if let Some(user) = options.get("user") {
-        session.log_in(Credentials::new(user.clone(), option("password").to_owned())).await?;
-    }
-    let results = session.send(&from.email, &pending, &mail.formatted()).await;
-    drop(timeout(QUIT_TIMEOUT, session.connection.abort()).await);
+    let session = server.open(&from.email, allowed, &Proxies::of_node()).await;
+    let mut session = session.map_err(|fault| error(&server, &fault, Retry::FOR_A_DAY))?;
+    let results = transact(&server, &mut session, &from.email, &pending, &mail.formatted()).await;
+    session.close().await;
     let mut results = results?;
     if pending.len() < to.len() || results.iter().any(Result::is_ok) {
         let errors = results.iter_mut().filter_map(|result| result.as_mut().err());
@@ -169,112 +112,41 @@ pub(super) async fn send(
     Ok(parts)
 }
 
-/// A connection to an SMTP server.
-struct Session<'a> {
-    host: &'a str,
-    connection: AsyncSmtpConnection,
+/// Sends a message to the recipients that the server accepts. Returns a result for each.
+async fn transact(
+    server: &Server,
+    session: &mut Session,
+    from: &Address,
+    to: &[&Address],
+    message: &[u8],
+) -> Result<Vec<Result<(), SendError>>, SendError> {
+    let refused = |fault: Fault| error(server, &fault, Retry::NEVER);
+    let accepted = session.sender(from, message.is_ascii()).await;
+    accepted.map_err(|fault| error(server, &fault, Retry::FOR_A_DAY))?;
+    let mut results = Vec::new();
+    for recipient in to {
+        match session.recipient(recipient).await {
+            Err(fault) if fault.status.is_none() => return Err(refused(fault)),
+            result => results.push(result.map_err(refused)),
+        }
+    }
+    if results.iter().any(Result::is_ok) {
+        session.announce().await.map_err(refused)?;
+        session.message(message).await.map_err(refused)?;
+    }
+    Ok(results)
 }
 
-impl<'a> Session<'a> {
-    /// Connects to the first of the server's addresses that works.
-    async fn open(server: Server<'a>, addresses: &[SocketAddr]) -> Result<Self, SendError> {
-        let (host, mut reason) = (server.host, "no address found".to_owned());
-        for (position, &address) in addresses.iter().enumerate() {
-            let is_last = position + 1 == addresses.len();
-            let (connect, greet) =
-                if is_last { (TIMEOUT, TIMEOUT) } else { (CONNECT_TIMEOUT, GREETING_TIMEOUT) };
-            match timeout(greet, Box::pin(server.connect(address, connect))).await {
-                Ok(Ok(connection)) => return Ok(Self { host, connection }),
-                Ok(Err(error)) => reason = error.to_string(),
-                Err(_) => reason = format!("no greeting within {greet:?}"),
-            }
-        }
-        Err(SendError::outage(format!("{host}: {reason}")))
-    }
-
-    async fn log_in(&mut self, credentials: Credentials) -> Result<(), SendError> {
-        let reply = self.connection.auth(DEFAULT_MECHANISMS, &credentials).await;
-        reply.map(drop).map_err(|error| self.error(&error, Retry::FOR_A_DAY))
-    }
-
-    /// Sends a message to the recipients that the server accepts. Returns a result for each.
-    async fn send(
-        &mut self,
-        from: &Address,
-        to: &[&Address],
-        message: &[u8],
-    ) -> Result<Vec<Result<(), SendError>>, SendError> {
-        let offers = |extension| self.connection.server_info().supports_feature(extension);
-        let mut parameters = Vec::new();
-        if !message.is_ascii() {
-            parameters
-                .extend(offers(Extension::SmtpUtfEight).then_some(MailParameter::SmtpUtfEight));
-            let body = MailParameter::Body(MailBodyParameter::EightBitMime);
-            parameters.extend(offers(Extension::EightBitMime).then_some(body));
-        }
-        let reply = self.connection.command(Mail::new(Some(from.clone()), parameters)).await;
-        reply.map_err(|error| self.error(&error, Retry::FOR_A_DAY))?;
-        let mut results = Vec::new();
-        for &recipient in to {
-            results.push(
-                match self.connection.command(Rcpt::new(recipient.clone(), vec![])).await {
-                    Ok(_) => Ok(()),
-                    Err(error) if error.status().is_none() => {
-                        return Err(self.error(&error, Retry::Forever));
-                    }
-                    Err(error) => {
-                        let SendError { reason, retry, .. } = self.error(&error, Retry::NEVER);
-                        Err(SendError::new(format!("recipient {recipient}: {reason}"), retry))
-                    }
-                },
-            );
-        }
-        if results.iter().any(Result::is_ok) {
-            let reply = self.connection.command(Data).await;
-            reply.map_err(|error| self.error(&error, Retry::NEVER))?;
-            let reply = self.connection.message(message).await;
-            reply.map_err(|error| self.error(&error, Retry::NEVER))?;
-        }
-        Ok(results)
-    }
-
-    /// Classifies the error of a command. `permanent` applies to a 5xx reply.
-    fn error(&self, error: &Error, permanent: Retry) -> SendError {
-        let retry = match error.status().map(u16::from) {
-            // 421 closes the connection.
-            None | Some(421) => Retry::Forever,
-            // 530 asks for a login or TLS, so it says nothing about the message.
-            Some(..500 | 530) => Retry::FOR_A_DAY,
-            Some(_) => permanent,
-        };
-        SendError::new(format!("{}: {error}", self.host), retry)
-    }
-}
-
-impl Server<'_> {
-    /// Returns the host, without the brackets of an IPv6 address.
-    fn name(&self) -> &str {
-        self.host.trim_matches(['[', ']'])
-    }
-
-    /// Connects to an address that passed the egress check. The certificate is still verified
-    /// against the host name.
-    async fn connect(
-        self,
-        address: SocketAddr,
-        limit: Duration,
-    ) -> Result<AsyncSmtpConnection, Error> {
-        let parameters = || TlsParameters::new(self.name().to_owned());
-        let wrapper = (self.guard == TlsMode::Tls).then(parameters).transpose()?;
-        let client = ClientId::default();
-        let connect =
-            AsyncSmtpConnection::connect_tokio1(address, Some(limit), &client, wrapper, None);
-        let mut connection = connect.await?;
-        if self.guard == TlsMode::StartTls {
-            connection.starttls(parameters()?, &client).await?;
-        }
-        Ok(connection)
-    }
+/// Classifies a fault. `permanent` applies to a 5xx reply.
+fn error(server: &Server, fault: &Fault, permanent: Retry) -> SendError {
+    let retry = match fault.status {
+        // 421 closes the connection.
+        None | Some(421) => Retry::Forever,
+        // 530 asks for a login or TLS, so it says nothing about the message.
+        Some(..500 | 530) => Retry::FOR_A_DAY,
+        Some(_) => permanent,
+    };
+    SendError::new(format!("{} {}", server.host, fault.text), retry)
 }
 
 /// Splits a list of addresses at the commas and semicolons outside quotes.
@@ -360,6 +232,7 @@ mod tests {
             ("tls", "none"),
             ("user", "u"),
             ("password", "p"),
+            ("hello", "alerts.test"),
         ];
         let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let detail = "\u{e4}rger\r\nBcc: eve@example.com".to_owned();
@@ -382,6 +255,7 @@ mod tests {
         assert_eq!(outcome, Outcome::Delivered);
         let (head, _) = received.split_once("\n\n").unwrap();
         for line in [
+            "EHLO alerts.test",
             "AUTH PLAIN AHUAcA==",
             "MAIL FROM:<quorate@example.com>",
             "RCPT TO:<ann@example.com>",
@@ -430,29 +304,12 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn tries_every_address_of_the_server() {
-        // A socket that is bound but does not listen refuses connections.
-        let closed = tokio::net::TcpSocket::new_v4().unwrap();
-        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let busy = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let good = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addresses =
-            [closed.local_addr(), busy.local_addr(), good.local_addr()].map(Result::unwrap);
-        let server = Server { host: "mail.example.com", port: 25, guard: TlsMode::None };
-        let refuse =
-            async { busy.accept().await.unwrap().0.write_all(b"421 busy\r\n").await.unwrap() };
-        let open = async { Session::open(server, &addresses).await.map(drop).unwrap() };
-        let (.., received) = tokio::join!(open, refuse, mock_server(&good, &[]));
-        assert!(received.starts_with("EHLO"), "{received}");
-    }
-
     #[test]
     fn server_may_be_an_ipv6_address() {
         for (text, port) in [("[::1]:2525", 2525), ("[::1]", 587)] {
             let options = [("server".to_owned(), text.to_owned())].into();
-            let server = Server::of(&options).unwrap();
-            assert_eq!((server.name(), server.port), ("::1", port));
+            let server = server(&options).unwrap();
+            assert_eq!((server.host.as_str(), server.port()), ("::1", port));
         }
     }
 }

@@ -102,7 +102,7 @@ async fn execute(kind: &str, spec: Value, identity: &AttemptIdentity) -> Result<
         Some(WorkKind::Copy) => {
             Box::pin(quorate_sql::copy::execute(spec, identity, crate::artifacts::selects)).await
         }
-        None if kind == email::PROGRAM => email::execute(&spec, identity),
+        None if kind == email::PROGRAM => Box::pin(email::execute(&spec, identity)).await,
         _ => Err(Failure::permanent(format!("{kind:?} is not a built-in task kind"))),
     }
 }

@@ -164,7 +164,16 @@ fn password_goes_only_to_a_verified_server() {
     assert!(openssl.output().unwrap().status.success());
     let [upgraded, implicit] =
         ["starttls", "tls"].map(|mode| Mailbox::start(&[mode, &certificate, &key]).unwrap());
+    let client = |secret: &str, refresh: Option<&str>| {
+        let uri = format!("https://127.0.0.1:{}/token", upgraded.issuer);
+        json!({"token_uri": uri, "client_id": "c", "client_secret": secret, "refresh_token": refresh})
+            .to_string()
+    };
+    let clients = [client("hunter2", None), client("hunter2", Some("r")), client("hunter3", None)];
     let cases = [
+        ("oauth-app", "smtp", &upgraded, clients[0].as_str(), "sent: queued"),
+        ("oauth-user", "smtp", &upgraded, &clients[1], "sent: queued"),
+        ("oauth-wrong", "smtp", &upgraded, &clients[2], "401 Unauthorized invalid_client"),
         ("starttls", "smtp", &upgraded, "hunter2", "sent: queued"),
         ("tls", "smtps", &implicit, "hunter2", "sent: queued"),
         ("wrong", "smtp", &upgraded, "hunter3", "refused the login"),
@@ -172,7 +181,8 @@ fn password_goes_only_to_a_verified_server() {
         ("untrusted", "smtp", &upgraded, "hunter2", "certificate"),
     ];
     let tasks = cases.map(|(id, scheme, server, password, _)| {
-        let url = format!("{scheme}://127.0.0.1:{}", server.port);
+        let options = if id.starts_with("oauth") { "?auth=oauth&hello=etl.test" } else { "" };
+        let url = format!("{scheme}://127.0.0.1:{}{options}", server.port);
         let set =
             format!("quorate connection set {id} {url} --user etl@example.com --password-stdin");
         rig.user.run_with_stdin(&set, password).exits(0);
@@ -184,13 +194,21 @@ fn password_goes_only_to_a_verified_server() {
         task
     });
     let run = submit(&rig, "", tasks.to_vec());
-    assert_eq!(rig.finished(&run)["failed_tasks"], json!(["wrong", "plain", "untrusted"]));
+    assert_eq!(
+        rig.finished(&run)["failed_tasks"],
+        json!(["oauth-wrong", "wrong", "plain", "untrusted"])
+    );
     for (id, _, server, _, expected) in cases {
         let log = rig.logs(&run, id);
         assert!(log.contains(expected), "{id}: {log}");
-        assert_eq!(server.mails(id).len(), usize::from(id.ends_with("tls")), "{id}");
+        assert_eq!(server.mails(id).len(), usize::from(expected.starts_with("sent")), "{id}");
     }
     assert_eq!(upgraded.mail("starttls")["headers"]["from"], "etl@example.com");
+    let machine =
+        String::from_utf8(Command::new("uname").arg("-n").output().unwrap().stdout).unwrap();
+    let machine = if machine.starts_with("localhost") { "example.com" } else { machine.trim() };
+    assert_eq!(upgraded.mail("starttls")["hello"], machine);
+    assert_eq!(upgraded.mail("oauth-app")["hello"], "etl.test");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 """An SMTP server on loopback. Prints its port, and saves each mail as Python's parsers read it.
 
 Arguments: a folder, and optionally `starttls` or `tls` with a certificate and its key. With TLS, the
-server demands the password `hunter2`. The name of a recipient selects a fault:
+server demands the password `hunter2`, or a token. It issues those on the second port that it prints,
+for the client secret `hunter2`. The name of a recipient selects a fault:
 
 | `unknown` | The recipient is refused |
 | `later`   | The recipient is deferred once |
@@ -10,6 +11,7 @@ server demands the password `hunter2`. The name of a recipient selects a fault:
 """
 
 import asyncio
+import base64
 import csv
 import email
 import email.policy
@@ -20,6 +22,7 @@ import sys
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl
 
 import openpyxl  # type: ignore[import-untyped]
 from aiosmtpd.smtp import SMTP, AuthResult  # type: ignore[import-not-found]
@@ -88,8 +91,13 @@ class Handler:
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
-    async def handle_DATA(self, server: Any, _: Any, envelope: Any) -> str:
-        (self.folder / "draft").write_text(json.dumps(parse(envelope)))
+    async def auth_XOAUTH2(self, _: Any, arguments: list[str]) -> Any:
+        wanted = b"user=etl@example.com\x01auth=Bearer issued\x01\x01"
+        return AuthResult(success=base64.b64decode(arguments[1]) == wanted, handled=False)
+
+    async def handle_DATA(self, server: Any, session: Any, envelope: Any) -> str:
+        mail = {**parse(envelope), "hello": session.host_name}
+        (self.folder / "draft").write_text(json.dumps(mail))
         (self.folder / "draft").rename(self.folder / f"{self.count}.json")
         self.count += 1
         names = [address.split("@")[0] for address in envelope.rcpt_tos]
@@ -104,6 +112,17 @@ def check_login(*arguments: Any) -> Any:
     return AuthResult(success=arguments[-1].password == b"hunter2", handled=False)
 
 
+async def issue(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    head = email.message_from_bytes((await reader.readuntil(b"\r\n\r\n")).partition(b"\n")[2])
+    form = dict(parse_qsl((await reader.readexactly(int(head["content-length"]))).decode()))
+    needed = {"client_credentials": "scope", "refresh_token": "refresh_token"}[form["grant_type"]]
+    status, body = 401, '{"error": "invalid_client"}'
+    if form["client_secret"] == "hunter2" and needed in form:
+        status, body = 200, '{"access_token": "issued"}'
+    writer.write(f"HTTP/1.1 {status} X\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
+    await writer.drain()
+
+
 async def main(folder: str, mode: str = "", *identity: str) -> None:
     handler, context = Handler(Path(folder)), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     options: dict[str, Any] = {"hostname": "localhost"}
@@ -115,7 +134,8 @@ async def main(folder: str, mode: str = "", *identity: str) -> None:
     server = await asyncio.get_running_loop().create_server(
         lambda: SMTP(handler, **options), "127.0.0.1", 0, ssl=context if mode == "tls" else None
     )
-    print(server.sockets[0].getsockname()[1], flush=True)
+    issuer = await asyncio.start_server(issue, "127.0.0.1", 0, ssl=context)
+    print(*(it.sockets[0].getsockname()[1] for it in (server, issuer)), flush=True)
     await server.serve_forever()
 
 

@@ -10,6 +10,8 @@ use crate::skip::missing;
 
 pub struct Mailbox {
     pub port: u16,
+    /// The port of the issuer of OAuth tokens.
+    pub issuer: u16,
     folder: TempDir,
     server: Child,
 }
@@ -24,8 +26,9 @@ impl Mailbox {
         let (folder, mut python) = (TempDir::new().unwrap(), Command::new("python3"));
         python.args(["-c", include_str!("mailbox.py")]).arg(folder.path()).args(tls);
         let mut server = python.stdout(Stdio::piped()).spawn().unwrap();
-        let port = BufReader::new(server.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        Some(Self { port: port.parse().unwrap(), folder, server })
+        let ports = BufReader::new(server.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let (port, issuer) = ports.split_once(' ').unwrap();
+        Some(Self { port: port.parse().unwrap(), issuer: issuer.parse().unwrap(), folder, server })
     }
 
     /// Returns the mails that have this subject.

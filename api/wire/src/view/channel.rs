@@ -83,6 +83,8 @@ fn split<'t>(option: &str, text: &'t str, is_start: bool) -> (&'t str, &'t str) 
         | "to"
         | "user"
         | "tls"
+        | "auth"
+        | "hello"
         | "chat"
         | "program"
         | "console"

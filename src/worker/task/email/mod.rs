@@ -106,7 +106,7 @@ fn read_file(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Sends the mail, unless `if_empty` says otherwise.
-pub(super) fn execute(spec: &Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
+pub(super) async fn execute(spec: &Value, identity: &AttemptIdentity) -> Result<Outputs, Failure> {
     let inputs = Inputs::of(spec).map_err(Failure::permanent)?;
     let server = smtp::Server::of_connection().map_err(Failure::permanent)?;
     let head = message::head(&inputs, &server, &identity.key).map_err(Failure::permanent)?;
@@ -122,7 +122,7 @@ pub(super) fn execute(spec: &Value, identity: &AttemptIdentity) -> Result<Output
         }
         _ => {
             let mail = message::compose(head, &inputs, table.as_ref());
-            server.send(&mail.map_err(Failure::permanent)?)?;
+            server.send(&mail.map_err(Failure::permanent)?).await?;
             true
         }
     };
