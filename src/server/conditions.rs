@@ -50,6 +50,9 @@ const TURN_ALERTED: DurationMs = DurationMs(3_600_000);
 /// How long a store of secrets may be down before an alert.
 const OUTAGE_ALERTED: Duration = Duration::from_secs(60);
 
+/// How recently a node must have answered to take over the lead.
+const CONTACT_MAX: Duration = Duration::from_secs(1);
+
 /// A condition that holds now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
@@ -160,7 +163,27 @@ impl Conditions {
                 // The next check repeats it.
                 drop(self.node.propose(Command::RecordCondition(change).into(), DEADLINE).await);
             }
+            if let Some(to) = self.successor() {
+                warn!(to, "this node cannot read a secret store; transferring leadership");
+                drop(self.node.transfer_leadership(Some(to), DEADLINE).await);
+            }
         }
+    }
+
+    /// Only the leader reads the secrets of tasks. If it cannot, returns a voter that seems able to.
+    fn successor(&self) -> Option<u64> {
+        let status = self.node.status();
+        let lacks_store = |id| {
+            let wanted = Condition::SecretStore(id);
+            self.node.with_state(|state| state.open_conditions().any(|it| *it == wanted))
+        };
+        if !status.leads || !lacks_store(status.node) {
+            return None;
+        }
+        let is_alive = |contact| contact < CONTACT_MAX;
+        let alive = status.members.iter().filter(|it| it.last_contact.is_some_and(is_alive));
+        let able = alive.filter(|it| it.voter && !lacks_store(it.id));
+        able.max_by_key(|it| it.matched_index).map(|it| it.id)
     }
 
     /// Makes sure that the alert about an outage does not need the store that is down.

@@ -51,6 +51,7 @@ mod retention;
 mod runbooks;
 mod scheduled_times;
 mod schedules;
+mod secret_sources;
 mod slow_clients;
 mod slow_machines;
 mod storage;

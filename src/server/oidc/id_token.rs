@@ -87,8 +87,10 @@ fn check_claims(claims: &Claims, expected: Expected<'_>) -> Result<(), &'static 
     let audiences = claims.get("aud").map_or(&[][..], |aud| {
         aud.as_array().map_or_else(|| std::slice::from_ref(aud), Vec::as_slice)
     });
-    // A token for several audiences must name this client as the party that it was issued to.
-    let is_ours = claims.get("azp").map_or(audiences.len() == 1, |party| party == client_id);
+    // A sign-in's token for several audiences must name this client as the party that it was issued
+    // to. A CI job is that party itself, and may have one token for all its services.
+    let is_ours = nonce.is_none()
+        || claims.get("azp").map_or(audiences.len() == 1, |party| party == client_id);
     if !is_ours || !audiences.iter().any(|audience| audience == client_id) {
         return Err(WRONG_AUDIENCE);
     }
@@ -187,6 +189,19 @@ mod tests {
     fn check(text: &str, signature: impl AsRef<[u8]>) -> Result<(), &'static str> {
         let token = format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature));
         validate(&token, &keys(), EXPECTED).map(drop)
+    }
+
+    #[test]
+    fn token_of_a_job_may_have_other_audiences() {
+        for (audiences, is_valid) in [(["cloud", "quorate"], true), (["cloud", "other"], false)] {
+            let text = unsigned("EdDSA", &json!({"aud": audiences, "azp": "job"}));
+            let signature = URL_SAFE_NO_PAD.encode(pair(1).sign(text.as_bytes()));
+            let expected = Expected { nonce: None, ..EXPECTED };
+            assert_eq!(
+                validate(&format!("{text}.{signature}"), &keys(), expected).is_ok(),
+                is_valid
+            );
+        }
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl Issuers {
         }
         checked.map_err(|why| {
             ProviderError::Invalid(if why == id_token::WRONG_AUDIENCE {
-                format!("invalid ID token: request it for the audience {audience}, and no other")
+                format!("invalid ID token: request it for the audience {audience}")
             } else {
                 format!("invalid ID token: {why}")
             })

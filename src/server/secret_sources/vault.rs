@@ -295,6 +295,13 @@ impl Vault {
         {
             return Err(Failure::transient(describe(&response)));
         }
+        // Vault answers with its errors, or with the record of a deleted version.
+        let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        if !status.is_success() && !body["errors"].is_array() && !body["request_id"].is_string() {
+            return Err(Failure::transient(format!(
+                "{status}, which is not from Vault; check `address`"
+            )));
+        }
         Ok(response)
     }
 }
@@ -325,4 +332,33 @@ fn parse<T: DeserializeOwned>(response: &Response) -> Result<T, Failure> {
         _ => format!("Vault refused the request ({})", describe(response)),
     };
     Err(Failure::permanent(refusal))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_answer_of_vault_is_a_refusal() {
+        for (status, body, is_outage) in [
+            (StatusCode::NOT_FOUND, "<h1>no such upstream</h1>", true),
+            (StatusCode::BAD_REQUEST, r#"{"message": "blocked"}"#, true),
+            (StatusCode::NOT_FOUND, r#"{"errors": []}"#, false),
+            (StatusCode::NOT_FOUND, r#"{"request_id": "1", "data": {}}"#, false),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let (address, folder) = (listener.local_addr().unwrap(), tempfile::tempdir().unwrap());
+            let app = Router::new().fallback(async move || (status, body));
+            tokio::spawn(axum::serve(listener, app).into_future());
+            let (token, config) = (folder.path().join("token"), folder.path().join("vault.toml"));
+            std::fs::write(&token, "t").unwrap();
+            let text = format!("address = 'http://{address}'\ntoken_file = '{}'", token.display());
+            std::fs::write(&config, text).unwrap();
+            let vault = Vault::load(&config, &[]).unwrap();
+            let failure = vault.read(&"kv/a".parse().unwrap()).await.unwrap_err();
+            assert_eq!(failure.is_transient(), is_outage, "{body}: {}", failure.message());
+        }
+    }
 }
