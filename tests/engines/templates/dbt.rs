@@ -103,12 +103,17 @@ fn selector_without_nodes_fails_the_task_however_quiet_dbt_is() {
         ("quiet", json!({"args": ["--quiet", "-s", "tag:typo"]}), Some("tag:typo matches no node")),
         ("excluded", json!({"select": ["a"], "exclude": ["a"]}), Some("a matches no node")),
         ("untested", json!({"command": "test", "select": ["a"]}), Some("selected no test")),
+        ("elsewhere", json!({"command": "test", "select": ["a"]}), Some("selected no test")),
+        ("unwritten", json!({"command": "test", "args": ["--no-write-json"]}), Some("left no")),
         ("stale", json!({"command": "source freshness"}), Some("no source with a freshness rule")),
         ("allowed", json!({"command": "test", "select": ["a"], "allow_empty": true}), Some("")),
         ("tested", json!({"command": "test", "select": ["a", "one"]}), None),
         ("right", json!({"select": ["a+ path:models"], "args": ["--quiet"]}), None),
     ];
-    let tasks = cases.iter().map(|(id, with, _)| json!({"id": id, "uses": "dbt", "with": with}));
+    let tasks = cases.iter().map(|(id, with, _)| {
+        let target = if *id == "elsewhere" { "other" } else { "target" };
+        json!({"id": id, "uses": "dbt", "with": with, "env": {"DBT_ENGINE_TARGET_PATH": target}})
+    });
     let files = ["dbt_project.yml", "profiles.yml", "models", "tests"];
     let workflow = json!({"files": files, "tasks": tasks.collect::<Vec<_>>()});
     for (file, text) in [
@@ -124,7 +129,7 @@ fn selector_without_nodes_fails_the_task_however_quiet_dbt_is() {
     let run = rig.quorate(&format!("submit {}/w.yaml -q", project.display())).exits(0).word();
     assert_eq!(
         rig.finished(&run)["failed_tasks"],
-        json!(["partly", "quiet", "excluded", "untested", "stale"])
+        json!(["partly", "quiet", "excluded", "untested", "elsewhere", "unwritten", "stale"])
     );
     for (id, _, error) in cases {
         let log = rig.logs(&run, id);

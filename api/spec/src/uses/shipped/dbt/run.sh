@@ -17,7 +17,7 @@ flag='"([^"]+)": ?"[Ff]alse"'
 [[ ! $INPUT_VARS =~ $flag ]] ||
   echo "warning: the variable ${BASH_REMATCH[1]} is text, which dbt takes as true; add | bool" >&2
 [[ $INPUT_SELECT != '["*"]' ]] || INPUT_SELECT='[]' input_select=()
-target=${DBT_TARGET_PATH-} option='' selectors=("${input_select[@]}") listing=()
+target=${DBT_ENGINE_TARGET_PATH:-${DBT_TARGET_PATH-}} option='' selectors=("${input_select[@]}") listing=()
 for word in "${input_args[@]}"; do
   if [[ $INPUT_RETRY_FAILED == true &&
     $word =~ ^--(warn-error|defer-state|vars|project-dir|profiles-dir|target-path)(=|$) ]]; then
@@ -52,7 +52,7 @@ words+=("${input_args[@]}")
 export DBT_USE_COLORS=${DBT_USE_COLORS:-false}
 # dbt copies this into its results, which another task may overwrite in a shared folder.
 export DBT_ENV_CUSTOM_ENV_quorate=$QUORATE_IDEMPOTENCY_KEY/$QUORATE_ATTEMPT
-project=${INPUT_PROJECT_DIR:-${DBT_PROJECT_DIR:-.}}
+project=${INPUT_PROJECT_DIR:-${DBT_ENGINE_PROJECT_DIR:-${DBT_PROJECT_DIR:-.}}}
 setting() { sed -nE "s/^$1: *[\"']?([^\"'#]*[^\"'#[:space:]]).*/\1/p" "$project/dbt_project.yml" 2> /dev/null || :; }
 # A selector that compares with an earlier run matches nothing if nothing has changed.
 compares() {
@@ -108,11 +108,15 @@ if ((code != 0)); then
 fi
 [[ $INPUT_ALLOW_EMPTY == false ]] || exit 0
 # A selector can match models or sources that have nothing to check. dbt then only warns.
-if [[ $INPUT_COMMAND =~ ^(test|source .*freshness)$ ]] && ! compares "${selectors[@]}" &&
-  grep -qsF -- "\"$DBT_ENV_CUSTOM_ENV_quorate\"" "$results" && grep -qE '"results": ?\[\]' "$results"; then
-  [[ $INPUT_COMMAND == test ]] && check='test' || check='source with a freshness rule'
-  echo "dbt $INPUT_COMMAND selected no $check; correct the selection, or set allow_empty" >&2
-  exit 1
+if [[ $INPUT_COMMAND =~ ^(test|source .*freshness)$ ]] && ! compares "${selectors[@]}"; then
+  if [[ ! -f $results ]]; then
+    echo "dbt left no $results to show what it checked; let it write there, or set allow_empty" >&2
+    exit 1
+  elif grep -qF -- "\"$DBT_ENV_CUSTOM_ENV_quorate\"" "$results" && grep -qE '"results": ?\[\]' "$results"; then
+    [[ $INPUT_COMMAND == test ]] && check='test' || check='source with a freshness rule'
+    echo "dbt $INPUT_COMMAND selected no $check; correct the selection, or set allow_empty" >&2
+    exit 1
+  fi
 fi
 # dbt only warns about a selector without nodes. A name in the results proves its selector, and
 # dbt lists the nodes of each other selector.
