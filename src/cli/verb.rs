@@ -4,6 +4,7 @@ use crate::commands::admin::{
     api, audit, channel, cluster, config, connection, login, namespace, pool, raft_log,
     session as login_session, setting, token, user,
 };
+use crate::commands::migrate;
 use crate::commands::runs::{
     amend, approval, artifacts, backfill, bulk, control, dates, decision, describe, events, get,
     list, logs, repair, retry, submit, top, why,
@@ -39,6 +40,9 @@ pub enum ClientVerb {
     Init(init::InitArgs),
     /// Convert DolphinScheduler workflows, crontabs and dkron jobs to a project
     Import(import::ImportArgs),
+    /// Compare with Airflow or DolphinScheduler, and take over from it
+    #[command(subcommand)]
+    Migrate(Box<migrate::MigrateVerb>),
     /// Format workflow files
     Fmt(format::FmtArgs),
     /// Compare two workflows, or a file with the stored version
@@ -173,6 +177,7 @@ impl ClientVerb {
             Self::Login(args) => block_on(login::login(global, args)),
             Self::Init(args) => init::init(global, &args),
             Self::Import(args) => import::import(global, &args),
+            Self::Migrate(verb) => migrate::migrate(global, &verb),
             Self::Fmt(args) => format::fmt(&args),
             Self::Diff(args) => block_on(diff::diff(global, args)),
             Self::Graph(args) => block_on(graph::graph(global, args)),

@@ -115,16 +115,30 @@ impl<A: Api> History<A> {
             .fold(0, u64::saturating_add))
     }
 
+    /// The connection.
+    pub fn api(&self) -> &A {
+        &self.api
+    }
+
+    /// Returns the id of each schedule of a workflow, and whether it is online.
+    ///
+    /// # Errors
+    ///
+    /// If the request fails.
+    pub fn schedules(&mut self, project: u64, workflow: u64) -> Result<Vec<(u64, bool)>, Error> {
+        let (key, code) = (format!("{}DefinitionCode", self.noun), workflow.to_string());
+        let all =
+            rest::list(&mut self.api, &format!("projects/{project}/schedules"), &[(&key, &code)])?;
+        all.iter().map(|one| Ok((number(&one["id"])?, one["releaseState"] == "ONLINE"))).collect()
+    }
+
     /// Whether a schedule of a workflow is online.
     ///
     /// # Errors
     ///
     /// If the request fails.
     pub fn is_scheduled(&mut self, project: u64, workflow: u64) -> Result<bool, Error> {
-        let (key, code) = (format!("{}DefinitionCode", self.noun), workflow.to_string());
-        let all =
-            rest::list(&mut self.api, &format!("projects/{project}/schedules"), &[(&key, &code)])?;
-        Ok(all.iter().any(|one| one["releaseState"] == "ONLINE"))
+        Ok(self.schedules(project, workflow)?.iter().any(|it| it.1))
     }
 
     /// Lists the instances of a workflow that started after `since`, or up to two days earlier.

@@ -145,7 +145,11 @@ pub(crate) fn number(value: &Value) -> Result<u64, Error> {
 }
 
 /// The `data` of a successful reply.
-pub(crate) fn payload(reply: &Reply) -> Result<Value, Error> {
+///
+/// # Errors
+///
+/// If the reply reports a failure.
+pub fn payload(reply: &Reply) -> Result<Value, Error> {
     let failed = |cause: String| Err(Error::Failed(cause));
     let mut body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
     match (reply.status, body["code"].as_i64()) {

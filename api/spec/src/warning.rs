@@ -354,6 +354,8 @@ catalog! {
         AirflowIntervalDate = "airflow-interval-date", Warning;
         /// A DAG has Airflow 3's defaults for dates and catch-up.
         AirflowDateDefaults = "airflow-date-defaults", Note;
+        /// The Airflow release is newer than those that Quorate is tested with.
+        AirflowUntested = "airflow-untested", Warning;
         /// A plugin's `task_instance_mutation_hook` is not called.
         AirflowMutationHook = "airflow-mutation-hook", Error;
         /// A file seems to call Airflow's REST API.

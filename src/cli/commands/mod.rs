@@ -4,5 +4,6 @@
 
 pub mod admin;
 pub mod airflow;
+pub mod migrate;
 pub mod runs;
 pub mod workflows;

@@ -16,7 +16,7 @@ const HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n";
 
 /// The headings of the top-level help and their commands, in display order.
 pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
-    ("Getting started commands", &["demo", "init", "import", "airflow", "run"]),
+    ("Getting started commands", &["demo", "init", "import", "airflow", "migrate", "run"]),
     (
         "Workflow commands",
         &[

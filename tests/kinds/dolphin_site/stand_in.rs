@@ -130,8 +130,8 @@ impl State {
                 page(query, self.workflow(query.get(key)?)?.get("schedule").into_iter())
             }
             // A schedule has the code of its workflow as its id.
-            ["schedules", id, "offline"] => {
-                self.workflow(id)?["schedule"]["releaseState"] = json!("OFFLINE");
+            ["schedules", id, state @ ("offline" | "online")] => {
+                self.workflow(id)?["schedule"]["releaseState"] = json!(state.to_uppercase());
                 Some(Value::Null)
             }
             _ => None,
@@ -145,7 +145,7 @@ impl State {
             url.path().strip_prefix("/dolphinscheduler/")?,
             url.query_pairs().into_owned().collect::<Query>(),
         );
-        let method = if path.ends_with("/offline") { "POST" } else { "GET" };
+        let method = if path.ends_with("line") { "POST" } else { "GET" };
         if request.method != method || request.headers.get("token")? != TOKEN {
             return None;
         }

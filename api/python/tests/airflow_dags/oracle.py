@@ -73,8 +73,8 @@ def prepare_api_server() -> None:
     server.InProcessExecutionAPI = functools.cache(server.InProcessExecutionAPI)
     connect = supervisor.InProcessTestSupervisor._api_client
 
-    def with_header(dag: object = None) -> Any:
-        client = connect(dag)
+    def with_header(*arguments: object) -> Any:
+        client = connect(*arguments)
         client.headers["content-type"] = "application/json"
         return client
 

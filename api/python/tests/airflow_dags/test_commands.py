@@ -111,7 +111,7 @@ def test_a_missing_or_unknown_airflow_is_named(tmp_path: Path, newest_airflow: A
     command = ["airflow", "check", "repo", "--python=bare/bin/python"]
     assert "bare/bin/python has no Airflow" in user.cli(*command, code=1)
     packages = next(tmp_path.glob("bare/lib/*/site-packages"))
-    for version in ("2.11.2", "3.99.0"):
+    for version in ("2.11.2", "4.0.0"):
         text = f"Name: apache-airflow\nVersion: {version}\n"
         user.add(f"{packages}/apache_airflow-0.dist-info/METADATA", text)
         assert f"has Airflow {version}, which Quorate cannot run" in user.cli(*command, code=1)

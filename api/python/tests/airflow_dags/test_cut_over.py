@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Callable
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
+from cluster import BINARY
 
 from .harness import Airflow, Quorate
 from .scheduler import Scheduler, eventually, postgres, running
@@ -132,3 +136,76 @@ def test_rows_after_a_cut_over_equal_those_of_airflow(
     user.cli("schedule", "resume", "report")
     await_runs(6)
     assert user.notes() == expected
+
+
+COUNTER = """
+from datetime import datetime
+from airflow.timetables.interval import CronDataIntervalTimetable
+days = {"start_date": datetime(2024, 3, 1), "end_date": datetime(2024, 3, LAST)}
+schedule = CronDataIntervalTimetable("0 0 * * *", "UTC")
+with DAG("count", schedule=schedule, catchup=True, max_active_runs=1, **days):
+    @task(depends_on_past=True)
+    def load(ti=None, ds=None):
+        last = ti.xcom_pull(task_ids="load", key="total", map_indexes=-1, include_prior_dates=True)
+        total = (last or 0) + 1
+        if Variable.get("target") == "real":
+            note(ds, total, Variable.get("mark", None))
+            wait_for("go") if ds == "2024-03-03" else None
+        Variable.set("mark", ds)
+        ti.xcom_push("total", total)
+        return Variable.get("target") if ds == "2024-03-02" else None
+    load()
+with DAG("retired", schedule="@daily"):
+    task(note)("retired")
+"""
+
+
+@pytest.mark.long
+def test_a_site_is_compared_cut_over_and_moved_back(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
+    user, trial = User(tmp_path, newest_airflow, quorate), f"--namespace={quorate.namespace}-trial"
+    user.dag("site", COUNTER.replace("LAST", "3"))
+    user.cli("namespace", "create", trial.partition("=")[2])
+    user.cli("variable", "set", "target", "copy", trial)
+    user.apply(trial)
+    user.cli("schedule", "resume", "count", trial)
+    with postgres() as database, running(newest_airflow, tmp_path / "repo", 2, database) as real:
+        old = ["--airflow", real.base, "--days=3660"]
+        move = ["migrate", "cutover", *old, "--yes"]
+
+        def extend(last: int) -> None:
+            user.dag("site", COUNTER.replace("LAST", str(last)))
+            real.request(f"parseDagFile/{real.request('dags/count')['file_token']}", method="PUT")
+
+        real.request("variables", {"key": "target", "value": "real"})
+        pause(real, False, "count")
+        eventually("the third date runs", lambda: user.waiting("go"))
+        eventually(
+            "the trial ends", lambda: user.cli("dates", "count", trial).count("succeeded") > 2
+        )
+        said = user.cli("migrate", "compare", *old, trial, code=1)
+        assert 'XCom return_value of load is "real" in Airflow, and "copy" here' in said
+        assert "1 date the same" in said and "1 finding" in said
+
+        user.apply()
+        assert "these variables: target, mark" in user.cli(*move, code=7)
+        command = [BINARY, *move, "--overwrite"]
+        with Popen(command, env=user.env, stderr=PIPE, text=True, process_group=0) as first:
+            assert first.stderr and any("waiting: count" in it for it in first.stderr)
+            (tmp_path / "go").touch()
+            eventually("the DAG is paused", lambda: real.request("dags/count")["is_paused"])
+            os.killpg(first.pid, signal.SIGKILL)
+        assert "1 workflow in Quorate" in user.cli(*move, "--overwrite")
+
+        extend(5)
+        user.apply()
+        eventually(
+            "five dates have run", lambda: len((tmp_path / "ledger").read_text().splitlines()) == 5
+        )
+        assert "1 workflow in Airflow" in user.cli(*move, "--back", "--overwrite")
+        extend(7)
+        settle(real, 7)
+        assert real.request("dags/retired")["is_paused"]
+    marks = [None, *(f"2024-03-0{day}" for day in range(1, 7))]
+    assert user.notes() == [f"2024-03-0{at} {at} {mark}" for at, mark in enumerate(marks, 1)]

@@ -193,3 +193,15 @@ def test_a_task_says_what_has_changed_since_apply(
     second = log()
     assert "'0 9 * * *', but '0 3 * * *' was applied" in second
     assert "the param at" in second and "the param fixed" not in second
+
+
+def test_a_later_release_is_probed(tmp_path: Path, newest_airflow: Airflow) -> None:
+    user = User(tmp_path, newest_airflow)
+    user.dag("one", ONE_TASK.format("'one'"))
+    metadata = "Metadata-Version: 2.1\nName: apache-airflow-core\nVersion: 3.99.0\n"
+    user.add("later/apache_airflow_core-3.99.0.dist-info/METADATA", metadata)
+    user.env["PYTHONPATH"] = str(tmp_path / "later")
+    assert "[airflow-untested]" in user.cli("airflow", "check", "repo")
+    change = "import airflow.sdk.execution_time.task_runner as it\ndel it._prepare"
+    user.add("later/sitecustomize.py", change)
+    assert "no attribute '_prepare'" in user.cli("airflow", "check", "repo", code=1)

@@ -163,3 +163,15 @@ def test_mounts_follow_the_configured_dag_folder(tmp_path: Path, newest_airflow:
     user.add("repo/shop/flows/reads.py", f"from airflow.sdk import DAG, task\n{dag}")
     said = user.cli("airflow", "check", "repo")
     assert "tasks see the applied files at /opt/airflow/shop," in said
+
+
+def test_the_first_task_imports_from_a_mounted_pythonpath(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
+    user, old = User(tmp_path, newest_airflow, quorate), tmp_path / "app/lib"
+    user.add("repo/lib/shared.py", "WORD = 'found'")
+    user.dag("reads", "import shared\nwith DAG('reads'): task(note)(shared.WORD)")
+    user.cli("environment", "set", "site", f"PYTHONPATH={old}")
+    user.apply(f"--mount=lib:{old}", "--environment=site")
+    user.cli("submit", "reads", "--wait")
+    assert user.notes() == ["found"]

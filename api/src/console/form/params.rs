@@ -32,7 +32,9 @@ pub(crate) fn is_template(value: &Value) -> bool {
 }
 
 fn is_allowed(param: &ParamView, value: &Value) -> bool {
-    value.is_null() || param.choices.is_empty() || param.choices.iter().any(|it| text(it) == text(value))
+    value.is_null()
+        || param.choices.is_empty()
+        || param.choices.iter().any(|it| text(it) == text(value))
 }
 
 impl Params<'_> {

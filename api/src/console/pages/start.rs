@@ -110,13 +110,7 @@ impl Earlier {
         {
             (vars, parent) = (above.vars.into_iter().chain(vars).collect(), above.parent);
         }
-        Ok(Self {
-            params,
-            logical_time,
-            old_date,
-            labels: run.labels,
-            vars,
-        })
+        Ok(Self { params, logical_time, old_date, labels: run.labels, vars })
     }
 
     fn params<'p>(&'p self, workflow: &'p WorkflowView) -> Params<'p> {

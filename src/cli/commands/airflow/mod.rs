@@ -6,7 +6,7 @@
 pub mod apply;
 pub mod check;
 pub mod folder;
-mod past;
+pub(crate) mod past;
 mod problem;
 pub mod run;
 pub mod settings;

@@ -13,6 +13,7 @@ use quorate_runtime::text_file;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::{ImportAssetEventsRequest, ImportDateRequest};
 use quorate_wire::time::Time;
+use quorate_wire::view::WorkflowView;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -25,33 +26,35 @@ use crate::render::stdio::{eprint_line, stdout};
 use crate::session::exit::{Exit, Failure};
 use crate::session::{python, transfer};
 
+pub(crate) const RUNS_DEFAULT: u32 = 500;
+
 /// The options of `airflow import` that copy runs.
 #[derive(Debug, clap::Args)]
-pub(super) struct PastArgs {
+pub(crate) struct PastArgs {
     /// Copy recent runs, task states and XComs to the applied DAGs
     #[arg(long, requires = "from_url")]
-    pub(super) results: bool,
+    pub(crate) results: bool,
     /// Airflow's web server; set AIRFLOW_USERNAME and AIRFLOW_PASSWORD, or AIRFLOW_TOKEN
     #[arg(long, value_name = "URL", requires = "results")]
-    from_url: Option<String>,
+    pub(crate) from_url: Option<String>,
     /// File with a token for Airflow's API
     #[arg(long, value_name = "FILE", requires = "results")]
-    from_token_file: Option<PathBuf>,
+    pub(crate) from_token_file: Option<PathBuf>,
     /// Copy only this DAG (repeatable)
     #[arg(long = "dag", value_name = "DAG_ID", requires = "results")]
-    dags: Vec<String>,
+    pub(crate) dags: Vec<String>,
     /// Copy the runs of this many days
     #[arg(long, value_name = "N", default_value_t = 62, requires = "results", value_parser = clap::value_parser!(u32).range(1..=3660))]
-    days: u32,
+    pub(crate) days: u32,
     /// Copy at most this many of each DAG's newest runs
-    #[arg(long, value_name = "N", default_value_t = 500, requires = "results", value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    runs: u32,
+    #[arg(long, value_name = "N", default_value_t = RUNS_DEFAULT, requires = "results", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) runs: u32,
     /// Fail unless the DAGs are paused in Airflow, their runs have ended and the variables agree; copy pending asset events
     #[arg(long = "final", requires = "results")]
-    is_final: bool,
+    pub(crate) is_final: bool,
     /// With --final, keep this variable as it is here, whatever Airflow has (repeatable)
     #[arg(long = "keep-variable", value_name = "KEY", requires = "is_final")]
-    kept: Vec<String>,
+    pub(crate) kept: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -61,18 +64,111 @@ struct Fatal {
     is_denied: bool,
 }
 
-/// The result of the first request.
+/// A running Airflow.
 #[derive(Deserialize)]
-struct Site {
+pub(crate) struct Site {
     /// The API's address and credentials, for the later requests.
     session: Value,
-    dags: Vec<String>,
+    pub(crate) dags: Vec<String>,
+    #[serde(skip)]
+    pub(crate) interpreter: PathBuf,
+}
+
+impl Site {
+    /// Signs in. Also returns the ids of the chosen DAGs of the namespace.
+    pub(crate) async fn open(
+        client: &Client,
+        args: &PastArgs,
+        interpreter: &Path,
+    ) -> anyhow::Result<(Self, Vec<String>)> {
+        // The path is not quoted, in case it is the token itself.
+        let token = args.from_token_file.as_deref().map(text_file::read).transpose();
+        let token = token.map_err(|_| {
+            Failure::new(Exit::Usage, "could not read the file of --from-token-file")
+        })?;
+        let stored = undefined(client, &[], &selector()?).await?;
+        let mut names = Vec::from_iter(
+            stored.iter().filter_map(|it| it.rsplit("::").next()).map(str::to_owned),
+        );
+        if let Some(id) = args.dags.iter().find(|id| !names.contains(id)) {
+            return Err(not_applied(&format!("the namespace has no DAG {id}")));
+        } else if names.is_empty() {
+            return Err(not_applied("the namespace has no DAG"));
+        }
+        names.retain(|name| args.dags.is_empty() || args.dags.contains(name));
+        let site: Self = ask(interpreter, &json!({"url": args.from_url, "token": token}))?;
+        Ok((Self { interpreter: interpreter.to_owned(), ..site }, names))
+    }
+
+    pub(crate) fn ask<T: DeserializeOwned>(&self, mut request: Value) -> anyhow::Result<T> {
+        request["session"] = self.session.clone();
+        ask(&self.interpreter, &request)
+    }
+
+    /// Reads the runs of a DAG, except those whose labels are `known`.
+    pub(crate) async fn past(
+        &self,
+        client: &Client,
+        args: &PastArgs,
+        workflow: &WorkflowView,
+        known: Vec<BTreeMap<Name, String>>,
+    ) -> anyhow::Result<Past> {
+        let name = workflow.name.local_str();
+        let first = match client.workflow_version(name, 1).await {
+            Err(error) if error.status() == Some(404) => workflow.created_at,
+            found => found?.created_at,
+        };
+        self.ask(json!({
+            "dag": name, "workflow": workflow, "days": args.days, "runs": args.runs,
+            "known": known, "is_final": args.is_final, "applied_at": first,
+        }))
+    }
+
+    /// Copies the variables that differ, to the cluster or back. Only the user knows which side has
+    /// the newer value, because DAGs may move one at a time.
+    pub(crate) async fn settle(
+        &self,
+        client: &Client,
+        args: &PastArgs,
+        is_back: bool,
+        dry_run: bool,
+        overwrite: bool,
+    ) -> anyhow::Result<()> {
+        let snapshot = settings::snapshot(client).await?;
+        let request = json!({"snapshot": snapshot, "kept": args.kept, "is_back": is_back});
+        let Variables { differing, values, unknown } = self.ask(request)?;
+        let list = |keys: &[String]| quorate_runtime::escape::line(&keys.join(", ")).to_string();
+        if !unknown.is_empty() {
+            eprint_line(format_args!(
+                "these variables are secret, and were not compared: {}; if tasks change one, copy \
+                 it yourself",
+                list(&unknown)
+            ));
+        }
+        if differing.is_empty() {
+            return Ok(());
+        }
+        if !overwrite {
+            let message =
+                format!("Airflow has other values of these variables: {}", list(&differing));
+            let whose = if is_back { "give it those of the cluster" } else { "take Airflow's" };
+            let hint =
+                format!("pass --overwrite to {whose}, and --keep-variable KEY for each exception");
+            return Err(Failure::new(Exit::Conflict, message).hint(hint).into());
+        }
+        if !dry_run && is_back {
+            self.ask::<()>(json!({"call": "set_variables", "arguments": [snapshot, differing]}))?;
+        } else if !dry_run {
+            values.store(client).await?;
+        }
+        print(&[], &format!("variables copied: {}", list(&differing)), dry_run)
+    }
 }
 
 /// The past of one DAG.
 #[derive(Deserialize)]
-struct Past {
-    runs: Vec<ImportDateRequest>,
+pub(crate) struct Past {
+    pub(crate) runs: Vec<ImportDateRequest>,
     unchanged: usize,
     /// By the name of the schedule.
     events: BTreeMap<Name, ImportAssetEventsRequest>,
@@ -114,41 +210,25 @@ struct Variables {
 }
 
 /// Copies the runs and prints a report.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     client: &Client,
     args: &PastArgs,
     interpreter: &Path,
     dry_run: bool,
     overwrite: bool,
 ) -> anyhow::Result<Exit> {
-    // The path is not quoted, in case it is the token itself.
-    let token = args.from_token_file.as_deref().map(text_file::read).transpose();
-    let token = token
-        .map_err(|_| Failure::new(Exit::Usage, "could not read the file of --from-token-file"))?;
-    let stored = undefined(client, &[], &selector()?).await?;
-    let mut names: Vec<&str> = stored.iter().filter_map(|it| it.rsplit("::").next()).collect();
-    if let Some(id) = args.dags.iter().find(|id| !names.contains(&id.as_str())) {
-        return Err(not_applied(&format!("the namespace has no DAG {id}")));
-    } else if names.is_empty() {
-        return Err(not_applied("the namespace has no DAG"));
-    }
-    names.retain(|name| args.dags.is_empty() || args.dags.iter().any(|id| id == name));
-    let site: Site = ask(interpreter, &json!({"url": args.from_url, "token": token}))?;
+    let (site, names) = Site::open(client, args, interpreter).await?;
     let (mut lines, mut pending, mut misfits) = (Vec::new(), Vec::new(), Vec::new());
     let (mut dags, mut copied, mut unchanged) = (0, 0, 0);
     let bar = transfer::items("copying", names.len());
-    for name in names {
+    for name in &names {
         bar.inc(1);
         if !site.dags.iter().any(|it| it == name) {
             lines.push(format!("{name}: Airflow has no such DAG, or its user cannot see it"));
             continue;
         }
         let workflow = client.workflow(name).await?;
-        let request = json!({
-            "session": site.session, "dag": name, "workflow": workflow, "days": args.days,
-            "runs": args.runs, "known": known(client, name).await?, "is_final": args.is_final,
-        });
-        let past: Past = ask(interpreter, &request)?;
+        let past = site.past(client, args, &workflow, known(client, name).await?).await?;
         copied +=
             if dry_run { past.runs.len() } else { store(client, name, &past, &mut lines).await? };
         for (schedule, events) in past.events.iter().filter(|_| !dry_run && past.pending.is_empty())
@@ -181,9 +261,7 @@ pub(super) async fn copy(
         return Err(failure.hint("let their runs end, pause them, and repeat").into());
     }
     if args.is_final {
-        let snapshot = settings::snapshot(client).await?;
-        let request = json!({"session": site.session, "snapshot": snapshot, "kept": args.kept});
-        settle(client, &ask(interpreter, &request)?, dry_run, overwrite).await?;
+        site.settle(client, args, false, dry_run, overwrite).await?;
     }
     if !misfits.is_empty() {
         let failure = Failure::new(Exit::Conflict, "some schedules do not continue Airflow's");
@@ -214,36 +292,6 @@ async fn store(
         }
     }
     Ok(stored)
-}
-
-/// Only the user knows which side has the newer value, because DAGs may move one at a time.
-async fn settle(
-    client: &Client,
-    variables: &Variables,
-    dry_run: bool,
-    overwrite: bool,
-) -> anyhow::Result<()> {
-    let Variables { differing, values, unknown } = variables;
-    let list = |keys: &[String]| quorate_runtime::escape::line(&keys.join(", ")).to_string();
-    if !unknown.is_empty() {
-        eprint_line(format_args!(
-            "these variables are secret, and were not compared: {}; if tasks change one, export \
-             it again, and import it with --overwrite",
-            list(unknown)
-        ));
-    }
-    if differing.is_empty() {
-        return Ok(());
-    }
-    if !overwrite {
-        let message = format!("Airflow has other values of these variables: {}", list(differing));
-        let hint = "pass --overwrite to take Airflow's, and --keep-variable KEY for each exception";
-        return Err(Failure::new(Exit::Conflict, message).hint(hint).into());
-    }
-    if !dry_run {
-        values.store(client).await?;
-    }
-    print(&[], &format!("variables copied: {}", list(differing)), dry_run)
 }
 
 fn print(lines: &[String], summary: &str, dry_run: bool) -> anyhow::Result<()> {

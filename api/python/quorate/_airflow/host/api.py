@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from . import assets, sdk
-from .contract import API_VERSIONS, Json, group_members, stored_id
+from .contract import Json, group_members, stored_id
 from .handover import Handover
 from .instance import NotYet, Refused, now, parse_time
 from .launch import Launcher
@@ -56,6 +56,12 @@ class Response:
 
 NOT_FOUND = Response(404, {"detail": {"reason": "not_found"}})
 
+# To ignore another query parameter, such as a filter of a later Airflow, would give a wrong answer.
+_NAMES = """after ascending before dag_id dag_result include_prior_dates limit logical_date
+    logical_dates map_index mapped_length name offset prefix run_ids start state states step stop
+    task_group_id task_ids try_number uri"""
+_PARAMETERS = frozenset(_NAMES.split())
+
 Handler = Callable[..., Any]
 _ROUTES: list[tuple[str, re.Pattern[str], Handler]] = []
 
@@ -87,10 +93,10 @@ class Api:
         self._run_fields = run_fields
         self._map_length_max = map_length_max
 
-    def answer(self, version: str, method: str, path: str, query: str, content: bytes) -> Response:
-        if version not in API_VERSIONS:
-            raise Refused(f"version {version} of the Task Execution API is not supported")
+    def answer(self, method: str, path: str, query: str, content: bytes) -> Response:
         request = Request(parse_qs(query), self.launcher.rename(content))
+        if unknown := ", ".join(sorted(request.query.keys() - _PARAMETERS)):
+            raise Refused(f"the task passed {unknown} to {path}, which Quorate does not support")
         for verb, pattern, handler in _ROUTES:
             match = verb == method and pattern.fullmatch(path.lstrip("/"))
             if match:
@@ -112,18 +118,22 @@ class Api:
             started = sum(index >= 0 for index, _ in self.runs.instances_of(own, name))
             length = started or map_length(formula, self.xcoms)
             indexes[name] = None if length is None else list(range(length))
+        is_counted = "expanded_ti_count" in sdk.models.TIRunContext.model_fields
         return {
             "dag_run": self._describe(own),
             "max_tries": me.try_number - 1 + me.retries_left,
             "should_retry": me.retries_left > 0,
             "task_reschedule_count": me.saved.get("reschedules", 0),
             "upstream_map_indexes": indexes,
+            "expanded_ti_count": self._own_count if is_counted and me.map_index >= 0 else None,
             "start_date": me.saved["started"],
         }
 
     @_route("PATCH", "task-instances/ID/state")
     def report(self, request: Request) -> None:
-        self.instance.report = self.instance.report or request.body
+        # This state only says that the process has reported none.
+        if request.body["state"] != "server_terminated":
+            self.instance.report = self.instance.report or request.body
         self.label = request.body.get("rendered_map_index") or self.label
 
     @_route("PUT", "task-instances/ID/heartbeat")
@@ -132,6 +142,10 @@ class Api:
 
     @_route("PUT", "task-instances/ID/rtif")
     def keep_rendered(self, request: Request) -> None:
+        self.rendered = request.body
+
+    @_route("PATCH", "task-instances/ID/dag-run-note")
+    def keep_note(self, request: Request) -> None:
         self.rendered = request.body
 
     @_route("PATCH", "task-instances/ID/rendered-map-index")

@@ -33,25 +33,15 @@ IN_RUN = "in-run"
 
 SCHEMAS_BYTES_MAX = 8 * 1024
 
-# The versions of the Task Execution API that the stand-in implements. That of Airflow 3.0.0 is
-# left out, because its supervisor hangs if a task is stopped during a request.
-API_VERSIONS = ("2025-08-10", "2025-11-05", "2026-04-06", "2026-06-30")
+# The first version of the Task Execution API that the stand-in implements. The supervisor of
+# Airflow 3.0.0 hangs if a task is stopped during a request.
+API_VERSION_MIN = "2025-08-10"
 
 # This package, seen from the top of the bundle. So PYTHONPATH stays the user's own.
 _SHIPPED = "_quorate.quorate._airflow.host"
 
 # A value with an expression belongs to the attempt, so all DAGs can share one warm process.
 _PER_ATTEMPT = '${{ "" }}'
-
-
-def version_problem(release: str, api_version: str) -> str | None:
-    """Return why tasks cannot run with an Airflow release, if they cannot."""
-    if api_version in API_VERSIONS:
-        return None
-    return (
-        f"Airflow {release} uses version {api_version} of the Task Execution API, which Quorate "
-        "does not support; install Airflow 3.0.6, 3.1.8, 3.2.2 or 3.3.2"
-    )
 
 
 def stored_id(task_id: str) -> str:

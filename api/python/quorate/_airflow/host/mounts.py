@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import filecmp
+import importlib
 import json
 import os
 import signal
@@ -65,6 +66,8 @@ def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
                 home.show()
         if is_entered:
             namespace.drop_capabilities()
+            # Python has remembered the folders of PYTHONPATH that did not exist before the mounts.
+            importlib.invalidate_caches()
         yield
 
 

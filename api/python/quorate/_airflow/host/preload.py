@@ -18,7 +18,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from .. import layout
-from . import contract
+from . import contract, probe
 
 # Modules that nearly every attempt would import. No release has all of them.
 _LAZY_MODULES = (
@@ -55,8 +55,7 @@ def _find_problem() -> str | None:
             f"{sys.executable} has no Airflow 3; apply the DAG with --requirements, or with a "
             "--worker-venv that exists on this worker, outside the folders that isolation hides"
         )
-    models = import_module("airflow.sdk.api.datamodels._generated")
-    return contract.version_problem(import_module("airflow").__version__, models.API_VERSION)
+    return probe.problem()
 
 
 def _load() -> None:

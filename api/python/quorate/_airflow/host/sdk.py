@@ -10,7 +10,7 @@ from typing import Any
 client: Any = import_module("airflow.sdk.api.client")
 comms: Any = import_module("airflow.sdk.execution_time.comms")
 conf: Any = import_module("airflow.configuration").conf
-httpx: Any = import_module("httpx")
+httpx: Any = getattr(client, "httpx2", None) or client.httpx
 models: Any = import_module("airflow.sdk.api.datamodels._generated")
 pydantic: Any = import_module("pydantic")
 structlog: Any = import_module("structlog")

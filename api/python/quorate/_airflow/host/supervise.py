@@ -22,7 +22,16 @@ from .runner import Runner
 ON_KILL_SECONDS = 5
 
 
-class _Process(sdk.supervisor.ActivitySubprocess):  # type: ignore[misc]
+class _InOwnGroup(sdk.supervisor.WatchedSubprocess):  # type: ignore[misc]
+    """Keeps the task in the attempt's process group, which the worker kills."""
+
+    @classmethod
+    def start(cls, **options: Any) -> Any:
+        options.pop("new_process_group", None)
+        return super().start(**options)
+
+
+class _Process(sdk.supervisor.ActivitySubprocess, _InOwnGroup):  # type: ignore[misc]
     is_stopped = False
 
     def _monitor_subprocess(self) -> None:
@@ -119,11 +128,9 @@ class Supervisor:
         return {**notes, **self._problem}
 
     def _answer(self, request: Any) -> Any:
-        version, url = request.headers["airflow-api-version"], request.url
+        url = request.url
         try:
-            response = self.api.answer(
-                version, request.method, url.path, url.query.decode(), request.read()
-            )
+            response = self.api.answer(request.method, url.path, url.query.decode(), request.read())
             if self.api.rendered:
                 self.log.details(self.api.rendered)
                 self.api.rendered = {}
@@ -162,4 +169,7 @@ def explain(error: Exception, log: Log) -> Json:
 
 
 def _escape(path: str) -> str:
+    # Airflow 3.4 escapes these itself.
+    if path.startswith("connections/") and sdk.models.API_VERSION >= "2026-10-30":
+        return path
     return path.replace("%", "%25").replace("?", "%3F").replace("#", "%23")

@@ -52,12 +52,13 @@ def parse(request: Request) -> dict[str, Any]:
     conf = installation.load(request, options)
     options = config.without_defaults(options, conf)
     problems += config.check_dropped(request, others, conf) + installation.check_policy()
+    problems += installation.check_tested()
     problems += config.check_bundles(request, others) + deployment.check(request, given)
     shared["env"] = {name: escape(text) for name, text in options.items()}
     shared["env"] |= contract.mounts_env(mounted)
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
-    found = import_module("airflow.utils.file").list_py_file_paths(str(folder))
+    found = installation.dag_files(folder)
     files = sorted(Path(path) for path in found if not is_installed(f"/{request.relative(path)}"))
     if len(files) > 1:
         with warnings.catch_warnings(record=True):

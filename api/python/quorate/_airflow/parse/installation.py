@@ -8,16 +8,17 @@ import shutil
 import sys
 import traceback
 from importlib import import_module, metadata
+from pathlib import Path
 from typing import Any
 
 from .. import layout
-from ..host.contract import version_problem
+from ..host import probe
 from .report import Fatal, Problem
 from .request import Request
 from .shell import SETTINGS
 
-OLDEST, NEWEST = (3, 0, 6), (3, 3)
-SUPPORTED = "Airflow 3.0.6 to 3.3"
+OLDEST, NEWEST = (3, 0, 6), (3, 4)
+SUPPORTED = "Airflow 3.0.6 to 3.4"
 ADVICE = f"install {SUPPORTED} with the packages of your DAGs, and name its Python with --python"
 
 
@@ -27,11 +28,21 @@ def version() -> str:
             text = metadata.version(package)
         except metadata.PackageNotFoundError:
             continue
-        numbers = tuple(map(int, re.findall(r"\d+", text)[:3]))
-        if numbers < OLDEST or numbers[:2] > NEWEST:
+        if _numbers(text) < OLDEST or _numbers(text)[0] > NEWEST[0]:
             raise Fatal(f"{sys.executable} has Airflow {text}, which Quorate cannot run", ADVICE)
         return text
     raise Fatal(f"{sys.executable} has no Airflow", ADVICE)
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"\d+", version)[:3]))
+
+
+def check_tested() -> list[Problem]:
+    if _numbers(version())[:2] <= NEWEST:
+        return []
+    message = f"Airflow {version()} has the interfaces that Quorate uses, but is untested"
+    return [Problem("", None, message, f"Quorate is tested with {SUPPORTED}", "airflow-untested")]
 
 
 def local_env(request: Request) -> dict[str, str]:
@@ -70,8 +81,7 @@ def load(request: Request, options: dict[str, str]) -> Any:
             f"could not import Airflow: {error!r} ({last.filename}, line {last.lineno})",
             f"check airflow.cfg, airflow_local_settings.py and the packages of {sys.executable}",
         ) from None
-    api = import_module("airflow.sdk.api.datamodels._generated").API_VERSION
-    if problem := version_problem(version(), api):
+    if problem := probe.problem():
         raise Fatal(problem, "name the Python of that release with --python")
     return import_module("airflow.configuration").conf
 
@@ -105,3 +115,18 @@ def dag_bag() -> Any:
         if error.name != "airflow.dag_processing.dagbag":
             raise
         return import_module("airflow.models.dagbag").DagBag
+
+
+def dag_files(folder: Path) -> list[str]:
+    """Return the files that Airflow would parse."""
+    files = import_module("airflow.utils.file")
+    if _numbers(version()) < (3, 4):
+        return list(files.list_py_file_paths(str(folder)))
+    bag = dag_bag()(str(folder), collect_dags=False, bundle_path=folder)
+    is_safe = import_module("airflow.configuration").conf.getboolean(
+        "core", "dag_discovery_safe_mode"
+    )
+    listed = (repr(it) for _, it in bag._find_definitions(folder, safe_mode=is_safe))
+    # A file that Airflow cannot list fails again when it is parsed. An archive counts as one file.
+    paths = [folder / it for it in (*listed, *bag.import_errors)]
+    return list({str(files.find_enclosing_file(it)) for it in paths})

@@ -1,4 +1,4 @@
-"""Answers one request of `airflow import --results` from stdin, in the file `argv[2]`."""
+"""Answers one request of `airflow import --results` or `migrate` from stdin, in the file `argv[2]`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
-from . import variables
+from . import move, variables
 from .convert import Past
 from .site import Failed, Site
 
@@ -17,7 +17,10 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     request = json.load(sys.stdin.buffer)
     try:
-        if "snapshot" in request:
+        if "call" in request:
+            function = getattr(move, request["call"])
+            result = {"Ok": function(Site(**request["session"]), *request["arguments"])}
+        elif "snapshot" in request:
             result = {"Ok": variables.compare(Site(**request.pop("session")), **request)}
         elif "session" in request:
             result = {"Ok": Past(Site(**request.pop("session")), **request).read()}

@@ -19,7 +19,7 @@ from ..dates.cron import INSTANT, UTC, Cron
 from ..dates.runs import RUN_ID_LABEL, RunDates, imported_labels, interval_of, parse_time
 from ..host.contract import ASSET_EVENTS, ASSET_FACTS, stored_id
 from . import next_run, printed
-from .site import MASK, Failed, Json, Site, path
+from .site import MASK, RETURNED, Failed, Json, Site, path
 
 # The state and the end of an imported run. It is copied again if they change.
 STATE_LABEL = "airflow-ended"
@@ -49,6 +49,8 @@ class Past:
     # The labels of the runs that the cluster has imported, newest first.
     known: list[Json]
     is_final: bool
+    # When the DAG was first stored in the cluster. Its pause for the cut-over is later.
+    applied_at: str
     notes: list[str] = field(default_factory=list)
     pending: list[str] = field(default_factory=list)
 
@@ -59,7 +61,7 @@ class Past:
         for run in islice(self.site.runs(self.dag, state=["queued", "running"]), 10):
             self.pending.append(f"run {run['dag_run_id']} has not ended")
         stored = {it.get(RUN_ID_LABEL): it.get(STATE_LABEL) for it in reversed(self.known)}
-        chosen = self._choose()
+        chosen = [it for it in self._choose() if not it["dag_run_id"].startswith(RETURNED)]
         changed = [it for it in chosen if stored.get(it["dag_run_id"]) != _state(it)]
         sent = self._sent_events() if changed else {}
         with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
@@ -184,9 +186,7 @@ class Past:
     def _instances(self, run_id: str, sent: dict[tuple[str, str, int], Json]) -> Json:
         base = path("dags", self.dag, "dagRuns", run_id, "taskInstances")
         views: dict[tuple[str, int], Json] = {}
-        for it in self.site.items(
-            base, "task_instances", **{} if self.site.is_old else {"order_by": "id"}
-        ):
+        for it in self.site.instances(self.dag, run_id):
             if it["state"] == "removed":
                 continue
             state, place = _STATES.get(it["state"], "waiting"), (it["task_id"], it["map_index"])
@@ -233,25 +233,30 @@ class Past:
         return sent
 
     def _queued(self, condition: object) -> Json:
-        """Return the events since the last run that assets have started.
+        """Return the events since the last run that assets have started, or since the first apply.
 
         That includes the events during the pause for the cut-over, which Airflow has not queued.
         """
         runs = islice(self.site.runs(self.dag), 10 * self.runs)
-        last = next((it for it in runs if it["run_type"] == "asset_triggered"), None)
-        since = parse_time(last["run_after"]) if last else None
+        last = next((it for it in runs if _is_on_assets(it)), None)
+        since = parse_time(last["run_after"] if last else self.applied_at)
         queued, names = self.site.queued_assets(self.dag), set(_names(condition))
         events: list[Json] = []
         for asset in (it for it in self.site.assets() if it["name"] in names):
-            if since or queued & {asset["id"], asset["uri"]}:
-                found = islice(self.site.events(asset_id=asset["id"]), EVENTS_MAX)
-                events += takewhile(
-                    lambda it: not since or parse_time(it["timestamp"]) > since, found
-                )
+            found = islice(self.site.events(asset_id=asset["id"]), EVENTS_MAX)
+            if last or not queued & {asset["id"], asset["uri"]}:
+                events += takewhile(lambda it: parse_time(it["timestamp"]) > since, found)
+            else:
+                events += found
         if any(MASK in json.dumps(it.get("extra")) for it in events):
             self.notes.append(f"Airflow's API has replaced a value in a pending event with {MASK}")
         events.sort(key=lambda it: parse_time(it["timestamp"]))
         return {"events": [{**_event(it), "time": it["timestamp"]} for it in events]}
+
+
+def _is_on_assets(run: Json) -> bool:
+    kind = "asset_triggered"
+    return bool(run["run_type"] == kind or run["dag_run_id"].startswith(RETURNED + kind))
 
 
 def _state(run: Json) -> str:

@@ -1,4 +1,4 @@
-"""Airflow's REST API: `/api/v2` of Airflow 3, or `/api/v1` of Airflow 2. It is only read."""
+"""Airflow's REST API: `/api/v2` of Airflow 3, or `/api/v1` of Airflow 2."""
 
 from __future__ import annotations
 
@@ -18,8 +18,22 @@ Json = dict[str, Any]
 
 # What the API puts in place of a sensitive value, or of such a part of JSON.
 MASK = "***"
+# Starts the id of a run that only tells Airflow what has run in Quorate.
+RETURNED = "quorate__"
 
 PAGE_ITEMS = 100
+INSTANCES_MAX = 100_000
+# Together, these fields tell the items of any list apart.
+_IDENTITY = (
+    "id",
+    "dag_id",
+    "dag_run_id",
+    "run_id",
+    "execution_date",
+    "task_id",
+    "map_index",
+    "key",
+)
 TIMEOUT_SECONDS = 120
 # The pauses before a request is sent again.
 PAUSES = (0.5, 3.0)
@@ -40,15 +54,18 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
         return None
 
 
-def _send(url: str, authorization: str | None = None, body: Json | None = None) -> Any:
+def _send(
+    url: str, authorization: str | None = None, body: Json | None = None, method: str | None = None
+) -> Any:
     headers = {"Accept": "application/json", "Content-Type": "application/json"}
     headers |= {"Authorization": authorization} if authorization else {}
-    request = urllib.request.Request(url, json.dumps(body).encode() if body else None, headers)
+    data = json.dumps(body).encode() if body else None
+    request = urllib.request.Request(url, data, headers, method=method)
     opener, place = urllib.request.build_opener(_NoRedirects), url.partition("?")[0]
     for pause in (*PAUSES, 0):
         try:
             with opener.open(request, timeout=TIMEOUT_SECONDS) as answer:
-                return json.load(answer)
+                return None if answer.status == 204 else json.load(answer)
         except HTTPError as error:
             advice = _LOGIN if error.code in (401, 403) else "see the log of Airflow's web server"
             failure = Failed(f"{place} answered with status {error.code}", advice, error.code)
@@ -61,6 +78,12 @@ def _send(url: str, authorization: str | None = None, body: Json | None = None) 
             raise Failed(f"{place} did not answer with JSON", "check the URL", 404) from None
         time.sleep(pause)
     raise failure
+
+
+def _check_whole(route: str, count: int, total: int) -> None:
+    if count < total:
+        message = f"Airflow listed only {count} of the {total} items of {route}"
+        raise Failed(message, "the list may have changed meanwhile, so repeat the command")
 
 
 def path(*parts: object) -> str:
@@ -125,14 +148,42 @@ class Site:
             _send(f"{self.base}/{route}?{urlencode(query, doseq=True)}", self.authorization)
         )
 
+    def change(self, method: str, route: str, body: Json | None = None, harmless: int = 0) -> bool:
+        """Return false if Airflow answers with the status `harmless`."""
+        try:
+            _send(f"{self.base}/{route}", self.authorization, body, method)
+        except Failed as error:
+            if error.status == harmless != 0:
+                return False
+            error.help = error.help.replace("may read", "may edit")
+            raise
+        return True
+
     def items(self, route: str, key: str, **query: object) -> Iterator[Json]:
-        offset = 0
+        """Yield each item of a list once. Fail at its end if the pages have left one out."""
+        offset, seen, totals = 0, set(), []
         while True:
             page = self.get(route, limit=PAGE_ITEMS, offset=offset, **query)
-            yield from page[key]
+            for item in page[key]:
+                if (identity := tuple(map(item.get, _IDENTITY))) not in seen:
+                    seen.add(identity)
+                    yield item
             offset += len(page[key])
-            if not page[key] or offset >= page["total_entries"]:
-                return
+            totals.append(page["total_entries"])
+            if not page[key] or offset >= totals[-1]:
+                return _check_whole(route, len(seen), min(totals))
+
+    def instances(self, dag: str, run_id: str) -> list[Json]:
+        route = path("dags", dag, "dagRuns", run_id, "taskInstances")
+        if not self.is_old:
+            return list(self.items(route, "task_instances", order_by="id"))
+        # Airflow 2 cannot order this list, so its pages overlap. This search has no pages.
+        search = {"dag_ids": [dag], "dag_run_ids": [run_id], "page_limit": INSTANCES_MAX}
+        found = _send(
+            f"{self.base}/dags/~/dagRuns/~/taskInstances/list", self.authorization, search
+        )
+        _check_whole(route, len(found["task_instances"]), found["total_entries"])
+        return list(found["task_instances"])
 
     def runs(self, dag: str, **query: object) -> Iterator[Json]:
         """Yield a DAG's runs, newest first."""

@@ -16,7 +16,7 @@ def _parsed(text: str) -> object:
         return text
 
 
-def compare(site: Site, snapshot: Json, kept: list[str]) -> Json:
+def compare(site: Site, snapshot: Json, kept: list[str], is_back: bool) -> Json:
     """Return the keys that differ, their values as an import, and the keys that cannot be read."""
     own, differing, unknown = settings.Snapshot(snapshot), [], []
     plan: Json = {"variables": {}, "connections": {}, "pools": {}, "notes": [], "errors": []}
@@ -25,6 +25,10 @@ def compare(site: Site, snapshot: Json, kept: list[str]) -> Json:
     except Failed as error:
         error.help += ", and variables"
         raise
+    if is_back:
+        # A variable that only Airflow has stays, and one that tasks have created here is new there.
+        theirs = {it["key"]: it for it in entries}
+        entries = [theirs.get(key, {"key": key, "value": ""}) for key in own.variable_keys()]
     for entry in (it for it in entries if it["key"] not in kept):
         key, text = entry["key"], entry.get("value")
         try:

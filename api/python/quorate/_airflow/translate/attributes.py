@@ -99,6 +99,9 @@ def check_task(task: Any, report: Report) -> None:
     if inherits(operator_class(task), "_StubOperator"):
         fix = "start the program with BashOperator"
         report.refuse(task, "is a stub for another language, which is not supported", fix)
+    if inherits(operator_class(task), "LoopGateOperator"):
+        fix = "repeat the work inside one task, or use a Quorate workflow"
+        report.refuse(task, "ends a loop of tasks, which is not supported", fix)
     use = calls.find_use(task, calls.DATABASE)
     if use:
         fix = "there is no such database; use the task's context or `airflow.sdk`"

@@ -3,7 +3,7 @@
 mod inputs;
 mod language;
 mod report;
-mod results;
+pub(crate) mod results;
 mod script;
 mod server;
 mod waits;
@@ -24,7 +24,7 @@ use crate::session::options::Global;
 use crate::session::{namespace, transfer};
 
 /// Arguments of `quorate import`.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct ImportArgs {
     /// Files, directories, or - for standard input
     #[arg(value_name = "PATH", required_unless_present = "from_url")]
@@ -37,7 +37,7 @@ pub struct ImportArgs {
     force: bool,
     /// Time zone of the old scheduler, for definitions that name none
     #[arg(long, value_name = "ZONE", value_parser = zone)]
-    timezone: Option<String>,
+    pub(crate) timezone: Option<String>,
     /// DolphinScheduler release that ran the workflows, such as 3.2.1 [default: detected]
     #[arg(long, value_name = "VERSION")]
     dolphinscheduler_version: Option<quorate_import::DolphinVersion>,
@@ -49,22 +49,22 @@ pub struct ImportArgs {
     crontab: Option<Form>,
     /// Read a running DolphinScheduler, with the token in DOLPHINSCHEDULER_TOKEN
     #[arg(long, value_name = "URL")]
-    from_url: Option<String>,
+    pub(crate) from_url: Option<String>,
     /// Read the DolphinScheduler token from this file instead
     #[arg(long, value_name = "FILE", requires = "from_url")]
-    from_token_file: Option<PathBuf>,
+    pub(crate) from_token_file: Option<PathBuf>,
     /// Read only this DolphinScheduler project; can be repeated
     #[arg(long, value_name = "NAME", requires = "from_url")]
-    project: Vec<String>,
+    pub(crate) project: Vec<String>,
     /// Copy recent results to the imported workflows in the cluster, instead of writing files
     #[arg(long, requires = "from_url", conflicts_with_all = ["out", "paths", "force"])]
     results: bool,
     /// Number of days of results to copy [default: 62]
     #[arg(long, value_name = "N", conflicts_with = "out", value_parser = clap::value_parser!(u64).range(1..=3660))]
-    days: Option<u64>,
+    pub(crate) days: Option<u64>,
     /// With --results, fail unless the schedules are offline and all instances have ended
     #[arg(long = "final", conflicts_with = "out")]
-    is_final: bool,
+    pub(crate) is_final: bool,
     /// Output format of the report
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
     format: ReportFormat,
@@ -96,7 +96,7 @@ enum ReportFormat {
     Json,
 }
 
-fn zone(text: &str) -> Result<String, String> {
+pub(crate) fn zone(text: &str) -> Result<String, String> {
     let unknown = || "use an IANA name, such as Europe/Paris or Asia/Shanghai".to_owned();
     Zone::named(text).map(|_| text.to_owned()).ok_or_else(unknown)
 }

@@ -64,34 +64,25 @@ struct Report {
 /// The instances of each logical date and workflow code. Each has the project that can read it.
 type Dates = BTreeMap<(u64, u64), Vec<(u64, Instance)>>;
 
-struct Transfer {
+pub(crate) struct Transfer {
     runtime: Runtime,
     client: Client,
     history: History<Server>,
     /// By workflow code.
     moved: BTreeMap<u64, Moved>,
     since: u64,
+    /// The server's name, for messages.
+    source: String,
+    stored: BTreeMap<Name, Stored>,
     report: Report,
+    /// If set, the results go here instead of to the cluster.
+    read: Option<BTreeMap<Name, Vec<ImportDateRequest>>>,
 }
 
 /// Copies the results and prints a report.
-pub(super) fn copy(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit> {
-    let (server, source) =
-        server::open(global, args, args.from_url.as_deref().unwrap_or_default())?;
-    let zone = args.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
-    let runtime = Runtime::new()?;
-    let client = runtime.block_on(connect::cluster_client(global))?;
-    let client = match namespace::flag(global)? {
-        Some(only) => client.with_namespace(only),
-        None => client.with_all_namespaces(),
-    };
-    let since = now_ms().saturating_sub(args.days.unwrap_or(DAYS_DEFAULT) * DAY_MS);
-    let (history, moved, report) = (History::new(server, zone), BTreeMap::new(), Report::default());
-    let mut transfer = Transfer { runtime, client, history, moved, since, report };
-    transfer.run(args).map_err(|error| match error.downcast::<rest::Error>() {
-        Ok(error) => server::explain(&source, &error).into(),
-        Err(error) => error,
-    })?;
+pub(crate) fn copy(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit> {
+    let mut transfer = Transfer::open(global, args)?;
+    transfer.run(args.is_final).map_err(|error| explained(&transfer.source, error))?;
     let (mut out, report) = (stdout(), &transfer.report);
     match args.format {
         ReportFormat::Json => print_json(&mut out, report)?,
@@ -117,37 +108,96 @@ pub(super) fn copy(global: &Global, args: &ImportArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Done)
 }
 
+fn explained(source: &str, error: anyhow::Error) -> anyhow::Error {
+    error.downcast::<rest::Error>().map_or_else(|it| it, |it| server::explain(source, &it).into())
+}
+
 impl Transfer {
-    fn run(&mut self, args: &ImportArgs) -> anyhow::Result<()> {
-        let theirs = self.history.workflows(&args.project)?;
-        self.check_zone(args.timezone.as_deref())?;
-        let mut stored = BTreeMap::new();
-        let finding = find_moved(&self.client, &theirs, self.since, &mut stored);
-        self.moved = self.runtime.block_on(finding)?;
-        self.report.workflows = self.moved.len();
-        let absent = theirs.iter().filter(|(code, _)| !self.moved.contains_key(code));
-        self.report
-            .notes
-            .extend(absent.map(|(_, (_, name))| format!("{name} is not in the cluster")));
-        // A schedule makes a command, which makes an instance. Looking in that order misses none.
-        if args.is_final {
-            for (&code, Moved { name, project, .. }) in &self.moved {
-                if self.history.is_scheduled(*project, code)? {
-                    self.report.pending.push(format!("{name}: its schedule is still online"));
-                }
-            }
-            let queued = self.history.queued_commands()?;
-            self.report.pending.extend((queued > 0).then(|| format!("queued commands: {queued}")));
+    /// Finds the workflows that both systems have.
+    pub(crate) fn open(global: &Global, args: &ImportArgs) -> anyhow::Result<Self> {
+        let (server, source) =
+            server::open(global, args, args.from_url.as_deref().unwrap_or_default())?;
+        let zone = args.timezone.as_deref().and_then(Zone::named).unwrap_or_default();
+        let runtime = Runtime::new()?;
+        let client = runtime.block_on(connect::cluster_client(global))?;
+        let client = match namespace::flag(global)? {
+            Some(only) => client.with_namespace(only),
+            None => client.with_all_namespaces(),
+        };
+        let since = now_ms().saturating_sub(args.days.unwrap_or(DAYS_DEFAULT) * DAY_MS);
+        let (history, (moved, stored, report)) = (History::new(server, zone), Default::default());
+        let mut this =
+            Self { runtime, client, history, moved, since, source, stored, report, read: None };
+        let theirs = this.history.workflows(&args.project);
+        let theirs = theirs.map_err(|error| server::explain(&this.source, &error))?;
+        this.check_zone(args.timezone.as_deref())?;
+        let finding = find_moved(&this.client, &theirs, since, &mut this.stored);
+        this.moved = this.runtime.block_on(finding)?;
+        this.report.workflows = this.moved.len();
+        let absent = theirs.iter().filter(|(code, _)| !this.moved.contains_key(code));
+        this.report.notes =
+            absent.map(|(_, (_, name))| format!("{name} is not in the cluster")).collect();
+        Ok(this)
+    }
+
+    pub(crate) fn names(&self) -> BTreeSet<Name> {
+        self.moved.values().map(|it| it.name.clone()).collect()
+    }
+
+    /// Returns the workflows whose schedule is online.
+    pub(crate) fn online(&mut self) -> anyhow::Result<BTreeSet<Name>> {
+        let mut found = BTreeSet::new();
+        for (&code, Moved { name, project, .. }) in &self.moved {
+            found.extend(self.history.is_scheduled(*project, code)?.then(|| name.clone()));
         }
-        let mut dates = self.list()?;
+        Ok(found)
+    }
+
+    /// Takes the schedules of these workflows offline, or puts the newest of each online.
+    pub(crate) fn switch(&mut self, names: &BTreeSet<Name>, is_online: bool) -> anyhow::Result<()> {
+        let verb = if is_online { "online" } else { "offline" };
+        for (&code, Moved { project, .. }) in
+            self.moved.iter().filter(|it| names.contains(&it.1.name))
+        {
+            let all = self.history.schedules(*project, code)?.into_iter().rev();
+            for (id, _) in
+                all.take(if is_online { 1 } else { usize::MAX }).filter(|it| it.1 != is_online)
+            {
+                self.history.api().post(&format!("projects/{project}/schedules/{id}/{verb}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the reasons why DolphinScheduler may still produce results.
+    pub(crate) fn at_work(&mut self) -> anyhow::Result<Vec<String>> {
+        self.list(true)?;
+        Ok(std::mem::take(&mut self.report.pending))
+    }
+
+    /// Returns the results, and stores none.
+    pub(crate) fn read(&mut self) -> anyhow::Result<BTreeMap<Name, Vec<ImportDateRequest>>> {
+        self.moved.values_mut().for_each(|it| it.dates.clear());
+        self.read = Some(BTreeMap::new());
+        self.copy_all(false)?;
+        Ok(self.read.take().unwrap_or_default())
+    }
+
+    fn run(&mut self, is_final: bool) -> anyhow::Result<()> {
+        self.copy_all(is_final)?;
+        let stored = std::mem::take(&mut self.stored);
+        self.check_waits(stored, is_final)
+    }
+
+    fn copy_all(&mut self, is_final: bool) -> anyhow::Result<()> {
+        let mut dates = self.list(is_final)?;
         let bar = transfer::items("copying", dates.len());
         while let Some((&(at, _), _)) = dates.first_key_value() {
             let later = dates.split_off(&(at + 1, 0));
             bar.inc(dates.len() as u64);
             self.copy_time(std::mem::replace(&mut dates, later))?;
         }
-        drop(bar);
-        self.check_waits(stored, args.is_final)
+        Ok(())
     }
 
     fn check_waits(
@@ -201,7 +251,16 @@ impl Transfer {
         Err(Failure::new(Exit::Usage, message).hint(hint))
     }
 
-    fn list(&mut self) -> anyhow::Result<Dates> {
+    fn list(&mut self, is_final: bool) -> anyhow::Result<Dates> {
+        // A schedule makes a command, which makes an instance. Looking in that order misses none.
+        if is_final {
+            let online = self.online()?.into_iter();
+            self.report
+                .pending
+                .extend(online.map(|it| format!("{it}: its schedule is still online")));
+            let queued = self.history.queued_commands()?;
+            self.report.pending.extend((queued > 0).then(|| format!("queued commands: {queued}")));
+        }
         let (mut all, bar) = (Dates::new(), transfer::items("listing", self.moved.len()));
         for (&code, Moved { name, project, .. }) in &self.moved {
             let mut own = Dates::new();
@@ -277,6 +336,12 @@ impl Transfer {
                     &mut request.failed_tasks
                 };
                 list.extend(moved.tasks.get(code).cloned());
+            }
+            if let Some(read) = &mut self.read {
+                // The time of a manual start is not a whole second.
+                request.scheduled = at % 1_000 == 0;
+                read.entry(moved.name.clone()).or_default().push(request);
+                continue;
             }
             let client = namespace::owner(&self.client, &moved.name);
             self.runtime.block_on(client.import_date(moved.name.as_str(), &request))?;

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use hyper::Method;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use indicatif::ProgressBar;
-use quorate_import::rest::{Api, Error, Reply};
+use quorate_import::rest::{Api, Error, Reply, payload};
 use quorate_runtime::http::{EVERYWHERE, HttpRequest, RequestOptions, TlsOptions};
 use quorate_runtime::text_file;
 use tokio::runtime::{Builder, Runtime};
@@ -124,12 +124,17 @@ pub(super) struct Server {
 }
 
 impl Server {
-    fn send(&self, url: &Url) -> Result<Reply, Error> {
+    pub(super) fn post(&self, path: &str) -> Result<(), Error> {
+        let url = self.root.join(path).map_err(|error| Error::Failed(error.to_string()))?;
+        payload(&self.send(Method::POST, &url)?).map(drop)
+    }
+
+    fn send(&self, method: Method, url: &Url) -> Result<Reply, Error> {
         let (trust, timeout) = (&self.trust, self.timeout);
         // A redirect is not followed, so the token reaches only the server that the user named.
         let options = RequestOptions { allowed: &EVERYWHERE, trust, redirects_max: 0, timeout };
         let (url, headers, body) = (url.clone(), self.headers.clone(), bytes::Bytes::new());
-        let request = HttpRequest { method: Method::GET, url, headers, body };
+        let request = HttpRequest { method, url, headers, body };
         let response = self.runtime.block_on(options.download(request, RESPONSE_BYTES_MAX));
         let response = response.map_err(|failure| {
             let kind = if failure.is_transient() { Error::Unreachable } else { Error::Failed };
@@ -152,14 +157,14 @@ impl Api for Server {
             url.query_pairs_mut().extend_pairs(query);
         }
         for pause in PAUSES {
-            match self.send(&url) {
+            match self.send(Method::GET, &url) {
                 Ok(Reply { status: 429 | 502..=504, .. }) | Err(Error::Unreachable(_)) => {
                     std::thread::sleep(pause)
                 }
                 result => return result,
             }
         }
-        self.send(&url)
+        self.send(Method::GET, &url)
     }
 
     fn progress(&mut self, done: usize, total: usize) {

@@ -1,0 +1,182 @@
+//! `migrate cutover`: one side stops, the other learns its results, and only then starts.
+
+use std::time::{Duration, Instant};
+
+use quorate_client::RunQuery;
+use quorate_wire::request::{Attribution, ResumeScheduleRequest};
+use quorate_wire::view::RunState;
+
+use super::old::{Here, Names, Old};
+use super::progress::{Progress, Stage};
+use super::{CutoverArgs, check};
+use crate::render::output::counted;
+use crate::render::stdio::eprint_line;
+use crate::session::confirm::confirm_effect;
+use crate::session::exit::{Exit, Failure};
+use crate::session::options::{Global, user};
+
+const WAIT_DEFAULT: Duration = Duration::from_secs(3_600);
+const POLL_EVERY: Duration = Duration::from_secs(2);
+
+struct Move<'a> {
+    global: &'a Global,
+    here: &'a Here,
+    old: &'a mut dyn Old,
+    progress: Progress,
+    names: Names,
+}
+
+pub(super) fn cutover(
+    global: &Global,
+    here: &Here,
+    old: &mut dyn Old,
+    args: &CutoverArgs,
+) -> anyhow::Result<Exit> {
+    let (progress, names, title) = (Progress::read(here)?, old.names(), old.title());
+    let mut this = Move { global, here, old, progress, names };
+    let moving = if args.back { this.returning() } else { this.leaving()? };
+    let (from, to) = if args.back { ("Quorate", title) } else { (title, "Quorate") };
+    for name in &this.names {
+        let plan = if moving.contains(name) {
+            format!("moves from {from} to {to}")
+        } else {
+            "stays as it is".into()
+        };
+        eprint_line(format_args!("{name} {plan}"));
+    }
+    if !this.progress.at(&moving, &[Stage::Copied, Stage::Told]).eq(&moving) {
+        this.old.check_ready(args.back)?;
+    }
+    if args.dry_run {
+        return Ok(Exit::Done);
+    }
+    let mut problems = Vec::new();
+    if !moving.is_empty() {
+        let count = counted(moving.len(), "workflow");
+        confirm_effect(global, &format!("this stops {count} in {from}, to continue in {to}"))?;
+        if args.back {
+            problems = this.give_back(&moving)?;
+        } else {
+            this.take_over(&moving)?;
+        }
+    }
+    let done =
+        this.progress.at(&this.names, &[if args.back { Stage::Returned } else { Stage::Moved }]);
+    if args.back {
+        problems.extend(check::returned(here, this.old, &moving)?);
+    } else {
+        problems.extend(check::moved(here, this.old, &this.progress.began(&done))?);
+    }
+    check::report(
+        &problems,
+        &format!("{} in {to}", counted(done.len(), "workflow")),
+        Exit::Conflict,
+    )
+}
+
+impl Move<'_> {
+    fn leaving(&mut self) -> anyhow::Result<Names> {
+        let mut names = self.old.active()?;
+        let begun = [Stage::Leaving, Stage::Copied, Stage::Returning, Stage::Told];
+        names.extend(self.progress.at(&self.names, &begun));
+        Ok(names)
+    }
+
+    fn returning(&self) -> Names {
+        let away = [Stage::Leaving, Stage::Copied, Stage::Moved, Stage::Returning, Stage::Told];
+        self.progress.at(&self.names, &away)
+    }
+
+    fn take_over(&mut self, moving: &Names) -> anyhow::Result<()> {
+        let (here, active) = (self.here, self.old.active()?);
+        // What has been copied may run here already, unless the old scheduler has started it again.
+        let copied = &self.progress.at(moving, &[Stage::Copied]) - &active;
+        if let leaving = &(moving - &copied)
+            && !leaving.is_empty()
+        {
+            self.progress.record(here, leaving, Stage::Leaving)?;
+            pause(here, leaving)?;
+            self.old.copy(false)?;
+            wait(self.global, || self.old.stop(leaving))?;
+            self.old.copy(true)?;
+            self.progress.record(here, leaving, Stage::Copied)?;
+        }
+        let mut options = ResumeScheduleRequest::default();
+        options.catch_up = true;
+        for name in moving {
+            for schedule in here.schedules(name)?.iter().filter(|it| it.pause.is_some()) {
+                here.runtime
+                    .block_on(here.owner(name).resume_schedule_with(&schedule.id, &options))?;
+            }
+        }
+        self.progress.record(here, moving, Stage::Moved)
+    }
+
+    fn give_back(&mut self, moving: &Names) -> anyhow::Result<Vec<String>> {
+        let (here, mut problems) = (self.here, Vec::new());
+        // The old scheduler has all that it needs of these.
+        let unmoved = self.progress.at(moving, &[Stage::Leaving, Stage::Told]);
+        if let untold = &(moving - &unmoved)
+            && !untold.is_empty()
+        {
+            self.progress.record(here, untold, Stage::Returning)?;
+            pause(here, untold)?;
+            wait(self.global, || at_work(here, untold))?;
+            problems = self.old.take_back(untold)?;
+            self.progress.record(here, untold, Stage::Told)?;
+        }
+        self.old.start(moving)?;
+        self.progress.record(here, moving, Stage::Returned)?;
+        Ok(problems)
+    }
+}
+
+fn pause(here: &Here, names: &Names) -> anyhow::Result<()> {
+    let why = Attribution { by: user(), reason: "cut-over".to_owned() };
+    for name in names {
+        for schedule in here.schedules(name)?.iter().filter(|it| it.pause.is_none()) {
+            here.runtime.block_on(here.owner(name).pause_schedule(&schedule.id, &why))?;
+        }
+    }
+    Ok(())
+}
+
+fn at_work(here: &Here, names: &Names) -> anyhow::Result<Vec<String>> {
+    let mut found = Vec::new();
+    for name in names {
+        let states = vec![RunState::Queued, RunState::Running, RunState::Paused];
+        let query =
+            RunQuery { workflows: vec![name.to_string()], states, limit: 1, ..RunQuery::default() };
+        let runs = here.runtime.block_on(here.owner(name).runs(&query))?.items;
+        found.extend(runs.iter().map(|it| format!("{name}: run {} has not ended", it.id)));
+    }
+    Ok(found)
+}
+
+/// Repeats a step until it names nothing that is at work.
+fn wait(
+    global: &Global,
+    mut step: impl FnMut() -> anyhow::Result<Vec<String>>,
+) -> anyhow::Result<()> {
+    let (began, mut shown) = (Instant::now(), Vec::new());
+    loop {
+        let found = step()?;
+        if found.is_empty() {
+            return Ok(());
+        }
+        for line in found.iter().filter(|it| !shown.contains(*it)) {
+            eprint_line(format_args!("waiting: {}", quorate_runtime::escape::line(line)));
+        }
+        if began.elapsed() >= global.timeout.unwrap_or(WAIT_DEFAULT) {
+            let failure = Failure::new(
+                Exit::Conflict,
+                "the move is unfinished, because those runs have not ended",
+            );
+            return Err(failure
+                .hint("repeat the command to go on, or reverse it with or without --back")
+                .into());
+        }
+        shown = found;
+        std::thread::sleep(POLL_EVERY);
+    }
+}
