@@ -65,6 +65,7 @@ fn a_cursor_follows_the_successes_and_a_rerun_repeats_its_range() {
 fn a_deploy_that_would_restart_a_cursor_stops() {
     let repo = feed();
     repo.run_days("feed", 1, 1).exits(0);
+    assert_eq!(repo.ledger(), ["eu start.."]);
     let apply = |old: &str, new: &str| {
         repo.write_with_ledger("feed.quorate.yaml", &FEED.replace(old, new));
         repo.apply()
@@ -77,7 +78,7 @@ fn a_deploy_that_would_restart_a_cursor_stops() {
     repo.run("quorate cursor reset feed fetch --to 2024-01-01 --yes").exits(0);
     apply("region: eu", "region: us").exits(0);
     repo.run_days("feed", 2, 2).exits(0);
-    assert_eq!(repo.ledger(), ["eu start..", "us 2024-01-01.."]);
+    assert_eq!(repo.ledger(), ["us 2024-01-01.."]);
 }
 
 #[test]

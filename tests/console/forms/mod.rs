@@ -251,8 +251,9 @@ fn cases() -> Vec<Value> {
 fn is_alike(one: &str, other: &str) -> bool {
     let parts = |path: &str| Vec::from_iter(path.split('/').map(str::to_owned));
     let (one, other) = (parts(one), parts(other));
-    let is_name =
-        |at: usize| at % 2 == 0 && !["settings", "namespaces", "account"].contains(&&*one[1]);
+    let is_name = |at: usize| {
+        at.is_multiple_of(2) && !["settings", "namespaces", "account"].contains(&&*one[1])
+    };
     let pairs = one.iter().zip(&other).enumerate();
     one.len() == other.len() && { pairs }
         .all(|(at, (a, b))| a == b || a.starts_with('{') || is_name(at))
