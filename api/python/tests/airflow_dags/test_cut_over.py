@@ -190,7 +190,7 @@ def test_a_site_is_compared_cut_over_and_moved_back(
 
         user.apply()
         assert "these variables: target, mark" in user.cli(*move, code=7)
-        command = [BINARY, *move, "--overwrite"]
+        command = [str(BINARY), *move, "--overwrite"]
         with Popen(command, env=user.env, stderr=PIPE, text=True, process_group=0) as first:
             assert first.stderr and any("waiting: count" in it for it in first.stderr)
             (tmp_path / "go").touch()
