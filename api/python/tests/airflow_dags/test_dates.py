@@ -44,6 +44,9 @@ def test_scheduled_runs_equal_the_timetable(airflow: Airflow, quorate: Quorate, 
         assert result["quorate"][name] == runs, name
         assert bool(runs) != name.startswith("nothing"), name
     refused = {**REFUSED, **(REFUSED_IN_ALL if size == "all" else {})}
+    if airflow.version >= "3.4":
+        # This release follows the pattern, so its runs were compared above.
+        del refused["hourly on weekdays"]
     assert set(result["refused"]) == set(refused)
     for name, words in refused.items():
         assert words in result["refused"][name]

@@ -128,7 +128,8 @@ def unsupported() -> Cases:
         dag(MultipleCronTriggerTimetable("0 1 * * *", "5 2 * * *", timezone="UTC")),
     )
     yield "twice in the gap", dag("0,30 2 * * *", paris)
-    yield "hourly on weekdays", dag("0 * * * 1-5", paris)
+    friday = pendulum.datetime(2024, 3, 29, 20, tz="Europe/Paris")
+    yield "hourly on weekdays", dag("0 * * * 1-5", friday, friday + 3 * DAY)
     with dag("@daily") as late:
         BaseOperator(task_id="late", start_date=START + DAY)
     yield "task start", late
