@@ -195,7 +195,7 @@ impl Server {
 pub struct Session(AsyncSmtpConnection);
 
 impl Session {
-    /// `is_ascii` tells of the message and of all addresses.
+    /// `is_ascii` is true if the message and all addresses are ASCII.
     pub async fn sender(&mut self, from: &Address, is_ascii: bool) -> Result<(), Fault> {
         let wider = [
             (Extension::SmtpUtfEight, MailParameter::SmtpUtfEight),

@@ -12,7 +12,7 @@ use crate::http::{HttpRequest, Network, Proxies, RequestOptions, TlsOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What an application of Microsoft 365 asks for to send mail.
+/// The scope with which a Microsoft 365 application sends mail.
 const SCOPE_DEFAULT: &str = "https://outlook.office365.com/.default";
 
 /// The password. It names the issuer too, so that no option can send it elsewhere.

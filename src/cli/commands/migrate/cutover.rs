@@ -173,7 +173,7 @@ fn wait(
                 "the move is unfinished, because those runs have not ended",
             );
             return Err(failure
-                .hint("repeat the command to go on, or reverse it with or without --back")
+                .hint("repeat the command to continue; to undo it, add or remove --back")
                 .into());
         }
         shown = found;

@@ -41,7 +41,7 @@ impl Old for Dolphin<'_> {
         self.transfer.online()
     }
 
-    /// An instance goes on when its schedule is offline.
+    /// An instance keeps running when its schedule is offline.
     fn stop(&mut self, active: &Names) -> anyhow::Result<Vec<String>> {
         self.transfer.switch(active, false)?;
         self.transfer.at_work()
