@@ -194,9 +194,10 @@ fn object_store_restores_a_cluster_and_serves_its_files() {
 
 #[test]
 fn airflow_workflow_still_runs() {
-    let python = std::env::var_os("QUORATE_TEST_AIRFLOW").map(PathBuf::from);
+    // A stored workflow has the Airflow host of its release, which knows no later Airflow.
+    let python = std::env::var_os("QUORATE_TEST_AIRFLOW_OLDEST").map(PathBuf::from);
     let python = python.filter(|python| python.is_file());
-    let Some(python) = python.or_else(|| missing("Airflow in QUORATE_TEST_AIRFLOW")) else {
+    let Some(python) = python.or_else(|| missing("Airflow in QUORATE_TEST_AIRFLOW_OLDEST")) else {
         return skipped();
     };
     for_each_release_since(FormatVersion::V3, |release| {

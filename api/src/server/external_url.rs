@@ -128,7 +128,8 @@ mod tests {
         assert!(firsts.contains(&"bell") && firsts.contains(&"healthz"), "{firsts:?}");
         for first in firsts.into_iter().filter(|first| !first.is_empty()) {
             // 0.2.0 accepted these as prefixes, so a node with one must still start.
-            let is_newer = ["connections", "deploys", "language", "namespaces"].contains(&first);
+            let is_newer =
+                ["connections", "deploys", "language", "namespaces", "offboard"].contains(&first);
             assert_ne!(RESERVED.contains(&first), is_newer, "{first}");
         }
     }

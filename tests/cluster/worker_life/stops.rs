@@ -21,10 +21,8 @@ fn signal_to_the_whole_service_loses_the_tasks() {
     let tasks = ["tidy", "plain", "retried"];
     tasks.iter().for_each(|task| cluster.await_start(&run, task));
     let pid = cluster.workers[0].pid().unwrap();
-    let mut all = [vec![pid], descendants(pid)].concat();
-    all.sort_unstable();
-    all.dedup();
-    signal("TERM", &all);
+    // Parents come first, as in a service's cgroup. Process ids wrap, so they do not give that order.
+    signal("TERM", &[vec![pid], descendants(pid)].concat());
     cluster.workers[0].exited(SOON).unwrap();
     cluster.workers[0].restart();
     for task in tasks {
