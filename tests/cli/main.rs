@@ -47,6 +47,7 @@ mod priority;
 mod project;
 mod reasons;
 mod refused_files;
+mod rehearsal;
 mod repair;
 mod repeats;
 mod schedules;

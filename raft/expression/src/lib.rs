@@ -68,6 +68,7 @@ pub use limits::{
 };
 pub use sandbox::{check_jinja, render_jinja};
 pub use secret::{Piece, literal, pieces, pieces_with, secrets};
+pub use shell::shell_commands;
 pub use syntax::SyntaxError;
 pub use time::{ZONE_DEFAULT, Zone, read_date, read_date_time};
 #[doc(hidden)]

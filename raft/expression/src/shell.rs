@@ -41,6 +41,34 @@ pub(crate) fn is_unquoted_at(script: &str, places: &[usize]) -> Vec<bool> {
     read
 }
 
+/// Returns the words of each simple command of a shell script, with their quotes. A subshell or a
+/// substitution is a part of one word.
+#[must_use]
+pub fn shell_commands(script: &str) -> Vec<Vec<&str>> {
+    let (nesting, heredocs) = (vec![Nesting::Command], Vec::new());
+    let mut scanner = Scanner { nesting, heredocs, begins_word: true };
+    let (mut commands, mut words, mut start, mut at) = (Vec::new(), Vec::new(), 0, 0);
+    while at < script.len() {
+        let (rest, is_top) = (&script[at..], scanner.nesting.len() == 1);
+        let is_comment = scanner.begins_word && rest.starts_with('#');
+        let length = scanner.next(rest).unwrap_or(rest.len());
+        let is_redirection = rest.starts_with("&>") || script[..at].ends_with(['<', '>']);
+        let ends = is_top && rest.starts_with([';', '|', '&', '\n']) && !is_redirection;
+        let is_blank = is_comment || rest.starts_with([' ', '\t']) || rest.starts_with("\\\n");
+        if ends || is_top && is_blank {
+            words.extend(Some(&script[start..at]).filter(|word| !word.is_empty()));
+            start = at + length;
+        }
+        if ends && !words.is_empty() {
+            commands.push(std::mem::take(&mut words));
+        }
+        at += length;
+    }
+    words.extend(Some(&script[start..]).filter(|word| !word.is_empty()));
+    commands.extend(Some(words).filter(|words| !words.is_empty()));
+    commands
+}
+
 impl<'s> Scanner<'s> {
     /// The length of the next token, or `None` if it is unterminated.
     fn next(&mut self, rest: &'s str) -> Option<usize> {

@@ -167,8 +167,8 @@ pub use types::wait::{
     DEPENDENCY_WINDOWS_MAX, DependencyWindow, Lookup, ObservedRun, Progress, WaitState,
 };
 pub use types::worker::{
-    Containment, Drain, LeaseEnd, Quarantine, Registration, SLOTS_MAX, Worker, WorkerProfile,
-    WorkerStatus,
+    Containment, Drain, EPOCH_LABEL, LeaseEnd, Quarantine, Registration, SLOTS_MAX, Worker,
+    WorkerProfile, WorkerStatus,
 };
 pub use types::worker_credential::{
     CredentialId, CredentialVerifier, WORKER_CREDENTIALS_MAX, WorkerCredential,

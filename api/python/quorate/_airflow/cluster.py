@@ -71,7 +71,14 @@ class Cluster:
             self._write("PUT", route("secrets", secret), {"value": settings.padded(text)})
             self._delete("variables", name)
         else:
-            self._write("PUT", route("variables", name), {"value": text})
+            self.put_variable(name, text)
+
+    def put_variable(self, name: str, value: object) -> None:
+        self._write("PUT", route("variables", name), {"value": value})
+
+    def variables(self, prefix: str) -> dict[str, Any]:
+        found = self._items(route("variables"), {})
+        return {_local(it): it["value"] for it in found if _local(it).startswith(prefix)}
 
     def delete_variable(self, key: str) -> None:
         for name in settings.variable_names(key):

@@ -13,8 +13,8 @@ NO_DATABASE = "sqlite:////dev/null/quorate-has-no-airflow-database"
 DAGS_FOLDER = "AIRFLOW__QUORATE__DAGS_FOLDER"
 PLUGINS_FOLDER = "AIRFLOW__QUORATE__PLUGINS_FOLDER"
 
-# Among the mounts, this stands for the `AIRFLOW_HOME` that a worker keeps for each namespace.
-LASTING_HOME = "~"
+# These lead to the applied files.
+PATH_VARIABLES = ("AIRFLOW_HOME", "AIRFLOW__CORE__DAGS_FOLDER", "AIRFLOW__CORE__PLUGINS_FOLDER")
 
 
 def dags_folder(root: Path) -> Path:

@@ -88,8 +88,8 @@ def create(path: Path, is_folder: bool) -> None:
         path.touch()
 
 
-def protect(mount: Path) -> None:
-    """Make a mount read-only, and with it all that are later bound from it."""
+def _protect(mount: Path) -> None:
+    """Make a mount read-only."""
     # A user namespace may not drop these flags.
     kept = os.statvfs(mount).f_flag & _RESTRICTIONS
     _call("mount", None, os.fsencode(mount), None, _REMOUNT | _BIND | _READ_ONLY | kept, None)
@@ -119,6 +119,6 @@ def extend(folder: Path, missing: dict[str, bool]) -> None:
                 bind(real / entry.name, folder / entry.name)
         for path, is_folder in missing.items():
             create(folder / path, is_folder)
-        protect(folder)
+        _protect(folder)
     finally:
         os.close(covered)

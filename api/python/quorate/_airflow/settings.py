@@ -14,6 +14,8 @@ from ..client._errors import ClientError
 from ..client._results import Json
 
 SECRET_PREFIX = "SECRET_VAR_"
+# These variables list the files that tasks have left in each checkout.
+FILES_PREFIX = "quorate_files_"
 FIELDS = ("conn_type", "host", "schema", "login", "password", "port", "extra")
 NAME_LENGTH_MAX = 128
 
@@ -91,7 +93,7 @@ def variable_keys(variables: Iterable[str], secrets: Iterable[str]) -> list[str]
     hidden = [
         name.removeprefix(SECRET_PREFIX) for name in secrets if name.startswith(SECRET_PREFIX)
     ]
-    names = [*variables, *hidden]
+    names = [*(it for it in variables if not it.startswith(FILES_PREFIX)), *hidden]
     return sorted({re.sub(_ESCAPE, lambda found: chr(int(found[1], 16)), it) for it in names})
 
 

@@ -8,6 +8,7 @@ import subprocess
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from cluster import BINARY, Node, started
@@ -68,3 +69,10 @@ def quorate(server: Node, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     found.cli("namespace", "create", found.namespace)
     yield found
     found.stop()
+
+
+@pytest.fixture
+def data() -> Iterator[Path]:
+    """A worker does not use Landlock if its data is under /tmp."""
+    with TemporaryDirectory(dir="/var/tmp") as folder:
+        yield Path(folder, "node")

@@ -207,5 +207,36 @@ def test_a_site_is_compared_cut_over_and_moved_back(
         extend(7)
         settle(real, 7)
         assert real.request("dags/retired")["is_paused"]
-    marks = [None, *(f"2024-03-0{day}" for day in range(1, 7))]
-    assert user.notes() == [f"2024-03-0{at} {at} {mark}" for at, mark in enumerate(marks, 1)]
+
+    steady = User(tmp_path / "steady", newest_airflow)
+    steady.dag("site", COUNTER.replace("LAST", "7"))
+    steady.add("go", "")
+    with postgres() as database, running(newest_airflow, steady.folder / "repo", 2, database) as real:
+        real.request("variables", {"key": "target", "value": "real"})
+        pause(real, False, "count")
+        settle(real, 7)
+    expected = steady.notes()
+    assert len(expected) == 7 and user.notes() == expected
+
+
+@pytest.mark.long
+def test_the_first_event_of_an_asset_survives_a_cut_over(tmp_path, newest_airflow, quorate):
+    user = User(tmp_path, newest_airflow, quorate)
+    source = """
+        from airflow.sdk import Asset
+        with DAG("load"):
+            task(note, outlets=[Asset("orders")])("load")
+        with DAG("report", schedule=[Asset("orders")]):
+            task(note)("report")
+    """
+    user.dag("pair", source)
+    user.apply()
+    with postgres() as database, running(newest_airflow, tmp_path / "repo", 2, database) as real:
+        pause(real, False, "load")
+        real.request("dags/load/dagRuns", {"logical_date": None})
+        settle(real, 1)
+        pause(real, True, "load")
+        user.cli("airflow", "import", "--results", "--from-url", real.base, "--final")
+    user.cli("schedule", "resume", "report")
+    eventually("the report runs", lambda: "report" in (tmp_path / "ledger").read_text())
+    assert user.notes() == ["load", "report"]

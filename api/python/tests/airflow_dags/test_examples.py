@@ -42,7 +42,7 @@ FAILING = {
 
 # For each version, the DAGs that read the state of an asset. Their tasks must fail.
 READ_ASSETS = {
-    "3.3.2": ("example_asset_state_store_consumer", "example_asset_state_store_producer"),
+    "3.4.1": ("example_asset_state_store_consumer", "example_asset_state_store_producer"),
     "3.0.6": (),
 }
 
@@ -63,7 +63,7 @@ REFUSED = {
         "custom `weight_rule`": "example_custom_weight",
         "custom timetable": "example_workday_timetable",
     },
-    "3.3.2": {
+    "3.4.1": {
         "the timetable PartitionedAssetTimetable": """
             aggregate_regional_sales clean_and_combine_player_stats compute_player_odds
             daily_inference daily_team_a_rollup

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 from cluster import started
@@ -30,32 +28,9 @@ with DAG("shared"):
 
 SCRIPT = """
 cd OLD; echo new $(ls scripts) >> LEDGER
-echo changed >> seed || rm seed || echo refused >> LEDGER
+echo changed >> seed; rm seed || echo refused >> LEDGER
 echo made > out; mkdir -p data; echo more > data/b
 """
-
-
-STATE = """
-import os
-from airflow.settings import AIRFLOW_HOME
-home = os.environ.get("AIRFLOW_HOME", "/opt/airflow")
-with DAG("counts"):
-    @task
-    def count():
-        os.makedirs(f"{home}/include/state", exist_ok=True)
-        with open(f"{home}/include/state/n", "a+") as file, open(f"{home}/include/step", "a+") as step:
-            step.seek(0)
-            file.write(step.read())
-            step.write("changed")
-    count() >> task(lambda: note(open(f"{AIRFLOW_HOME}/include/state/n").read()), task_id="read")()
-"""
-
-
-@pytest.fixture
-def data() -> Iterator[Path]:
-    """A worker does not use Landlock if its data is under /tmp."""
-    with TemporaryDirectory(dir="/var/tmp") as folder:
-        yield Path(folder, "node")
 
 
 def repository(folder: Path, airflow: Airflow, quorate: Quorate, old: Path) -> User:
@@ -86,30 +61,9 @@ def test_applied_files_cover_the_old_checkout(
             assert user.notes() == []
             return
         assert outcome.state == "success", outcome.failures
-        assert user.notes() == ["applied made kept more", "new load.sh", "refused"]
+        assert user.notes() == ["applied changed made kept more", "new load.sh", "refused"]
         assert (old / "scripts/load.sh").read_text() == "echo old"
         assert sorted(it.name for it in old.iterdir()) == ["data", "kept", "out", "scripts"]
-
-
-@pytest.mark.parametrize("isolation", ["none", "namespace", "landlock"])
-def test_new_files_in_airflow_home_reach_later_tasks_and_runs(
-    tmp_path: Path, data: Path, newest_airflow: Airflow, isolation: str
-) -> None:
-    with started(data, "server", "--no-tokens", isolation=isolation) as node:
-        user = User(tmp_path, newest_airflow, Quorate(node.address, "default", tmp_path))
-        user.dag("counts", STATE)
-        for step in "12":
-            user.add("repo/include/step", step)
-            user.apply()
-            user.cli("submit", "counts", "--wait", code=3 if isolation == "landlock" else 0)
-            log = user.cli("logs", "@last", "count")
-            if isolation == "landlock":
-                assert "include/state/n, include/step. That copy is also AIRFLOW_HOME" in log
-                return
-            assert "the DAG folder: include/step. Pass" in log
-        assert user.notes() == ["1", "12"]
-        home = data.with_suffix(".home") / ".local/state/quorate/airflow/default"
-        assert [it.name for it in home.rglob("*") if it.is_file()] == ["n"]
 
 
 def test_parallel_tasks_share_the_workers_folder(
@@ -124,14 +78,20 @@ def test_parallel_tasks_share_the_workers_folder(
     assert [it.name for it in old.rglob("*") if it.is_file()] == ["rows"]
 
 
-def test_a_task_that_overwrites_an_applied_file_is_told_the_fix(
+def test_a_task_that_renames_over_an_applied_file_is_told_the_fix(
     tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
 ) -> None:
     user, path = User(tmp_path, newest_airflow, quorate), tmp_path / "home/airflow/dags/files/rows"
     user.add("repo/dags/files/rows", "applied")
     source = f"""
+        import os
         with DAG("writes"):
-            task(lambda: open("{path}", "w").write("new"), task_id="write")()
+            @task
+            def write():
+                with open("{path}.new", "w") as file:
+                    file.write("new")
+                os.replace("{path}.new", "{path}")
+            write()
     """
     user.dag("writes", source)
     user.apply()

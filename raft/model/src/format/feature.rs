@@ -142,5 +142,6 @@ features! {
         Steps: "The steps of flows, and the checks of their open calls at every restart",
         Deploys: "Deploys, rollbacks and renames, and one run on the day that a schedule moves",
         AssetDates: "Waits and triggers on assets, an alert for each new stop, and OpenLineage",
+        Rehearsals: "`migrate rehearse` sends a check to each worker",
     }
 }

@@ -139,6 +139,7 @@ impl<'s> FreeCapacity<'s> {
         let worker = (id, free.holder);
         free.slots.of(task.demand) > 0
             && task.demand.resources.fit_in(free.resources)
+            && self.cluster.state.can_select(task.demand)
             && self.cluster.suits(task, worker, free.scope)
             && self.reserved.needed(self.cluster.state, task, worker).fit_in(free.resources)
     }

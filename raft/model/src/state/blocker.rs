@@ -162,6 +162,11 @@ impl BlockedReason {
 }
 
 impl State {
+    /// Whether all nodes agree on the workers that a task's labels select.
+    pub(crate) fn can_select(&self, demand: &Requirements) -> bool {
+        self.has(Feature::Rehearsals) || !demand.labels.contains_key(crate::EPOCH_LABEL)
+    }
+
     /// Returns what a ready task waits for. Returns `None` if the task does not exist or runs
     /// without a known problem, and [`BlockedReason::Full`] if the next plan will start it. Linear
     /// in the number of workers.
@@ -249,7 +254,7 @@ impl State {
         let serving = || suited().filter(large_enough).filter(serves);
         if live().next().is_none() {
             BlockedReason::NoWorker
-        } else if !live().any(|worker| worker.has_labels(labels)) {
+        } else if !self.can_select(demand) || !live().any(|worker| worker.has_labels(labels)) {
             BlockedReason::NoLabels { labels: demand.format_labels() }
         } else if let Some(job) = demand.job.as_ref().filter(|_| suited().next().is_none()) {
             BlockedReason::NoKind { job: job.clone(), labels: demand.format_labels() }

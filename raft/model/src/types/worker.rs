@@ -24,6 +24,9 @@ const FORGET_EPHEMERAL_AFTER: DurationMs = DurationMs(3_600_000);
 /// The label that every ephemeral worker has.
 const EPHEMERAL_LABEL: (&str, &str) = ("ephemeral", "yes");
 
+/// In a task's `runs_on`, selects the one worker whose registration has this epoch.
+pub const EPOCH_LABEL: &str = "quorate.epoch";
+
 /// The settings with which a worker process was started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerProfile {
@@ -320,6 +323,9 @@ impl Worker {
     /// Whether the worker has all the given labels.
     #[must_use]
     pub fn has_labels(&self, wanted: &BTreeMap<Name, String>) -> bool {
-        wanted.iter().all(|(name, value)| self.labels.get(name) == Some(value))
+        wanted.iter().all(|(name, value)| match self.labels.get(name) {
+            Some(own) => own == value,
+            None => name.as_str() == EPOCH_LABEL && value.parse() == Ok(self.epoch.0),
+        })
     }
 }

@@ -64,6 +64,10 @@ pub struct FolderArgs {
     /// [default: the paths of Airflow's home that the code names]
     #[arg(long = "mount", value_name = "FOLDER:PATH")]
     mounts: Vec<String>,
+    /// Files that tasks write in DIR, and that no task on another worker reads, as in tmp or
+    /// '*.log' (repeatable)
+    #[arg(long, value_name = "PATTERN")]
+    scratch: Vec<String>,
 }
 
 /// The options that say where tasks find Airflow on a cluster.
@@ -169,6 +173,7 @@ impl FolderArgs {
         let mut request = serde_json::to_value(request)?;
         request["config"] = json!(self.airflow_config.as_ref().map(|it| it.to_string_lossy()));
         request["mounts"] = json!(self.mounts);
+        request["unshared"] = json!(self.scratch);
         // The request may hold passwords, so its file has no name.
         let mut input = tempfile::tempfile()?;
         input.write_all(request.to_string().as_bytes())?;

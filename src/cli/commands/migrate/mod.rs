@@ -6,7 +6,9 @@ mod compare;
 mod cutover;
 mod dolphin;
 mod old;
+mod probe;
 mod progress;
+mod rehearse;
 
 use std::path::PathBuf;
 
@@ -20,6 +22,8 @@ use crate::session::options::Global;
 /// Subcommands of `quorate migrate`.
 #[derive(Debug, clap::Subcommand)]
 pub enum MigrateVerb {
+    /// Check stored workflows on every worker that may run them, without running a task
+    Rehearse(RehearseArgs),
     /// Compare the scheduled runs here with those of the old scheduler
     Compare(CompareArgs),
     /// Stop the old scheduler's workflows, copy their results, and continue here
@@ -59,6 +63,14 @@ struct OldArgs {
     python: Option<PathBuf>,
 }
 
+/// Arguments of `quorate migrate rehearse`.
+#[derive(Debug, clap::Args)]
+pub struct RehearseArgs {
+    /// Workflows to check [default: all of the namespace]
+    #[arg(value_name = "WORKFLOW")]
+    workflows: Vec<String>,
+}
+
 /// Arguments of `quorate migrate compare`.
 #[derive(Debug, clap::Args)]
 pub struct CompareArgs {
@@ -90,6 +102,9 @@ pub(crate) fn migrate(global: &Global, verb: &MigrateVerb) -> anyhow::Result<Exi
     let runtime = Runtime::new()?;
     let here = Here { client: runtime.block_on(connect::client(global))?, runtime };
     match verb {
+        MigrateVerb::Rehearse(args) => {
+            here.runtime.block_on(rehearse::rehearse(&here.client, &args.workflows))
+        }
         MigrateVerb::Compare(args) => {
             compare::compare(&here, &mut *open(global, &here, &args.old, None)?)
         }

@@ -75,6 +75,21 @@ pub(super) async fn warn(
     workflows: &[LocalWorkflow],
     declared: &Declarations,
 ) -> Result<(), Error> {
+    let parsed = workflows.iter().map(|it| (&it.parsed.name, &it.parsed.definition));
+    let checked = parsed.filter(|it| !accepted::is_accepted_for(it.0, Warning::MissingSetting));
+    for line in find(client, &Vec::from_iter(checked), declared).await? {
+        eprint_warning(Warning::MissingSetting, format_args!("{line}"));
+    }
+    Ok(())
+}
+
+/// Describes each setting that is neither stored, shared nor declared.
+pub(crate) async fn find(
+    client: &Client,
+    workflows: &[(&Name, &Definition)],
+    declared: &Declarations,
+) -> Result<Vec<String>, Error> {
+    let mut lines = Vec::new();
     let mut known = Known {
         environments: stored(client).await?,
         connections: stored(client).await?,
@@ -82,12 +97,9 @@ pub(super) async fn warn(
     };
     declared.overlay(&mut known.environments, &mut known.connections);
     let mut users: BTreeMap<Kind, BTreeMap<Name, Vec<&str>>> = BTreeMap::new();
-    for LocalWorkflow { parsed, .. } in workflows {
-        if accepted::is_accepted_for(&parsed.name, Warning::MissingSetting) {
-            continue;
-        }
-        for (kind, name) in known.named_by(&parsed.definition) {
-            users.entry(kind).or_default().entry(name).or_default().push(parsed.name.as_str());
+    for (workflow, definition) in workflows {
+        for (kind, name) in known.named_by(definition) {
+            users.entry(kind).or_default().entry(name).or_default().push(workflow.as_str());
         }
     }
     for (kind, mut users) in users {
@@ -100,15 +112,12 @@ pub(super) async fn warn(
         }
         for (name, users) in users {
             let (name, users) = (client.namespace().resolve(&name), subject(&users));
-            eprint_warning(
-                Warning::MissingSetting,
-                format_args!(
-                    "{users} missing {noun} {name}; run `quorate {noun} set {name}{arguments}`"
-                ),
-            );
+            lines.push(format!(
+                "{users} missing {noun} {name}; run `quorate {noun} set {name}{arguments}`"
+            ));
         }
     }
-    Ok(())
+    Ok(lines)
 }
 
 /// Starts a sentence, such as "a, b, c and 2 more use".

@@ -9,7 +9,7 @@ pub(crate) mod format;
 pub(crate) mod graph;
 pub(crate) mod import;
 pub(crate) mod init;
-mod missing;
+pub(crate) mod missing;
 pub(crate) mod notices;
 pub(crate) mod older;
 mod ownership;

@@ -16,3 +16,9 @@ def main(task: str) -> None:
     """Run the task that `contract` described in the JSON text `task`, and exit the process."""
     import_module(".preload", __name__)
     import_module(".attempt", __name__).main(task)
+
+
+def rehearse(task: str, check: str) -> None:
+    """Do the same without running the task. See `Attempt.rehearse`."""
+    import_module(".preload", __name__)
+    import_module(".attempt", __name__).main(task, check)

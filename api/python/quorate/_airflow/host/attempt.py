@@ -9,6 +9,7 @@ import json
 import math
 import os
 import signal
+import subprocess
 import sys
 import time
 from datetime import timedelta
@@ -20,8 +21,10 @@ from .. import listeners
 from ..cluster import Cluster
 from . import assets, contract, deferral, listened_run, mounts, sdk
 from .api import Api
+from .checkout import Checkout
 from .contract import Json
 from .instance import Instance, Refused, now, parse_time
+from .left import LeftFiles
 from .logs import Log
 from .runs import Runs, task_state, try_number
 from .supervise import Supervisor, explain
@@ -33,7 +36,7 @@ PAST_POLL_SECONDS = 15
 INTERRUPTED_MAX = 100
 
 
-def main(task: str) -> None:
+def main(task: str, check: str | None = None) -> None:
     cluster = Cluster()
     log = Log(cluster.secrets, sdk.redact)
     try:
@@ -41,9 +44,17 @@ def main(task: str) -> None:
         limit = sdk.conf.getint("core", "max_map_length")
         runs = Runs(cluster, instance)
         instance.read_conf(runs.own.view)
-        attempt = Attempt(Api(runs, sdk.models.DagRun.model_fields, limit), log)
-        with mounts.shown(Path.cwd(), log.write):
-            code = attempt.run_callbacks() if instance.callback else attempt.run_task()
+        local = json.loads(os.environ.get("DAG_CHECKOUT", "null"))
+        checkout = Checkout(Path.cwd(), local or os.environ["QUORATE_NAMESPACE"], log.write)
+        checkout.update()
+        left = LeftFiles(checkout, None if local else cluster, instance.dag_id)
+        attempt = Attempt(Api(runs, sdk.models.DagRun.model_fields, limit), log, checkout, left)
+        with mounts.shown(checkout, left, log.write):
+            if check is not None:
+                code = attempt.rehearse(check)
+            else:
+                code = attempt.run_callbacks() if instance.callback else attempt.run_task()
+                left.finish()
     except Exception as error:  # noqa: BLE001
         code = _fail(explain(error, log), log)
     sys.stdout.flush()
@@ -58,11 +69,12 @@ def _fail(notes: Json, log: Log) -> int:
 
 
 class Attempt:
-    def __init__(self, api: Api, log: Log) -> None:
+    def __init__(self, api: Api, log: Log, checkout: Checkout, left: LeftFiles) -> None:
+        self.left = left
         self.api = api
         self.log = log
         self.me = api.instance
-        self.supervisor = Supervisor(api, log)
+        self.supervisor = Supervisor(api, log, checkout)
         # The task's own programs must not write the outputs that steer the run.
         self.output = Path(os.environ.pop("QUORATE_OUTPUT"))
 
@@ -109,10 +121,24 @@ class Attempt:
             return self._reschedule(seconds, reschedules=me.saved.get("reschedules", 0) + 1)
         if state in ("failed", "up_for_retry"):
             cause = notes.get("cause") or self.log.last_error or "Airflow failed the task"
-            notes = {"cause": cause, "final": state == "failed"}
+            notes = {"cause": cause + self.left.advice(cause), "final": state == "failed"}
         elif state is not None:
             raise Refused(f"the task ended in Airflow's state {state}, which is not supported")
         return _fail(notes, self.log)
+
+    def rehearse(self, check: str) -> int:
+        """Load the DAG and inspect it, or else run a script that looks for programs."""
+        checkout = self.supervisor.checkout
+        if check:
+            checkout.adopt()
+            seen = {"stdout": subprocess.check_output(["bash"], input=check, text=True)}
+        else:
+            self.me.is_rehearsal = True
+            if "seen" not in (notes := self.supervisor.run()):
+                return _fail({"cause": self._cause(notes), "final": True}, self.log)
+            seen = {**notes["seen"], "checkout": checkout.id}
+        self.output.write_text(json.dumps(seen))
+        return 0
 
     def run_callbacks(self) -> int:
         """Run the DAG's callbacks in the context of the last task that has the run's result."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Union
@@ -72,8 +73,11 @@ def workflow_env(dag: Any, file: str, schedule: str, uris: Json | None) -> dict[
     return {"DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
 
 
-def mounts_env(mounts: Json) -> dict[str, str]:
-    return {"DAG_MOUNTS": _PER_ATTEMPT + _literal(mounts)} if mounts else {}
+def files_env(mounts: Json, scratch: list[str], root: object, is_local: bool) -> dict[str, str]:
+    """Return the part of `env` that places the files. Each folder of local runs has its checkout."""
+    local = is_local and f"local-{hashlib.sha256(os.fsencode(str(root))).hexdigest()[:12]}"
+    values = {"DAG_MOUNTS": mounts, "DAG_SCRATCH": scratch, "DAG_CHECKOUT": local}
+    return {name: _PER_ATTEMPT + _literal(it) for name, it in values.items() if it}
 
 
 def _schemas(dag: Any) -> Json:
@@ -180,6 +184,6 @@ def _script(spec: Json) -> Json:
     }
 
 
-def _literal(spec: Json) -> str:
+def _literal(spec: object) -> str:
     """Return JSON in which Quorate finds no expression."""
     return json.dumps(spec).replace("$", "\\u0024")

@@ -39,6 +39,7 @@ class Instance:
     # The earlier runs that `depends_on_past` reads: `scheduled` or `any`.
     depends_on_past: str | None = None
     is_counted: bool = False
+    is_rehearsal: bool = False
     # The URIs of the assets on which the DAG is scheduled.
     assets: Json | None = None
     dropped_events: int = 0

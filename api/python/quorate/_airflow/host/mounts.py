@@ -1,10 +1,9 @@
 """Shows a task the applied files at the absolute paths that they had under Airflow.
 
-Each applied file is mounted read-only in the worker's own folder. The rest of that folder is not
+Each file of the checkout is mounted in the worker's own folder. The rest of that folder is not
 copied, so tasks and other programs share it as they did under Airflow. Where the worker lacks an
-applied file, an empty placeholder carries the mount until no task needs it.
-
-`AIRFLOW_HOME` is such a folder too. Its applied files are those of the task's copy, and stay writable.
+applied file, an empty placeholder carries the mount until no task needs it. The result is mounted
+back into the checkout, so that both paths lead to the same files.
 """
 
 from __future__ import annotations
@@ -19,72 +18,62 @@ import signal
 import stat
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
-from .. import layout, namespace
-from .contract import ARTIFACTS, Json
+from .. import namespace
+from .checkout import OWN, Checkout
+from .contract import Json
 from .instance import Refused
-
-_OWN = {".airflow", "_quorate", "__pycache__", ARTIFACTS}
-# These modules have read the variable before the attempt.
-_KNOW_HOME = ("airflow.configuration", "airflow.settings")
+from .left import LeftFiles
 
 
 @contextmanager
-def shown(root: Path, log: Callable[[str], None]) -> Iterator[None]:
+def shown(checkout: Checkout, left: LeftFiles, log: Callable[[str], None]) -> Iterator[None]:
     """`DAG_MOUNTS` maps each path to its source, and to whether a task fails without it."""
-    wanted, home = _wanted(), Home(root)
-    has_home = wanted.pop(layout.LASTING_HOME, None) is not None
-    prefix = Path(sys.prefix).resolve()
+    root, prefix = checkout.root, Path(sys.prefix).resolve()
     # A virtual environment may live in Airflow's old home.
     taken = {prefix, *prefix.parents, prefix / "bin", prefix / "lib"}
     mounts = [
-        (Mount(root / source, Path(target), root / ".airflow/mounts" / str(at)), is_needed)
-        for at, (target, (source, is_needed)) in enumerate(sorted(wanted.items()))
+        (Mount(root, source, Path(target), root / ".airflow/mounts" / str(at)), is_needed)
+        for at, (target, (source, is_needed)) in enumerate(sorted(_wanted().items()))
         if (root / source).exists() and Path(target).resolve() not in taken
     ]
-    if not mounts and not has_home:
-        yield
-        return
-    with _tidied([mount for mount, _ in mounts] + [home] * has_home):
+    with _tidied([mount for mount, _ in mounts], checkout.shared) if mounts else nullcontext():
         done: list[str] = []
         is_entered = False
         try:
-            namespace.enter()
-            is_entered = True
+            if mounts or checkout.needs_mounts or left.needs_mounts:
+                namespace.enter()
+                is_entered = True
+            checkout.enter(is_entered)
             for mount, _ in mounts:
-                mount.show()
+                mount.show(checkout.folder)
                 done.append(str(mount.target))
         except OSError as error:
+            if not is_entered:
+                checkout.enter(False)
             for mount, is_needed in mounts[len(done) :]:
                 mount.check(is_needed, error)
         if done:
-            log(f"INFO The applied files are read-only at {', '.join(done)}")
-        if is_entered and has_home:
-            with suppress(OSError):
-                home.show()
+            log(f"INFO The applied files are also at {', '.join(done)}")
+        left.begin(is_entered)
         if is_entered:
             namespace.drop_capabilities()
-            # Python has remembered the folders of PYTHONPATH that did not exist before the mounts.
-            importlib.invalidate_caches()
+        # Python has remembered the folders of PYTHONPATH that did not exist before the mounts.
+        importlib.invalidate_caches()
         yield
 
 
-def lacks_lasting_home(root: Path) -> bool:
-    """Whether the DAGs use `AIRFLOW_HOME`, but this worker could only give them the task's copy."""
-    return layout.LASTING_HOME in _wanted() and Path(os.environ["AIRFLOW_HOME"]) == root
-
-
 def advice(error: BaseException) -> str:
-    """Say what to do if a task failed because it changed an applied file at a fixed path."""
+    """Say what to do if a task failed because it renamed or removed an applied file at a fixed path."""
     if not isinstance(error, OSError) or error.errno not in (errno.EROFS, errno.EBUSY):
         return ""
     names = (it for it in (error.filename, error.filename2) if isinstance(it, (str, os.PathLike)))
     folders = [*_wanted(), os.environ["AIRFLOW_HOME"]]
     if not any(Path(name).absolute().is_relative_to(it) for name in names for it in folders):
         return ""
-    return "; tasks cannot replace an applied file, so list it in .quorateignore and apply again"
+    return "; an applied file at a fixed path can only be changed in place; or list it in .quorateignore and apply again"
 
 
 def _wanted() -> Json:
@@ -92,7 +81,7 @@ def _wanted() -> Json:
 
 
 @contextmanager
-def _tidied(mounts: list[Mount]) -> Iterator[None]:
+def _tidied(mounts: list[Mount], checkout: Path) -> Iterator[None]:
     """Remove the placeholders afterwards. Only a process without the mounts can do that."""
     ended, ends = os.pipe()
     helper = os.fork()
@@ -103,7 +92,7 @@ def _tidied(mounts: list[Mount]) -> Iterator[None]:
             os.close(ends)
             os.read(ended, 1)
             for mount in mounts:
-                mount.tidy()
+                mount.tidy(checkout)
         finally:
             os._exit(0)
     try:
@@ -117,18 +106,18 @@ def _tidied(mounts: list[Mount]) -> Iterator[None]:
 
 
 def _entries(folder: Path) -> dict[str, Path]:
-    return {it.name: it for it in folder.iterdir() if it.name not in _OWN}
+    return {it.name: it for it in folder.iterdir() if it.name not in OWN}
 
 
-def _remove_placeholders(folder: Path, applied: Path) -> None:
+def _remove_placeholders(folder: Path, applied: list[Path]) -> None:
     with suppress(OSError):
         for path in folder.iterdir():
             with suppress(OSError):
                 found = path.lstat()
                 if (found.st_mode, found.st_size) == (stat.S_IFREG, 0):
                     path.unlink()
-                elif (applied / path.name).is_dir():
-                    _remove_placeholders(path, applied / path.name)
+                elif any((it / path.name).is_dir() for it in applied):
+                    _remove_placeholders(path, [it / path.name for it in applied])
 
 
 def _lay(applied: dict[str, Path], folder: Path) -> None:
@@ -153,17 +142,16 @@ def _lay(applied: dict[str, Path], folder: Path) -> None:
 
 
 class Mount:
-    def __init__(self, source: Path, target: Path, scratch: Path) -> None:
-        self.source, self.target, self._scratch = source, target, scratch
-        self._folder = target if source.is_dir() else target.parent
+    def __init__(self, root: Path, part: str, target: Path, scratch: Path) -> None:
+        self.source, self.target, self._part, self._scratch = root / part, target, part, scratch
+        self._folder = target if self.source.is_dir() else target.parent
         # Each task holds a shared lock on the folder, because a removal would undo its mounts.
         self._lock: int | None = None
 
-    def show(self) -> None:
+    def show(self, checkout: Path) -> None:
         applied, is_folder = self._scratch, self.source.is_dir()
         namespace.create(applied, is_folder)
-        namespace.bind(self.source, applied)
-        namespace.protect(applied)
+        namespace.bind(checkout / self._part, applied)
         try:
             self._folder.mkdir(parents=True, exist_ok=True)
         except OSError:
@@ -171,6 +159,9 @@ class Mount:
             namespace.bind(applied, self.target)
             return
         self._share(_entries(applied) if is_folder else {self.target.name: applied})
+        # The private copy keeps its own folders, and a read-only folder would stop every write.
+        if is_folder and checkout / self._part != self.source and os.access(self.target, os.W_OK):
+            namespace.bind(self.target, checkout / self._part)
 
     def _share(self, applied: dict[str, Path]) -> None:
         self._lock = os.open(self._folder, os.O_RDONLY)
@@ -182,10 +173,10 @@ class Mount:
             with suppress(OSError):
                 fcntl.flock(self._lock, fcntl.LOCK_UN)
 
-    def tidy(self) -> None:
+    def tidy(self, checkout: Path) -> None:
         with suppress(OSError):
             fcntl.flock(os.open(self._folder, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
-            _remove_placeholders(self._folder, self.source)
+            _remove_placeholders(self._folder, [self.source, checkout / self._part])
 
     def check(self, is_needed: bool, error: OSError) -> None:
         """Without a mount, the worker's own files must be the applied ones."""
@@ -204,16 +195,3 @@ class Mount:
                     f"({error}); use a worker with `namespace` isolation, write $AIRFLOW_HOME "
                     "instead of that path, or apply with `--mount none`"
                 )
-
-
-class Home(Mount):
-    def __init__(self, root: Path) -> None:
-        folder = os.path.expanduser("~/.local/state/quorate/airflow")
-        super().__init__(root, Path(folder, os.environ["QUORATE_NAMESPACE"]), root)
-
-    def show(self) -> None:
-        self.target.mkdir(parents=True, exist_ok=True)
-        self._share(_entries(self.source))
-        os.environ["AIRFLOW_HOME"] = str(self.target)
-        for module in filter(None, map(sys.modules.get, _KNOW_HOME)):
-            vars(module)["AIRFLOW_HOME"] = str(self.target)

@@ -10,6 +10,7 @@ of a task whose process died, or the callbacks of the DAG. It writes notes for t
 - `pause`: the seconds after which the trigger continues in a new attempt.
 - `children`: the direct downstream tasks of an operator that can skip them.
 - `called`: the DAG's callbacks have run.
+- `seen`: what a rehearsal has found.
 """
 
 from __future__ import annotations
@@ -21,27 +22,30 @@ import signal
 import sys
 import traceback
 from functools import partial
-from pathlib import Path
 from typing import IO, Any
 from urllib.parse import quote
 
 from .. import listeners
-from . import assets, contract, deferral, drift, logs, mounts, sdk
+from . import assets, contract, deferral, drift, logs, mounts, rehearsal, sdk
+from .checkout import Checkout
 from .contract import Json
 from .instance import Instance, now
 from .listened_run import ListenedRun
 
 
 class Runner:
-    def __init__(self, instance: Instance, notes: IO[str], failure: Json | None) -> None:
+    def __init__(
+        self, instance: Instance, checkout: Checkout, notes: IO[str], failure: Json | None
+    ) -> None:
         self._instance = instance
         self._notes = notes
         self._failure = failure
-        self._root = Path.cwd()
+        self._checkout = checkout
         self._airflow = dict(vars(sdk.task_runner))
 
     def main(self) -> None:
         logging.disable(logging.NOTSET)
+        self._checkout.adopt()
         sdk.task_runner.parse = self._parse
         sdk.task_runner.run = self._run
         sdk.task_runner._prepare = self._prepare
@@ -80,6 +84,13 @@ class Runner:
             )
             self._note(cause=cause, final=True)
             sys.exit(0)
+        if not os.path.samefile(sdk.conf.get("core", "dags_folder"), ti.bundle_instance.path):
+            cause = f"Airflow has loaded {me.file} from outside {self._checkout.folder}"
+            self._note(cause=cause, final=True)
+            sys.exit(0)
+        if me.is_rehearsal:
+            self._note(seen=rehearsal.inspect(ti.task.dag))
+            sys.exit(0)
         if "deferred" in me.saved:
             try:
                 deferral.resume(ti, me.saved["deferred"])
@@ -88,13 +99,8 @@ class Runner:
                 sys.exit(0)
         for warning in drift.since_apply(me, ti.task.dag):
             log.warning(warning)
-        children, root = sorted(ti.task.downstream_task_ids), self._root
-        known, lacks_home = drift.files(root), mounts.lacks_lasting_home(root)
+        children = sorted(ti.task.downstream_task_ids)
         state, message, error = self._airflow["run"](ti, context, log)
-        changed = {path for path, _ in drift.files(root).items() - known.items()}
-        # A last task may leave temporary files, which no other task misses.
-        if left := (changed if children or lacks_home else changed & known.keys()):
-            log.warning(drift.left_behind(left, lacks_home))
         if any(base.__name__ == "SkipMixin" for base in type(ti.task).__mro__):
             self._note(children=children)
         if error is not None:
@@ -127,7 +133,7 @@ class Runner:
         ti.state = me.saved["state"] and sdk.models.TaskInstanceState(me.saved["state"])
         ti.hostname = ti.hostname or sdk.client.get_hostname()
         callbacks = callbacks if isinstance(callbacks, list) else [callbacks]
-        calls, root = [partial(it, context) for it in callbacks], self._root
+        calls, root = [partial(it, context) for it in callbacks], self._checkout.folder
         if "run" in me.saved:
             run = ListenedRun(context["dag_run"], ti.task.dag, me.saved["run"])
             given = {"dag_run": run, "msg": me.saved["reason"]}

@@ -14,6 +14,7 @@ from typing import IO, Any
 from ..cluster import ClientError
 from . import sdk
 from .api import Api, Response
+from .checkout import Checkout
 from .contract import Json
 from .instance import NotYet, Refused
 from .logs import Log
@@ -80,7 +81,8 @@ def _notes(file: IO[str]) -> Json:
 
 
 class Supervisor:
-    def __init__(self, api: Api, log: Log) -> None:
+    def __init__(self, api: Api, log: Log, checkout: Checkout) -> None:
+        self.checkout = checkout
         self.api = api
         self.log = log
         self._process: _Process | None = None
@@ -121,7 +123,7 @@ class Supervisor:
                 bundle_info=sdk.models.BundleInfo(name="dags-folder", version=None),
                 client=self._client,
                 logger=self._logger(logging.NOTSET),
-                target=Runner(me, file, failure).main,
+                target=Runner(me, self.checkout, file, failure).main,
             )
             notes = {"exit": int(process.wait()), "stopped": process.is_stopped}
             notes.update(_notes(file))

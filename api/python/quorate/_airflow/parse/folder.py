@@ -55,7 +55,7 @@ def parse(request: Request) -> dict[str, Any]:
     problems += installation.check_tested()
     problems += config.check_bundles(request, others) + deployment.check(request, given)
     shared["env"] = {name: escape(text) for name, text in options.items()}
-    shared["env"] |= contract.mounts_env(mounted)
+    shared["env"] |= contract.files_env(mounted, request.unshared, request.root, request.command == "run")
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
     found = installation.dag_files(folder)

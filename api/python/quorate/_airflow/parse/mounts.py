@@ -29,8 +29,6 @@ BYTES_MAX = 1 << 20
 # A path that does not continue a URL, a variable or a relative path.
 _PATH = re.compile(r"(?<![\w/.}~)*])(?<!:/)(?:/[\w.@+-]+)+")
 
-_HOME_VARIABLE = "AIRFLOW_HOME"
-
 # For each absolute path, its source in the folder, and whether a task fails without the mount.
 Mounts = dict[str, tuple[str, bool]]
 
@@ -42,8 +40,6 @@ def find(request: Request) -> tuple[Mounts, list[Problem]]:
     found: Mounts = {}
     unknown: dict[str, tuple[str, int | None, str]] = {}
     for file, line, text, is_needed in _texts(request):
-        if text == _HOME_VARIABLE:
-            mounts[layout.LASTING_HOME] = ".", False
         for path in map(PurePosixPath, _PATH.findall(text)):
             if any(path.is_relative_to(it) for it in mounts):
                 continue
@@ -68,7 +64,6 @@ def find(request: Request) -> tuple[Mounts, list[Problem]]:
 
 def show(root: Path, mounts: Mounts) -> None:
     """Let the DAG files read those paths while they load, if this machine allows it."""
-    mounts = {path: it for path, it in mounts.items() if path != layout.LASTING_HOME}
     if not mounts:
         return
     with suppress(OSError):
@@ -149,9 +144,6 @@ def _of_file(path: Path) -> Iterator[tuple[int, str, bool]]:
         if path.is_file() and path.stat().st_size <= BYTES_MAX:
             data = path.read_bytes()
     text = data.decode(errors="replace")
-    if _HOME_VARIABLE in text:
-        # This only spares other folders the cost of the mounts, so a comment may count too.
-        yield 0, _HOME_VARIABLE, False
     if not _PATH.search(text):
         return
     if path.suffix != ".py":

@@ -25,6 +25,7 @@ class Request:
     omits_links: bool
     omits_outlets: bool
     mounts: list[str]
+    unshared: list[str]
     # Whether the configuration says how DAGs get their dates. Set by the parser.
     keeps_dates: bool = False
     # The absolute paths at which the folder's files are shown. Set by the parser.

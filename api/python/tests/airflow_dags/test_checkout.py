@@ -1,0 +1,158 @@
+"""The files that tasks write in the repository reach later tasks, or a task fails and names them."""
+
+import pytest
+from cluster import started, until
+
+from .harness import Quorate
+from .user import User
+
+HEAD = """
+import os
+from pathlib import Path
+from airflow.providers.standard.operators.bash import BashOperator
+from airflow.settings import AIRFLOW_HOME
+TOP = Path(__file__).resolve().parents[1]
+"""
+
+COUNTS = """
+with DAG("counts"):
+    @task
+    def count():
+        mark = TOP / "dags/last"
+        Path(f"{mark}.new").write_text((mark.read_text() if mark.exists() else "") + "i")
+        os.replace(f"{mark}.new", mark)
+    edit = BashOperator(
+        task_id="edit", bash_command=f"cd {TOP}/data; sed -i s/$/x/ rows; [ ! -e in ] || mv in done"
+    )
+    @task
+    def read():
+        data = Path(AIRFLOW_HOME, "data")
+        note(open("dags/last").read(), (data / "rows").read_text(), *sorted(os.listdir(data)))
+    count() >> edit >> read()
+"""
+
+
+@pytest.mark.parametrize("isolation", ["namespace", "landlock"])
+def test_changes_reach_later_tasks_runs_and_versions(tmp_path, data, newest_airflow, isolation):
+    with started(data, "server", "--no-tokens", isolation=isolation) as node:
+        user = User(tmp_path, newest_airflow, Quorate(node.address, "default", tmp_path))
+        user.dag("counts", HEAD + COUNTS)
+        user.add("repo/data/in", "")
+        user.add("repo/data/old", "")
+        for rows in "aab":
+            user.add("repo/data/rows", rows)
+            user.apply()
+            user.cli("submit", "counts", "--wait")
+            (tmp_path / "repo/data/old").unlink(missing_ok=True)
+        assert user.notes() == ["i ax done old rows", "ii axx done rows", "iii bx done rows"]
+
+
+def test_a_fixed_path_and_the_dags_own_path_lead_to_the_same_files(tmp_path, each_airflow):
+    user, old = User(tmp_path, each_airflow), tmp_path / "app/data"
+    user.add("repo/data/model", "old")
+    source = f"""
+with DAG("both"):
+    @task
+    def write():
+        Path("{old}/model").write_text("trained")
+        Path("{old}/a").write_text("fixed")
+        (TOP / "data/b").write_text("own")
+    @task
+    def read():
+        note(*(it.read_text() for it in [TOP / "data/model", TOP / "data/a", Path("{old}/b")]))
+    write() >> read()
+"""
+    user.dag("both", HEAD + source)
+    user.cli("airflow", "run", "repo", "both", f"--mount=data:{old}")
+    assert user.notes() == ["trained fixed own"]
+    assert (tmp_path / "repo/data/model").read_text() == "old"
+
+
+@pytest.mark.parametrize("isolation", ["namespace", "landlock"])
+def test_two_versions_run_at_once_with_their_own_code(tmp_path, data, newest_airflow, isolation):
+    with started(data, "server", "--no-tokens", isolation=isolation) as node:
+        user = User(tmp_path, newest_airflow, Quorate(node.address, "default", tmp_path))
+        source = """
+with DAG("slow"):
+    @task
+    def work():
+        (TOP / "left").write_text("left")
+        wait_for("gate")
+        import word
+        note("slow", word.WORD)
+    work()
+with DAG("quick"):
+    task(lambda: note("quick", __import__("word").WORD, (TOP / "left").read_text()), task_id="a")()
+"""
+        user.dag("both", HEAD + source)
+        user.add("repo/plugins/word.py", "WORD = 1")
+        user.apply()
+        run = user.cli("submit", "slow", "--quiet").split()[0]
+        until(lambda: user.waiting("gate"))
+        user.add("repo/plugins/word.py", "WORD = 2")
+        user.apply()
+        user.cli("submit", "quick", "--wait")
+        user.add("gate", "")
+        user.cli("wait", run)
+        user.cli("submit", "quick", "--wait")
+        assert user.notes() == ["quick 2 left", "quick 2 left", "slow 1"]
+
+
+def test_a_worker_that_lacks_a_file_fails_the_tasks_that_need_it(tmp_path, newest_airflow):
+    source = """
+def read():
+    note((TOP / "data/orders").read_text())
+with DAG("orders"):
+    write = task(lambda: (TOP / "data/orders").write_text("today"), task_id="write", queue="a")
+    write() >> task(read, queue="b")()
+with DAG("reads"):
+    task(read, queue="b")()
+with DAG("other"):
+    task(note, queue="b")("other")
+"""
+    with started(tmp_path / "a", "server", "--no-tokens", "--group=a") as node:
+        with started(tmp_path / "b", "worker", f"--server={node.address}", "--group=b"):
+            user = User(tmp_path, newest_airflow, Quorate(node.address, "default", tmp_path))
+            user.dag("all", HEAD + source)
+            user.add("repo/data/orders", "sample")
+            user.apply()
+            assert "task changed data/orders in " in user.cli("submit", "orders", "--wait", code=3)
+            assert "has changed data/orders" in user.cli("submit", "reads", "--wait", code=3)
+            user.cli("submit", "other", "--wait")
+            assert user.notes() == ["other"]
+            user.apply("--scratch=data")
+            user.cli("submit", "orders", "--wait")
+            assert user.notes() == ["sample"]
+
+
+def test_a_rehearsal_names_what_each_worker_lacks_and_runs_no_task(tmp_path, each_airflow):
+    source = f"""
+with DAG("needs"):
+    @task
+    def load():
+        import absent_module
+        note(Variable.get("absent_variable"), Variable.get("optional", default=1))
+    from airflow.providers.standard.sensors.filesystem import FileSensor
+    FileSensor(task_id="wait", filepath="x", fs_conn_id="absent_connection")
+    load() >> BashOperator(task_id="b", bash_command="echo ran >> {tmp_path}/ledger; tool | cat")
+with DAG("sound"):
+    task(note)("ran")
+"""
+    with started(tmp_path / "a", "server", "--no-tokens", "--name=a") as node:
+        with started(tmp_path / "b", "worker", f"--server={node.address}", "--name=b"):
+            user = User(tmp_path, each_airflow, Quorate(node.address, "default", tmp_path))
+            user.dag("all", HEAD + source)
+            user.add("a.home/bin/tool", "")
+            (tmp_path / "a.home/bin/tool").chmod(0o755)
+            user.cli("environment", "set", "site", "--setup", "PATH=$PATH:$HOME/bin")
+            user.apply("--environment=site")
+            until(lambda: len(user.cli("ls", "workers", "--quiet").split()) == 2)
+            assert "checked 1 workflow on 2 workers" in user.cli("migrate", "rehearse", "sound")
+            said = user.cli("migrate", "rehearse", code=1).splitlines()
+            assert [it for it in said if it.startswith(("needs", "sound"))] == [
+                "needs on a, b: cannot import absent_module: No module named 'absent_module'",
+                "needs on a, b: connection absent_connection does not exist",
+                "needs on b: the program tool is missing",
+                "needs on a, b: variable absent_variable is not set",
+            ]
+            assert user.notes() == []
