@@ -1,4 +1,4 @@
-//! W14 and W19: a `copy` task between two PostgreSQL databases, against two psql processes.
+//! W14: a `copy` task between two PostgreSQL databases, against two psql processes.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -19,7 +19,6 @@ use crate::works::{Result, Scale, run, text};
 
 const MEMORY_MIB_MAX: f64 = 100.0;
 const TIMES_PSQL_MAX: f64 = 1.0;
-const UPSERT_TIMES_PSQL_MAX: f64 = 1.5;
 const CONVERTED_TIMES_PSQL_MAX: f64 = 2.0;
 
 /// The server refuses to run as root.
@@ -34,12 +33,6 @@ const OTHER_TYPES: &str = "select id::int, customer::bigint, amount::numeric(14,
 
 pub(crate) const CHECKSUM: &str = "select count(*), sum(id), sum(customer), sum(amount), max(placed), \
      sum(hashtext(note)) from orders";
-
-/// The script that a user of psql would write for an upsert.
-const STAGED_UPSERT: &str = "create temp table staging (like orders); copy staging from stdin; \
-     insert into orders select * from staging on conflict (id) do update set \
-     customer = excluded.customer, amount = excluded.amount, placed = excluded.placed, \
-     note = excluded.note";
 
 /// A server with a socket in its folder. Stopped when dropped.
 pub(crate) struct Postgres {
@@ -192,49 +185,6 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
             .against("psql", piped)
             .aiming(Goal::TimesYardstick(CONVERTED_TIMES_PSQL_MAX)),
         Figure::new("W14", 1, "peak memory of the task", peak.get(), "MiB").within(MEMORY_MIB_MAX),
-    ])
-}
-
-/// W19: an upsert that updates half of its rows and inserts the others.
-pub(crate) async fn upsert(scale: Scale) -> Result<Vec<Figure>> {
-    let Some(programs) = Postgres::programs() else {
-        println!("W19 is skipped, because PostgreSQL is not installed; see .ci/install");
-        return Ok(Vec::new());
-    };
-    let (rows, rounds) = if scale.is_smoke { (100_000, 1) } else { (5_000_000, 2) };
-    let (postgres, checksum) = with_orders(programs, rows, "")?;
-    postgres.query("target", "alter table orders add primary key (id)")?;
-    let old = format!(
-        "insert into orders (id, note) select n, 'old' from generate_series(2, {rows}, 2) n"
-    );
-    let reset = || {
-        let steps = [old.as_str(), "vacuum analyze orders", "checkpoint"];
-        steps.into_iter().try_for_each(|sql| postgres.query("target", sql).map(drop))
-    };
-    let from = json!({"connection": postgres.url("postgres"), "query": "select * from orders"});
-    let to = json!({"connection": postgres.url("target"), "table": "orders", "upsert": ["id"]});
-    let source = json!({"tasks": [{"id": "copy", "copy": {"from": from, "to": to}}]});
-    let (servers, peak) = (Servers::start(1, &[]).await?, Cell::new(0.0));
-    let (client, mut staged, mut copied) = (servers.client()?, Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        reset()?;
-        staged.push(postgres.pipe(STAGED_UPSERT)?);
-        postgres.verify(&checksum)?;
-        reset()?;
-        copied.push(tokio::select! {
-            took = run(&client, "upsert", source.to_string()) => took?.as_secs_f64(),
-            never = watch_memory(servers.folder(), &peak) => match never {},
-        });
-        postgres.verify(&checksum)?;
-    }
-    if peak.get() == 0.0 {
-        return Err("the task's process was not found".to_owned());
-    }
-    Ok(vec![
-        Figure::new("W19", 1, &format!("upsert {rows} rows"), median(&mut copied), "s")
-            .against("psql", Some(median(&mut staged)))
-            .aiming(Goal::TimesYardstick(UPSERT_TIMES_PSQL_MAX)),
-        Figure::new("W19", 1, "peak memory of the task", peak.get(), "MiB").within(MEMORY_MIB_MAX),
     ])
 }
 

@@ -92,11 +92,6 @@ impl Fleet {
         .await
     }
 
-    /// The leases that expired on a worker, or that a leader refused to resume.
-    pub(crate) fn leases_lost(&self) -> u64 {
-        self.shared.leases_lost.load(Ordering::Relaxed)
-    }
-
     /// The tasks whose results are committed.
     pub(crate) fn tasks_finished(&self) -> u64 {
         self.shared.tasks_finished.load(Ordering::Relaxed)

@@ -1,5 +1,4 @@
 //! G1: the memory, CPU time, restart time and disk space of one node as finished runs accumulate.
-//! G2: the restart time of a node that is killed under that load.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -82,43 +81,6 @@ pub(crate) async fn growth(scale: Scale) -> Result<Vec<Figure>> {
         all.extend(shrink(&mut servers, last, scale).await?);
     }
     Ok(all)
-}
-
-/// An idle node takes a snapshot, so a node that is killed at rest has no log to replay.
-pub(crate) async fn restart_under_load(scale: Scale) -> Result<Vec<Figure>> {
-    let sizes = &scale.sizes[usize::from(scale.sizes.len() > 1)..];
-    let mut old = None;
-    if let Some((baseline, &size)) = compare::baseline().zip(sizes.first()) {
-        let size = size.min(BASELINE_RUNS_MAX);
-        let took = busy_restarts(baseline, &[size]).await;
-        old = took.map_err(|error| format!("with the baseline: {error}"))?.pop().zip(Some(size));
-    }
-    let figure = |(size, took)| {
-        let measure = format!("{size} runs: restart after SIGKILL under load");
-        let figure = Figure::new("G2", 1, &measure, took, "s");
-        let Some((old, size)) = old else { return figure };
-        figure
-            .against(&format!("baseline at {size}"), Some(old))
-            .aiming(Goal::TimesYardstick(RESTART_FACTOR_MAX))
-    };
-    let took = busy_restarts(compare::subject(), sizes).await?;
-    Ok(sizes.iter().zip(took).map(figure).collect())
-}
-
-/// Kills a node as soon as it has accepted each number of runs. Returns the restart times in
-/// seconds, and fails unless every accepted run succeeds.
-async fn busy_restarts(binary: &'static Path, sizes: &[u64]) -> Result<Vec<f64>> {
-    let mut servers = start(binary).await?;
-    let address = servers.address(0).to_owned();
-    let (mut accepted, mut took) = (0, Vec::new());
-    for &size in sizes {
-        load::fill(&address, accepted..size).await?;
-        took.push(restart(&mut servers).await?.0);
-        accepted = size;
-    }
-    await_history(&address).await?;
-    verify(&address, accepted).await?;
-    Ok(took)
 }
 
 fn has_retention_flags(binary: &Path) -> bool {

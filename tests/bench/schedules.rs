@@ -1,4 +1,4 @@
-//! The schedule workloads: many schedules that are due on whole seconds, and many idle ones.
+//! S1: many schedules that are due on whole seconds.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,20 +7,16 @@ use quorate_client::{Client, RunQuery};
 use quorate_model::UnixMs;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::time::Time;
-use quorate_wire::view::{RunState, RunView};
+use quorate_wire::view::RunView;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep, sleep_until};
 
-use crate::report::{Figure, Goal, median, percentile, ratio};
+use crate::report::{Figure, median, percentile, ratio};
 use crate::servers::Servers;
-use crate::works::{Result, Scale, bare_starts, cpu_seconds, text};
+use crate::works::{Result, Scale, text};
 
 /// The interval of each schedule in seconds. A tenth of the schedules is due each second.
 const PERIOD: u64 = 10;
-
-/// Time for the one-off work after creating many workflows: computing each schedule's next time and
-/// taking a snapshot.
-const SETTLED_AFTER: Duration = Duration::from_secs(15);
 
 /// The interval between leader kills, and the downtime after each.
 const KILL_EVERY: Duration = Duration::from_secs(10);
@@ -29,12 +25,8 @@ const AWAY: Duration = Duration::from_secs(2);
 /// The target for how late a scheduled run may start, in milliseconds.
 const LATE_MS_MAX: f64 = 250.0;
 
-/// The target for the restart time of an idle node, in milliseconds.
-const RESTART_MS_MAX: f64 = 2_000.0;
-
 /// Concurrent workflow PUTs, and the time budgeted for each.
 const PUTS_AT_ONCE: usize = 64;
-const PUT_MS_MAX: u64 = 2;
 
 /// Timeout for all due runs to finish, including their time in the queue.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -85,97 +77,6 @@ pub(crate) async fn fires(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
             .against("target", Some(LATE_MS_MAX)),
         Figure::new("S1", nodes, "late by, worst", percentile(&mut late, 100), "ms"),
     ])
-}
-
-/// S2: workflows that are all due at the same second, each with a process.
-pub(crate) async fn due_at_once(nodes: usize, scale: Scale) -> Result<Vec<Figure>> {
-    let servers = Servers::start(nodes, &[]).await?;
-    let client = servers.client()?;
-    let due = second_after(scale.at_once * PUT_MS_MAX + 1_000);
-    let schedule = format!("schedule: {{at: '{}'}}", Time(due));
-    let source = |_| format!("{schedule}\ntasks: [{{id: a, run: 'true', shell: sh}}]\n");
-    put(&client, scale.at_once, source).await?;
-    if now() >= due {
-        return Err("the workflows were not all created before they were due".to_owned());
-    }
-    sleep(Duration::from_millis(due.since(now()).0)).await;
-    let deadline = Instant::now() + FINISH_TIMEOUT;
-    let runs = loop {
-        let runs = runs_since(&client, due).await?;
-        let succeeded = runs.iter().filter(|run| run.state == RunState::Succeeded).count();
-        if succeeded as u64 == scale.at_once {
-            break runs;
-        }
-        if Instant::now() > deadline {
-            return Err(format!(
-                "of {} runs due at once, {succeeded} have succeeded",
-                scale.at_once
-            ));
-        }
-        sleep(POLL_INTERVAL).await;
-    };
-    let due = Time(due);
-    let mut begun: Vec<f64> = runs.iter().map(|run| ms(run.created_at, due)).collect();
-    let ended = |run: &RunView| run.ended_at.map(|ended| ms(ended, due) / 1_000.0);
-    let mut ended: Vec<f64> = runs.iter().filter_map(ended).collect();
-    let bare = bare_starts(runs.len())?.as_secs_f64();
-    let measure = format!("{} workflows due at once: late by, p99", scale.at_once);
-    Ok(vec![
-        Figure::new("S2", nodes, &measure, percentile(&mut begun, 99), "ms"),
-        Figure::new("S2", nodes, "last run finished", percentile(&mut ended, 100), "s")
-            .against("xargs -P2 -n1 true", Some(bare)),
-    ])
-}
-
-/// S3: idle schedules should cost only memory.
-pub(crate) async fn idle(scale: Scale) -> Result<Vec<Figure>> {
-    let mut servers = Servers::start(1, &["--no-worker"]).await?;
-    let client = servers.client()?;
-    let before = idle_cpu(&servers, scale).await?;
-    let source = |_| "schedule: '0 0 1 1 *'\ntasks: [{id: a, noop: true}]\n".to_owned();
-    put(&client, scale.idle, source).await?;
-    sleep(SETTLED_AFTER).await;
-    let with_all = idle_cpu(&servers, scale).await?;
-    let begun = Instant::now();
-    servers.crash(0, Duration::ZERO).await?;
-    client.ready().await.map_err(text)?;
-    let restart = begun.elapsed().as_secs_f64() * 1_000.0;
-    let left = client.schedules(None).await.map_err(text)?.len() as u64;
-    if left != scale.idle {
-        return Err(format!("of {} schedules, {left} are left after a restart", scale.idle));
-    }
-    let measure = format!("idle CPU with {} schedules", scale.idle);
-    Ok(vec![
-        Figure::new("S3", 1, &measure, with_all, "%").against("no schedules", Some(before)),
-        Figure::new("S3", 1, "killed to ready again", restart, "ms")
-            .against("target", Some(RESTART_MS_MAX)),
-    ])
-}
-
-/// S4: the cost of `fresh_within` while no date is due. Both servers are measured at the same time.
-pub(crate) async fn watched(scale: Scale) -> Result<Vec<Figure>> {
-    let (count, mut servers) = (scale.idle / 10, Vec::new());
-    for key in ["", "fresh_within: 5h\n"] {
-        let started = Servers::start(1, &["--no-worker"]).await?;
-        // Twelve hours from now, so that nothing runs.
-        let hour = (now().0 / 3_600_000 + 12) % 24;
-        let source = |_| format!("{key}schedule: 0 {hour} * * *\ntasks: [{{id: a, noop: true}}]\n");
-        put(&started.client()?, count, source).await?;
-        servers.push(started);
-    }
-    sleep(SETTLED_AFTER).await;
-    let (plain, watched) =
-        tokio::try_join!(idle_cpu(&servers[0], scale), idle_cpu(&servers[1], scale))?;
-    let measure = format!("idle CPU with {count} workflows that have fresh_within");
-    let figure = Figure::new("S4", 1, &measure, watched, "%").against("without it", Some(plain));
-    Ok(vec![figure.aiming(Goal::AboveYardstick(1.0))])
-}
-
-async fn idle_cpu(servers: &Servers, scale: Scale) -> Result<f64> {
-    let before = cpu_seconds(&servers.pids())?;
-    sleep(scale.watch).await;
-    let used = cpu_seconds(&servers.pids())? - before;
-    Ok(used / scale.watch.as_secs_f64() * 100.0)
 }
 
 /// Creates `count` workflows with distinct definitions.

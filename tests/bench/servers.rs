@@ -102,19 +102,6 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Adds a node to a cluster that has lost none, and waits until the node votes.
-    pub(crate) async fn add(&mut self) -> Result<(), String> {
-        let (client, count) = (self.client()?, self.nodes.len() + 1);
-        let node = self.serve(count - 1, "127.0.0.1:0").await?;
-        self.nodes.push(node);
-        // Frequent requests would add to the CPU time of the join.
-        eventually("the new node is a voter", 20 * POLL, async || {
-            let members = client.members().await.unwrap_or_default();
-            Ok(members.iter().filter(|member| member.voter).count() == count)
-        })
-        .await
-    }
-
     /// Starts or restarts one server and waits until it listens.
     async fn serve(&self, number: usize, listen: &str) -> Result<Node, String> {
         let printed = self.folder.path().join(format!("{number}.out"));

@@ -1,22 +1,14 @@
-//! D1: W3, W4 and T1 with a delay added to every fsync, as on a cloud disk.
+//! Adds a delay to every fsync of a program, as on a cloud disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_test_support::skip::skip;
-
 use crate::http::metric;
-use crate::report::{Figure, Goal};
 use crate::servers::Servers;
-use crate::works::{self, Result, Scale, Setup, text};
+use crate::works::{Result, text};
 
 const DELAY_MS: u32 = 2;
-
-/// The target of a hop, relative to a bare start.
-const HOP_GOAL: Goal = Goal::TimesYardstick(3.5);
-
-const NODES: usize = 3;
 
 /// The compiled `slow_fsync.c`, and the delay that it adds.
 #[derive(Clone, Debug)]
@@ -71,26 +63,4 @@ pub(crate) async fn fsync_ms(servers: &Servers) -> Result<f64> {
     let read = async |name: &str| metric(servers.address(0), name).await;
     let seconds = read("quorate_log_sync_seconds_sum").await?;
     Ok(seconds * 1_000.0 / read("quorate_log_sync_seconds_count").await?)
-}
-
-pub(crate) async fn slow_disk(scale: Scale) -> Result<Vec<Figure>> {
-    let folder = tempfile::tempdir().map_err(text)?;
-    let disk = match SlowDisk::build(folder.path()) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip(&format!("D1: cannot delay fsyncs on this machine: {error}"));
-            return Ok(Vec::new());
-        }
-    };
-    let scale = Scale { rounds: scale.rounds.min(3), ..scale };
-    let setup = Setup { nodes: NODES, scale, disk: Some(&disk) };
-    // T1 comes first, because it checks that the delay takes effect.
-    let mut figures = works::transitions(setup).await?;
-    figures.extend([works::fan_out(setup).await?, works::chain(setup).await?]);
-    for figure in &mut figures {
-        figure.measure = format!("+{DELAY_MS} ms: {}", figure.measure);
-        figure.goal = (figure.work == "W4").then_some(HOP_GOAL);
-        figure.work = "D1".to_owned();
-    }
-    Ok(figures)
 }

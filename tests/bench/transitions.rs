@@ -102,14 +102,6 @@ impl FakeWorker {
         self.link.outgoing.send(report).await.map_err(|error| error.to_string())
     }
 
-    pub(crate) async fn next_start(&mut self) -> Result<Dispatch, String> {
-        loop {
-            if let Some(dispatch) = self.receive().await? {
-                return Ok(dispatch);
-            }
-        }
-    }
-
     /// Handles one message, and returns the attempt if it is a start.
     async fn receive(&mut self) -> Result<Option<Dispatch>, String> {
         let next = tokio::time::timeout(TIMEOUT, self.link.incoming.recv()).await;

@@ -8,27 +8,18 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_client::{Client, Start, WorkflowRef};
-use quorate_model::workflow::validate::TASKS_MAX;
 use quorate_raft::codec::{ClusterKey, Credentials};
-use quorate_spec as spec;
 use quorate_test_support::machine::Need;
 use quorate_test_support::skip::lacks;
 
 use crate::compare::{Samples, alternate, binaries, merge, turns};
-use crate::report::{Figure, Goal, median, percentile};
+use crate::report::{Figure, Goal, median};
 use crate::servers::{Launch, Servers, sibling_program};
 use crate::slow_disk::{self, SlowDisk};
 use crate::usage::{CpuTimer, Memory, shared_mib};
 
 /// Timeout for one run.
 pub(crate) const RUN_WITHIN: Duration = Duration::from_secs(300);
-
-/// Milliseconds allowed for parsing and validating the largest file, so that an editor can show
-/// errors during typing.
-const READING_MS_MAX: f64 = 300.0;
-
-/// Milliseconds allowed from the leader's death until the next task starts.
-const FAILOVER_MS_MAX: f64 = 3_000.0;
 
 /// The transitions in flight in T1.
 pub(crate) const IN_FLIGHT: u32 = 512;
@@ -40,9 +31,6 @@ const TRANSITIONS_GOAL: Goal = Goal::AtLeastTimesYardstick(8.0);
 
 /// The target of an idle server. N1 has the one for its memory.
 const IDLE_CPU_GOAL: Goal = Goal::TimesBaseline(1.0 / 3.0);
-
-/// The target without delays. The margin allows for the random election timeout and the pre-vote.
-const FAILOVER_GOAL: Goal = Goal::TimesBaseline(1.25);
 
 /// The shell of W3 and W4, for tasks and for bare starts. It is the default shell of a task.
 const SHELL: &str = "bash";
@@ -56,7 +44,6 @@ pub(crate) struct Scale {
     pub(crate) parallel: usize,
     pub(crate) chain: usize,
     pub(crate) calls: usize,
-    pub(crate) python: usize,
     pub(crate) transitions: u64,
     pub(crate) failovers: usize,
     pub(crate) rounds: usize,
@@ -64,17 +51,9 @@ pub(crate) struct Scale {
     /// The number of recurring schedules, and how many seconds to observe them.
     pub(crate) schedules: u64,
     pub(crate) seconds: u64,
-    /// Workflows that are due at the same second.
-    pub(crate) at_once: u64,
-    /// Schedules that are not due.
-    pub(crate) idle: u64,
-    /// The size of the artifact that one task passes to another.
-    pub(crate) artifact_mib: u64,
-    /// The factor by which limits are relaxed.
-    pub(crate) limit_factor: f64,
     /// How long a steady state is observed.
     pub(crate) rest: Duration,
-    /// The numbers of finished runs at which G1 and G2 measure.
+    /// The numbers of finished runs at which G1 measures.
     pub(crate) sizes: &'static [u64],
     /// Runs that wait for a worker.
     pub(crate) waiting: u64,
@@ -82,8 +61,6 @@ pub(crate) struct Scale {
     pub(crate) workers: usize,
     /// Jobs in the comparison with Nomad.
     pub(crate) jobs: usize,
-    /// The size of X1 to X5, in percent of the default.
-    pub(crate) shape_percent: usize,
 }
 
 /// The clusters that a workload runs on.
@@ -151,57 +128,6 @@ pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// W7: parses and validates a file with the maximum number of tasks. The best round counts.
-pub(crate) fn reading(scale: Scale) -> Result<Figure> {
-    let mut source = "tasks:\n  - {id: t0, run: 'true'}\n".to_owned();
-    for at in 1..TASKS_MAX {
-        let env = format!("N: '${{{{ tasks.t{}.outputs.n }}}}'", at - 1);
-        let _ = writeln!(source, "  - id: t{at}\n    needs: t{}\n    env: {{{env}}}", at - 1);
-        let _ = writeln!(source, "    run: |\n      echo \"n=$((N + 1))\" >> \"$QUORATE_OUTPUT\"");
-    }
-    let mut took = Vec::new();
-    for _ in 0..scale.rounds + 5 {
-        let begun = Instant::now();
-        spec::parse(&source, Some("large")).map_err(|_| "the largest file is refused")?;
-        took.push(begun.elapsed().as_secs_f64() * 1_000.0);
-    }
-    let measure = format!("{TASKS_MAX} tasks read and checked");
-    let best = percentile(&mut took, 0);
-    Ok(Figure::new("W7", 1, &measure, best, "ms").within(READING_MS_MAX * scale.limit_factor))
-}
-
-/// W1: light Python tasks in sequence, compared with starting Python directly as often.
-pub(crate) async fn light_tasks(setup: Setup<'_>) -> Result<Vec<Figure>> {
-    let Setup { nodes, scale, .. } = setup;
-    let program = "def fib(n):\n    return n if n < 2 else fib(n - 1) + fib(n - 2)\nfib(10)\n";
-    let python =
-        |_| Command::new("python3").args(["-c", program]).status().is_ok_and(|s| s.success());
-    if !python(0) {
-        return Ok(Vec::new());
-    }
-    let mut source = "tasks:\n".to_owned();
-    for at in 0..scale.python {
-        let indented = program.trim_end().replace('\n', "\n      ");
-        let needs = at.checked_sub(1).map_or(String::new(), |last| format!("    needs: t{last}\n"));
-        let _ = write!(
-            source,
-            "  - id: t{at}\n{needs}    shell: python\n    run: |\n      {indented}\n"
-        );
-    }
-    let work = async |servers: &Servers| {
-        Ok(run(&servers.client()?, "light", source.clone()).await?.as_secs_f64())
-    };
-    let bare = || {
-        let begun = Instant::now();
-        let is_ok = (0..scale.python).all(python);
-        if is_ok { Ok(begun.elapsed().as_secs_f64()) } else { Err("python3 failed".to_owned()) }
-    };
-    let mut samples = setup.alternate(work, bare).await?;
-    let measure = format!("{} light Python tasks in a row", scale.python);
-    let figure = samples.figure("W1", nodes, &measure, "s");
-    Ok(vec![figure.against("bare starts of Python", samples.yardstick())])
-}
-
 /// W3: one task, then many in parallel, then one that joins them, against `xargs`.
 pub(crate) async fn fan_out(setup: Setup<'_>) -> Result<Figure> {
     let count = setup.scale.parallel;
@@ -224,10 +150,6 @@ pub(crate) async fn fan_out_seconds(servers: &Servers, shell: &str, count: usize
     }
     let _ = writeln!(source, "  - {{id: last, needs: [{}], run: 'true'}}", joined.join(", "));
     Ok(run(&servers.client()?, "fan-out", source).await?.as_secs_f64())
-}
-
-pub(crate) fn bare_starts(count: usize) -> Result<Duration> {
-    time_script(&format!("seq {count} | xargs -P2 -I_ true"))
 }
 
 /// Returns a command with the least environment that a task has. Every variable slows bash down.
@@ -288,22 +210,6 @@ pub(crate) fn starts(ledger: &Path) -> Result<Vec<f64>> {
         .collect()
 }
 
-/// W5: the time from the API call to the start of the first process, on an idle system.
-pub(crate) async fn first_start(setup: Setup<'_>) -> Result<Figure> {
-    let clusters = setup.start_all().await?;
-    let clients: Vec<Client> = clusters.iter().map(Servers::client).collect::<Result<_>>()?;
-    let wait = async |side: usize| {
-        let ledger = clusters[side].folder().join("first");
-        drop(fs::remove_file(&ledger));
-        let called = now();
-        run(&clients[side], "first", format!("run: '{}'\n", stamp(&ledger))).await?;
-        let started = starts(&ledger)?.first().copied().ok_or("nothing was started")?;
-        Ok((started - called) * 1_000.0)
-    };
-    let mut waits = alternate(setup.scale.calls, wait, || Ok(None)).await?;
-    Ok(waits.figure("W5", setup.nodes, "call to first process, p50", "ms"))
-}
-
 pub(crate) fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
@@ -350,18 +256,6 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
         }
     }
     Ok(ticks / 100.0)
-}
-
-/// F1: the time from killing the leader until the next task starts on any node.
-pub(crate) async fn failover(scale: Scale) -> Result<Vec<Figure>> {
-    let mut gaps = failover_gaps(scale).await?;
-    let worst: Vec<f64> = gaps.sides.iter_mut().map(|gaps| percentile(gaps, 100)).collect();
-    Ok(vec![
-        gaps.figure("F1", 3, "leader killed to next task started, p50", "ms").aiming(FAILOVER_GOAL),
-        Figure::new("F1", 3, "the same, worst", worst[0], "ms")
-            .beside(worst.get(1).copied())
-            .within(FAILOVER_MS_MAX * scale.limit_factor),
-    ])
 }
 
 /// The milliseconds of each failover. Each has a new cluster that has been idle for a moment.

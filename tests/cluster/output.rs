@@ -128,7 +128,6 @@ fn bytes_read(process: u32) -> u64 {
     line.trim().parse().expect("a number")
 }
 
-/// `scripts/bench` limits the latency of the same requests.
 #[test]
 fn large_log_range_is_served_with_few_reads_and_little_memory() {
     let cluster = Cluster::start(1, &Options::default());

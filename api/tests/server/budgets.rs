@@ -85,7 +85,7 @@ async fn page_refresh_sends_only_changed_fragments() {
     assert!(update.len() <= 10 * 1_024, "of {} bytes, {} were resent", whole.len(), update.len());
 }
 
-/// Allowed slowdown compared with an optimized build. `scripts/bench` checks the real budgets.
+/// Allowed slowdown compared with an optimized build.
 const SLOWER: u32 = if cfg!(debug_assertions) { 8 } else { 1 };
 
 /// Returns this thread's CPU time, which other load on the machine does not affect.

@@ -11,9 +11,7 @@ use super::client::{Api, Nodes};
 use super::relay::Relays;
 use super::{Cluster, NODES, leader};
 use crate::compare::subject;
-use crate::pages::submit;
 use crate::peer::nth_start;
-use crate::remote::Worker;
 use crate::servers::{Launch, Servers};
 use crate::slow_disk::SlowDisk;
 use crate::works::{self, RUN_WITHIN, Result, stamp, starts, text};
@@ -115,4 +113,21 @@ impl Cluster for Quorate {
         works::run(&self.client, "short", workflow("true")).await?;
         self.servers.restart(node).await
     }
+}
+
+struct Worker(std::process::Child);
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+async fn submit(client: &Client, name: &str, source: &str) -> Result<RunId> {
+    let what =
+        quorate_client::WorkflowRef::Inline { source: source.to_owned(), name: name.to_owned() };
+    let started =
+        client.start(&quorate_client::Start::of(what)).await.map_err(|error| error.to_string())?;
+    Ok(started.id)
 }

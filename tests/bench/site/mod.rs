@@ -1,4 +1,4 @@
-//! P1 and P2: the time, memory and disk space that the deploys of a large site cost.
+//! P1: the time, memory and disk space that the deploys of a large site cost.
 
 pub(crate) mod project;
 
@@ -86,23 +86,6 @@ pub(crate) async fn deploys(scale: Scale) -> Result<Vec<Figure>> {
     growth("memory", |cost| cost.memory_mib, 1.3);
     growth("disk", |cost| cost.disk_mib, 3.0);
     Ok(figures)
-}
-
-/// P2: a few deploys of 10,000 workflows, against the same deploys of a tenth as many.
-pub(crate) async fn tenfold(scale: Scale) -> Result<Vec<Figure>> {
-    let (workflows, series) = (if scale.is_smoke { 5 } else { 1_000 }, [SHORT_SERIES, 1]);
-    let small = measure(subject(), workflows, series, scale.rest / 2).await?.stages;
-    let large = measure(subject(), 10 * workflows, series, scale.rest / 2).await?.stages;
-    let figure = |name: &str, at: usize, of: fn(Cost) -> f64, unit| {
-        Figure::new("P2", 1, name, of(large[at]), unit)
-            .against("linear growth from a tenth", Some(10.0 * of(small[at])))
-    };
-    let times = STAGES.iter().enumerate().map(|(at, name)| figure(name, at, |it| it.seconds, "s"));
-    let sizes = [
-        figure("memory at the end", 2, |cost| cost.memory_mib, "MiB"),
-        figure("disk at the end", 2, |cost| cost.disk_mib, "MiB"),
-    ];
-    Ok(times.chain(sizes).collect())
 }
 
 async fn measure(

@@ -1,4 +1,4 @@
-//! Builds workflows, schedules and large states for the model's tests and for the benchmark.
+//! Builds workflows, schedules and large states for the model's tests.
 
 #![allow(clippy::missing_panics_doc, reason = "a test fails by panicking")]
 #![allow(

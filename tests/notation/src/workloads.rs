@@ -1,5 +1,4 @@
-//! Large workloads for the state machine. `performance` checks their results, and the benchmark in
-//! `tests/bench/state_machine.rs` checks their timings.
+//! Large workloads for the state machine. `performance` checks their results.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

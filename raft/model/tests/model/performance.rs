@@ -1,5 +1,4 @@
 //! Checks that large workloads finish, and that their cost in transitions and bytes is bounded.
-//! Time limits depend on the machine, so `scripts/bench` checks those.
 
 use quorate_model::{Run, State};
 

@@ -1,4 +1,4 @@
-//! A real etcd, kube-apiserver and kube-controller-manager, which the benchmark uses too.
+//! A real etcd, kube-apiserver and kube-controller-manager.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! A Kubernetes cluster without a kubelet, for the engine tests and the benchmark.
+//! A Kubernetes cluster without a kubelet, for the engine tests.
 
 pub mod control_plane;
 pub mod pod_logs;
