@@ -16,7 +16,7 @@ use crate::commands::Cli;
 use crate::daemon::config::SETTINGS;
 
 const CLI_INTRODUCTION: &str = "\
-`quorate help COMMAND` prints the same information in a terminal.
+`quorate help COMMAND` prints the same information in a terminal, with more examples.
 
 - Data goes to standard output. Progress, warnings and errors go to standard error.
 - To name a run, use its ID, a unique prefix or suffix of the ID, or `@last`. `@last` is the run
@@ -117,29 +117,66 @@ fn notes(command: &Command) -> String {
     }
 }
 
-fn command_section(path: &str, command: &Command, shared: &Command, examples: &[&str]) -> String {
+/// The rows that a page has shown, each with the link to its section.
+type Shown<const N: usize> = BTreeMap<[String; N], String>;
+
+/// The fewest repeated rows that are worth a reference to their section.
+const FOLDED_MIN: usize = 3;
+
+/// Returns the rows that a section shows, and the first cells of the others by their own section.
+fn fold<const N: usize>(
+    shown: &mut Shown<N>,
+    section: &str,
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> (Vec<[String; N]>, BTreeMap<String, Vec<String>>) {
+    let (mut rows, mut repeated) = (Vec::from_iter(rows), BTreeMap::<_, Vec<_>>::new());
+    for row in &rows {
+        let owner = shown.entry(row.clone()).or_insert_with(|| section.to_owned());
+        repeated.entry(owner.clone()).or_default().push(row[0].clone());
+    }
+    repeated.retain(|owner, names| owner != section && names.len() >= FOLDED_MIN);
+    rows.retain(|row| !repeated.contains_key(&shown[row]));
+    (rows, repeated)
+}
+
+fn command_section(
+    (path, command): (&str, &Command),
+    shared: &Command,
+    examples: &[&str],
+    shown: &mut Shown<2>,
+) -> String {
     let level = if path.contains(' ') { "####" } else { "###" };
     let mut out = format!("\n{level} quorate {path}\n\n{}\n", prose(&sentence(&about(command))));
     let aliases: Vec<_> = command.get_visible_aliases().map(|name| format!("`{name}`")).collect();
     if !aliases.is_empty() {
         out += &format!("\nAliases: {}.\n", aliases.join(", "));
     }
+    if command.has_subcommands() && command.is_subcommand_required_set() {
+        return out + &notes(command);
+    }
     let synopsis = command.clone().render_usage().to_string().replace("Usage:", "");
-    let synopsis: Vec<&str> = synopsis.lines().map(str::trim).collect();
-    out += &format!("\n```text\n{}\n```\n", synopsis.join("\n"));
+    let synopsis = synopsis.lines().map(|line| format!("`{}`", line.trim()));
+    out += &format!("\nUsage: {}", synopsis.collect::<Vec<_>>().join(" or "));
     let is_shared = |arg: &Arg| {
         let same = |other: &Arg| other.get_id() == arg.get_id() && argument(other) == argument(arg);
         shared.get_arguments().any(same)
     };
     let own = command.get_arguments().filter(|arg| !arg.is_global_set() && !arg.is_hide_set());
-    let (output, mut own): (Vec<&Arg>, Vec<&Arg>) =
+    let (output, own): (Vec<&Arg>, Vec<&Arg>) =
         own.filter(|arg| arg.get_id() != "help").partition(|arg| is_shared(arg));
-    own.sort_by_key(|arg| !arg.is_positional());
-    out += &table(["Argument", "Description"], own.into_iter().map(argument));
-    if !output.is_empty() {
-        out += "\nAccepts the [output options](#output-options).\n";
-    }
-    out + &notes(command) + &format!("\n```sh\n{}```\n", usage::example_text(examples, ""))
+    out +=
+        if output.is_empty() { ".\n" } else { ", with the [output options](#output-options).\n" };
+    let (positional, options): (Vec<&Arg>, Vec<&Arg>) =
+        own.iter().partition(|it| it.is_positional());
+    let own_link = link(&format!("`{path}`"), &format!("quorate {path}"));
+    let (new, repeated) = fold(shown, &own_link, options.into_iter().map(argument));
+    let repeated = repeated
+        .into_iter()
+        .map(|(owner, flags)| [flags.join(", ").replace("`, `", ", "), format!("See {owner}.")]);
+    let rows = positional.into_iter().map(argument).chain(new).chain(repeated);
+    out += &table(["Argument", "Description"], rows);
+    let example = examples.iter().find(|line| !line.starts_with('#')).unwrap();
+    out + &notes(command) + &format!("\n```sh\n{example}\n```\n")
 }
 
 #[test]
@@ -163,11 +200,13 @@ fn cli_reference_is_current() {
     page += "\n## Exit codes\n";
     let codes = EXIT_CODES.lines().filter_map(|line| line.trim().split_once("  "));
     page += &table(["Code", "Meaning"], codes.map(|(code, text)| [code.into(), text.into()]));
+    let mut shown = Shown::new();
     for (group, names) in usage::GROUPS {
         page += &format!("\n## {group}\n");
         let all = |name: &&str| usage::visible(root.find_subcommand(name).unwrap(), name);
         for (path, command) in names.iter().flat_map(all) {
-            page += &command_section(&path, command, &output, &examples[path.as_str()]);
+            page +=
+                &command_section((&path, command), &output, &examples[path.as_str()], &mut shown);
         }
     }
     assert_current("cli.md", "CLI reference", "the help text in src/cli", &page);
@@ -182,18 +221,29 @@ fn workflow_reference_is_current() {
         reference::INTRODUCTION,
         index.join(", ")
     );
-    for section in sections {
+    let rows = |section: &reference::Section| {
+        Vec::from_iter(section.keys.iter().map(|key| {
+            let default = key.default.as_ref().map(|default| format!(" Default: `{default}`."));
+            let default = default.or_else(|| key.is_required.then(|| " Required.".to_owned()));
+            let kind = if key.kind.is_empty() { "any" } else { &key.kind };
+            let text = format!("{}{}", key.description, default.unwrap_or_default());
+            [format!("`{}`", key.name), kind.to_owned(), text]
+        }))
+    };
+    // Workflows, hooks and `defaults` repeat many keys of a task.
+    let task = sections.iter().find(|it| it.title == "task").unwrap();
+    let mut shown = Shown::from_iter(rows(task).into_iter().map(|it| (it, link("task", "task"))));
+    for section in &sections {
         page += &format!("\n## {}\n", capitalized(&section.title));
         if !section.description.is_empty() {
             page += &format!("\n{}\n", prose(&section.description));
         }
-        let rows = section.keys.into_iter().map(|key| {
-            let default = key.default.map(|default| format!("`{default}`"));
-            let default = default.or_else(|| key.is_required.then(|| "required".to_owned()));
-            let kind = if key.kind.is_empty() { "any".to_owned() } else { key.kind };
-            [format!("`{}`", key.name), kind, default.unwrap_or_default(), key.description]
-        });
-        page += &table(["Key", "Type", "Default", "Description"], rows);
+        let (new, repeated) =
+            fold(&mut shown, &link(&section.title, &section.title), rows(section));
+        page += &table(["Key", "Type", "Description"], new);
+        for (owner, keys) in repeated {
+            page += &format!("\nAlso these keys of {owner}: {}.\n", keys.join(", "));
+        }
     }
     assert_current("workflow-reference.md", "Workflow reference", "the JSON Schema", &page);
 }
@@ -220,7 +270,6 @@ fn configuration_reference_is_current() {
         &variables(&env_vars::SERVER),
         "\nThe CLI reference lists all flags of [`quorate server`](cli.md#quorate-server) and\n\
          [`quorate worker`](cli.md#quorate-worker).\n",
-        &format!("\n### Sample file\n\n```toml\n{}```\n", env_vars::sample_config()),
         &format!("\n## Client\n\n{CLIENT_CONFIG}"),
         &variables(&env_vars::CLIENT),
         "\n## Task environment\n\nQuorate sets these variables for every task.\n",
