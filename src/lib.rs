@@ -21,3 +21,5 @@ pub mod internal;
 
 #[doc(hidden)]
 pub use commands::main;
+// Cargo.toml says why this is a dependency.
+use unicode_segmentation as _;

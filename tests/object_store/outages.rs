@@ -37,7 +37,7 @@ fn the_console_shows_a_preview_that_only_the_store_has() {
     eventually("the local files are removed", || !node.has_files_of(&run));
     let page = format!("{}/runs/{run}/tasks/t", node.user.address);
     let page = std::process::Command::new("curl").args(["-qs", "--noproxy", "*", &page]).output();
-    assert!(String::from_utf8(page.unwrap().stdout).unwrap().contains(">42</td>"));
+    assert!(String::from_utf8(page.unwrap().stdout).unwrap().contains("<span>42</span></td>"));
 }
 
 #[test]

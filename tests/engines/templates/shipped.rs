@@ -51,7 +51,9 @@ impl Tools {
 #[test]
 fn scripts_pass_their_inputs_to_the_tools() {
     let tools = Tools::new();
-    for name in ["dbt", "beeline", "seatunnel.sh", "sqoop", "hadoop", "sql-client.sh"] {
+    let results = r#"mkdir target; echo '{"metadata": {}}' > target/sources.json"#;
+    tools.add("dbt", &format!("{results}\n{ECHO}"));
+    for name in ["beeline", "seatunnel.sh", "sqoop", "hadoop", "sql-client.sh"] {
         tools.add(name, ECHO);
     }
     let tasks = "
