@@ -18,7 +18,7 @@ tasks:
 #[test]
 fn a_rehearsal_names_what_each_worker_lacks_and_runs_no_task() {
     let mut user = User::new();
-    let _server = Server::start_with(&mut user, &["--name", "a"]);
+    let _server = Server::start(&mut user);
     let home = user.home.path().display().to_string();
     let worker = format!("quorate worker --name b --data {home}/b --server {}", user.address);
     let worker = user.spawn(&worker);
@@ -37,8 +37,8 @@ fn a_rehearsal_names_what_each_worker_lacks_and_runs_no_task() {
         .prints("load uses missing secret ABSENT")
         .prints("connection warehouse on ")
         .prints("load: no worker can run task placed")
-        .prints("load on a, b: the program absent-tool is missing")
-        .prints("load on a, b: the script other.sh is missing");
+        .prints("load on b, dev: the program absent-tool is missing")
+        .prints("load on b, dev: the script other.sh is missing");
     let has_python = user.program("python3").arg("-V").output().is_ok();
     let module = if has_python { "module absent_module is missing" } else { "python3" };
     assert!(!found.prints(module).out.contains("job.sh"));

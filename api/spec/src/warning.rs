@@ -376,6 +376,8 @@ catalog! {
         AirflowAssetEvent = "airflow-asset-event", Warning;
         /// A new DAG reads earlier runs, which Quorate lacks until they are imported.
         AirflowMissingPast = "airflow-missing-past", Note;
+        /// A folder with only new DAGs does not see the files that the namespace's other DAGs write.
+        AirflowCheckout = "airflow-checkout", Note;
         /// A DAG waits for one that is left out, or starts it.
         AirflowLeftOutUpstream = "airflow-left-out-upstream", Error;
         /// Tasks see the folder's files at a path that the code names.

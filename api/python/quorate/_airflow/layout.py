@@ -13,6 +13,9 @@ NO_DATABASE = "sqlite:////dev/null/quorate-has-no-airflow-database"
 DAGS_FOLDER = "AIRFLOW__QUORATE__DAGS_FOLDER"
 PLUGINS_FOLDER = "AIRFLOW__QUORATE__PLUGINS_FOLDER"
 
+# The folder for the checkouts in which tasks run, if it is not in their home.
+CHECKOUTS = "AIRFLOW__QUORATE__CHECKOUTS"
+
 # These lead to the applied files.
 PATH_VARIABLES = ("AIRFLOW_HOME", "AIRFLOW__CORE__DAGS_FOLDER", "AIRFLOW__CORE__PLUGINS_FOLDER")
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Callable
+from datetime import datetime
 from pathlib import Path
 from subprocess import PIPE, Popen
 
@@ -220,7 +222,9 @@ def test_a_site_is_compared_cut_over_and_moved_back(
 
 
 @pytest.mark.long
-def test_the_first_event_of_an_asset_survives_a_cut_over(tmp_path, newest_airflow, quorate):
+def test_the_first_event_of_an_asset_survives_a_cut_over(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
     user = User(tmp_path, newest_airflow, quorate)
     source = """
         from airflow.sdk import Asset
@@ -240,3 +244,38 @@ def test_the_first_event_of_an_asset_survives_a_cut_over(tmp_path, newest_airflo
     user.cli("schedule", "resume", "report")
     eventually("the report runs", lambda: "report" in (tmp_path / "ledger").read_text())
     assert user.notes() == ["load", "report"]
+
+
+@pytest.mark.long
+def test_going_back_keeps_failures_and_repeats_no_interval(
+    tmp_path: Path, newest_airflow: Airflow, quorate: Quorate
+) -> None:
+    user = User(tmp_path, newest_airflow, quorate)
+    source = """
+        from datetime import datetime, timedelta
+        from airflow.sdk import Asset
+        with DAG("often", schedule=timedelta(seconds=40), start_date=datetime(2024, 1, 1)):
+            task(lambda: note(__import__("time").time()), task_id="a", outlets=[Asset("rows")])()
+        with DAG("reads", schedule=[Asset("rows")]):
+            task(lambda: 1, task_id="a")()
+        with DAG("fails"):
+            fine, late = (task(lambda: 1, task_id=it)() for it in ("fine", "a_late"))
+            fine >> task(lambda: 1 / 0, task_id="broken")() >> late
+    """
+    user.dag("site", source)
+    user.apply()
+    with postgres() as database, running(newest_airflow, tmp_path / "repo", 3, database) as real:
+        move = ["migrate", "cutover", "--airflow", real.base, "--yes"]
+        pause(real, False, "often", "reads", "fails")
+        eventually("Airflow has run", (tmp_path / "ledger").exists)
+        assert "often would move without reads" in user.cli(*move, "--dag=often", code=1)
+        user.cli(*move)
+        user.cli("submit", "fails", "--wait", code=3)
+        user.notes()
+        eventually("Quorate has run", lambda: user.notes())
+        ran = next(quorate.items("/v1/runs", workflow="often", skip_imported=True))["logical_time"]
+        assert "at its next scheduled time" in user.cli(*move, "--back")
+        assert time.time() >= datetime.fromisoformat(ran).timestamp() + 40
+        tasks = real.request("dags/fails/dagRuns/~/taskInstances")["task_instances"]
+        states = {it["task_id"]: it["state"] for it in tasks}
+        assert states == {"fine": "success", "broken": "failed", "a_late": "failed"}

@@ -8,7 +8,7 @@ use crate::state::job::JobBlocker;
 use crate::types::id::{Name, TaskId, WorkerId};
 use crate::types::job::JobKind;
 use crate::types::namespace::Namespace;
-use crate::types::worker::Worker;
+use crate::types::worker::{EPOCH_LABEL, Worker};
 use crate::types::workflow::{Requirements, Resources};
 
 /// The reason a ready or running task is blocked. Its `Display` text completes "waiting for ...".
@@ -164,7 +164,7 @@ impl BlockedReason {
 impl State {
     /// Whether all nodes agree on the workers that a task's labels select.
     pub(crate) fn can_select(&self, demand: &Requirements) -> bool {
-        self.has(Feature::Rehearsals) || !demand.labels.contains_key(crate::EPOCH_LABEL)
+        self.has(Feature::Rehearsals) || !demand.labels.contains_key(EPOCH_LABEL)
     }
 
     /// Returns what a ready task waits for. Returns `None` if the task does not exist or runs

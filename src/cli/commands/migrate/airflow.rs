@@ -6,15 +6,17 @@ use std::path::Path;
 use futures_util::TryStreamExt as _;
 use quorate_model::workflow::CatchUpMode;
 use quorate_model::{DateState, Name, RunId};
+use quorate_runtime::escape;
 use quorate_wire::request::ImportDateRequest;
 use quorate_wire::view::TaskState;
-use quorate_wire::view::{DateView, ScheduleView};
+use quorate_wire::view::{DateView, ScheduleView, WorkflowView};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::old::{Here, Names, Old, ran_here};
 use super::{CutoverArgs, OldArgs, progress};
 use crate::commands::airflow::past::{self, PastArgs, Site};
+use crate::render::stdio::eprint_line;
 use crate::session::python;
 
 /// The artifact with a task's XComs.
@@ -82,7 +84,14 @@ impl<'a> Airflow<'a> {
                 }
             }
             let has_succeeded = date.state == DateState::Succeeded;
-            Ok(json!({"runs": runs, "instances": instances, "has_succeeded": has_succeeded}))
+            let states = BTreeMap::from_iter(date.tasks.iter().map(|task| match task.result {
+                Some(TaskState::Succeeded) => (&task.id, "success"),
+                Some(TaskState::Skipped) => (&task.id, "skipped"),
+                _ => (&task.id, if has_succeeded { "skipped" } else { "failed" }),
+            }));
+            Ok(json!({
+                "runs": runs, "instances": instances, "states": states, "has_succeeded": has_succeeded,
+            }))
         })
     }
 
@@ -167,7 +176,12 @@ impl Old for Airflow<'_> {
         self.call("differences", &json!([result, self.describe(date)?]))
     }
 
-    fn check_ready(&mut self, is_back: bool) -> anyhow::Result<()> {
+    fn check_ready(&mut self, moving: &Names, staying: Option<&Names>) -> anyhow::Result<()> {
+        let (is_back, known) = (staying.is_some(), Vec::from_iter(self.dags.keys()));
+        let arguments = json!([ids(moving), known, staying.map(ids)]);
+        for id in self.call::<Vec<String>>("beside", &arguments)? {
+            eprint_line(format_args!("{} stays active in Airflow", escape::line(&id)));
+        }
         if is_back {
             self.call::<()>("check_writable", &json!([]))?;
         }
@@ -188,6 +202,11 @@ impl Old for Airflow<'_> {
         }
         self.settle(true, false)?;
         Ok(problems)
+    }
+
+    fn starts_at_once(&self, workflow: &WorkflowView, schedule: &ScheduleView) -> bool {
+        schedule.catchup != CatchUpMode::All
+            && workflow.schedules.iter().any(|it| it.every.is_some())
     }
 
     fn catches_up(&self, schedule: &ScheduleView) -> usize {

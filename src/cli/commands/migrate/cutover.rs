@@ -6,6 +6,7 @@ use quorate_client::RunQuery;
 use quorate_wire::request::{Attribution, ResumeScheduleRequest};
 use quorate_wire::view::RunState;
 
+use super::back::{self, Exceptions};
 use super::old::{Here, Names, Old};
 use super::progress::{Progress, Stage};
 use super::{CutoverArgs, check};
@@ -36,8 +37,13 @@ pub(super) fn cutover(
     let mut this = Move { global, here, old, progress, names };
     let moving = if args.back { this.returning() } else { this.leaving()? };
     let (from, to) = if args.back { ("Quorate", title) } else { (title, "Quorate") };
+    let exceptions = if args.back { this.exceptions(&moving)? } else { Exceptions::default() };
     for name in &this.names {
-        let plan = if moving.contains(name) {
+        let plan = if exceptions.paused.contains(name) {
+            format!("moves from {from} to {to}, and stays paused")
+        } else if exceptions.early.contains(name) {
+            format!("moves from {from} to {to} at its next scheduled time")
+        } else if moving.contains(name) {
             format!("moves from {from} to {to}")
         } else {
             "stays as it is".into()
@@ -45,7 +51,8 @@ pub(super) fn cutover(
         eprint_line(format_args!("{name} {plan}"));
     }
     if !this.progress.at(&moving, &[Stage::Copied, Stage::Told]).eq(&moving) {
-        this.old.check_ready(args.back)?;
+        let staying = &this.progress.all_at(Stage::Moved) - &moving;
+        this.old.check_ready(&moving, args.back.then_some(&staying))?;
     }
     if args.dry_run {
         return Ok(Exit::Done);
@@ -55,7 +62,7 @@ pub(super) fn cutover(
         let count = counted(moving.len(), "workflow");
         confirm_effect(global, &format!("this stops {count} in {from}, to continue in {to}"))?;
         if args.back {
-            problems = this.give_back(&moving)?;
+            problems = this.give_back(&moving, &exceptions)?;
         } else {
             this.take_over(&moving)?;
         }
@@ -63,7 +70,7 @@ pub(super) fn cutover(
     let done =
         this.progress.at(&this.names, &[if args.back { Stage::Returned } else { Stage::Moved }]);
     if args.back {
-        problems.extend(check::returned(here, this.old, &moving)?);
+        problems.extend(check::returned(here, this.old, &(&moving - &exceptions.paused))?);
     } else {
         problems.extend(check::moved(here, this.old, &this.progress.began(&done))?);
     }
@@ -112,7 +119,16 @@ impl Move<'_> {
         self.progress.record(here, moving, Stage::Moved)
     }
 
-    fn give_back(&mut self, moving: &Names) -> anyhow::Result<Vec<String>> {
+    fn exceptions(&self, moving: &Names) -> anyhow::Result<Exceptions> {
+        let moved = self.progress.at(moving, &[Stage::Moved, Stage::Returning, Stage::Told]);
+        back::exceptions(self.here, self.old, &moved, self.global.timeout.unwrap_or(WAIT_DEFAULT))
+    }
+
+    fn give_back(
+        &mut self,
+        moving: &Names,
+        exceptions: &Exceptions,
+    ) -> anyhow::Result<Vec<String>> {
         let (here, mut problems) = (self.here, Vec::new());
         // The old scheduler has all that it needs of these.
         let unmoved = self.progress.at(moving, &[Stage::Leaving, Stage::Told]);
@@ -125,14 +141,25 @@ impl Move<'_> {
             problems = self.old.take_back(untold)?;
             self.progress.record(here, untold, Stage::Told)?;
         }
-        self.old.start(moving)?;
-        self.progress.record(here, moving, Stage::Returned)?;
+        let mut left = moving.clone();
+        wait(self.global, || {
+            let mut ready = &left - &exceptions.early;
+            for name in left.intersection(&exceptions.early) {
+                ready.extend(back::is_due(here, name)?.then(|| name.clone()));
+            }
+            if !ready.is_empty() {
+                self.old.start(&(&ready - &exceptions.paused))?;
+                self.progress.record(here, &ready, Stage::Returned)?;
+            }
+            left = &left - &ready;
+            Ok(left.iter().map(|it| format!("{it}: its next time has not come")).collect())
+        })?;
         Ok(problems)
     }
 }
 
 fn pause(here: &Here, names: &Names) -> anyhow::Result<()> {
-    let why = Attribution { by: user(), reason: "cut-over".to_owned() };
+    let why = Attribution { by: user(), reason: back::REASON.to_owned() };
     for name in names {
         for schedule in here.schedules(name)?.iter().filter(|it| it.pause.is_none()) {
             here.runtime.block_on(here.owner(name).pause_schedule(&schedule.id, &why))?;
@@ -170,7 +197,7 @@ fn wait(
         if began.elapsed() >= global.timeout.unwrap_or(WAIT_DEFAULT) {
             let failure = Failure::new(
                 Exit::Conflict,
-                "the move is unfinished, because those runs have not ended",
+                "the move is unfinished, because it still waits for the above",
             );
             return Err(failure
                 .hint("repeat the command to continue; to undo it, add or remove --back")

@@ -1,6 +1,7 @@
 //! `migrate`: compares a site with its old scheduler, and moves it between the two.
 
 mod airflow;
+mod back;
 mod check;
 mod compare;
 mod cutover;

@@ -6,7 +6,7 @@ use quorate_client::{Client, DateQuery};
 use quorate_model::Name;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::ImportDateRequest;
-use quorate_wire::view::{DateView, ScheduleView};
+use quorate_wire::view::{DateView, ScheduleView, WorkflowView};
 use tokio::runtime::Runtime;
 
 use crate::session::namespace;
@@ -39,14 +39,20 @@ pub(super) trait Old {
         Ok(Vec::new())
     }
 
-    /// Fails if a move in this direction would stop at something that is known already.
-    fn check_ready(&mut self, _is_back: bool) -> anyhow::Result<()> {
+    /// Fails if a move would stop at something that is known already. A move back has the workflows
+    /// that are `staying` in the cluster.
+    fn check_ready(&mut self, _moving: &Names, _staying: Option<&Names>) -> anyhow::Result<()> {
         Ok(())
     }
 
     /// Tells it what has run in the cluster. Returns what it could not take.
     fn take_back(&mut self, _: &Names) -> anyhow::Result<Vec<String>> {
         Ok(Vec::new())
+    }
+
+    /// Whether it starts a run as soon as this schedule is on, whatever has run before.
+    fn starts_at_once(&self, _: &WorkflowView, _: &ScheduleView) -> bool {
+        false
     }
 
     /// Returns how many of the newest times of a pause it runs when a schedule starts again.

@@ -70,8 +70,8 @@ pub(super) struct Seen {
     pub(super) stdout: String,
     /// The shell scripts of a DAG's operators.
     pub(super) scripts: BTreeSet<String>,
-    /// Identifies the folder in which a DAG's tasks leave files.
-    pub(super) checkout: Option<String>,
+    /// The id and the path of the folder in which a DAG's tasks leave files.
+    pub(super) checkout: Option<(String, String)>,
 }
 
 /// Returns the probes for the tasks that one worker may run.

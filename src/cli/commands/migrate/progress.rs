@@ -48,6 +48,10 @@ impl Progress {
         names.iter().filter(is_at).cloned().collect()
     }
 
+    pub(super) fn all_at(&self, stage: Stage) -> Names {
+        self.at(&self.0.keys().cloned().collect(), &[stage])
+    }
+
     pub(super) fn began(&self, names: &Names) -> BTreeMap<Name, Time> {
         let known = self.0.iter().filter(|it| names.contains(it.0));
         known.map(|(name, (_, at))| (name.clone(), Time(UnixMs(*at)))).collect()

@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_client::{Client, Error, Start, WorkflowRef};
 use quorate_model::workflow::{Definition, WorkKind};
 use quorate_model::{EPOCH_LABEL, Name, RunId, State, plan};
+use quorate_runtime::escape;
 use quorate_wire::page::PAGE_LIMIT_MAX;
 use quorate_wire::request::TestConnectionRequest;
 use quorate_wire::view::{
@@ -36,6 +37,7 @@ type Finding = (String, String, Option<Name>);
 
 pub(super) async fn rehearse(client: &Client, names: &[String]) -> anyhow::Result<Exit> {
     let workflows = workflows(client, names).await?;
+    anyhow::ensure!(!workflows.is_empty(), "namespace {} has no workflows", client.namespace());
     let mut workers = client.workers().await?;
     workers.retain(|it| {
         let serves = it.namespaces.is_empty() || it.namespaces.contains(client.namespace());
@@ -48,12 +50,14 @@ pub(super) async fn rehearse(client: &Client, names: &[String]) -> anyhow::Resul
     let mut lines = missing::find(client, &named, &Declarations::default()).await?;
     lines.extend(secrets(client, &named).await?);
     let mut found = connections(client, &outlines, &workers).await?;
-    let mut checkouts = BTreeSet::new();
+    let mut checkouts: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     let mut probed =
         stream::iter(&workflows).map(|it| scripts(client, it, &workers)).buffered(RUNS_MAX);
     while let Some((findings, seen)) = probed.try_next().await? {
         found.extend(findings);
-        checkouts.extend(seen);
+        for (checkout, worker) in seen {
+            checkouts.entry(checkout).or_default().insert(worker.to_string());
+        }
     }
     let mut places: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (subject, text, worker) in found {
@@ -63,11 +67,9 @@ pub(super) async fn rehearse(client: &Client, names: &[String]) -> anyhow::Resul
         let on = if workers.is_empty() { "" } else { " on " };
         format!("{subject}{on}{}: {text}", Vec::from_iter(workers).join(", "))
     }));
-    if checkouts.len() > 1 {
-        eprint_note(format_args!(
-            "the workers do not share ~/.local/state/quorate/airflow, so a DAG whose tasks leave \
-             files in its repository will fail"
-        ));
+    for ((_, path), workers) in checkouts {
+        let (path, workers) = (escape::line(&path), Vec::from_iter(workers).join(", "));
+        eprint_note(format_args!("DAGs have a checkout at {path} on {workers}"));
     }
     let (workflows, workers) =
         (counted(workflows.len(), "workflow"), counted(workers.len(), "worker"));
@@ -182,7 +184,7 @@ async fn scripts(
     client: &Client,
     workflow: &WorkflowView,
     workers: &[WorkerView],
-) -> Result<(Vec<Finding>, Vec<String>), Error> {
+) -> Result<(Vec<Finding>, Vec<((String, String), Name)>), Error> {
     let (mut found, mut checkouts) = (Vec::new(), Vec::new());
     let mut add = |text: String, worker: Option<&WorkerView>| {
         found.push((workflow.name.to_string(), text, worker.map(|it| it.name.clone())));
@@ -210,11 +212,14 @@ async fn scripts(
         for (task, (worker, probe)) in
             results(client, run).await?.iter().zip(std::mem::take(&mut probes))
         {
-            let outputs = task.outputs.clone().unwrap_or_default();
-            let seen: Seen = serde_json::from_value(outputs).unwrap_or_default();
+            let outputs = task.outputs.clone().unwrap_or_else(|| json!({}));
+            let seen: Seen = serde_json::from_value(outputs).unwrap_or_else(|error| Seen {
+                stdout: format!("cannot read the check ({error}); apply the workflow again"),
+                ..Seen::default()
+            });
             let lines = seen.stdout.lines().map(str::to_owned);
             lines.chain(failure(run, task)).for_each(|text| add(text, Some(worker)));
-            checkouts.extend(seen.checkout);
+            checkouts.extend(seen.checkout.map(|it| (it, worker.name.clone())));
             probes.extend(probe.of_operators(seen.scripts).map(|it| (worker, it)));
         }
     }

@@ -44,11 +44,8 @@ def main(task: str, check: str | None = None) -> None:
         limit = sdk.conf.getint("core", "max_map_length")
         runs = Runs(cluster, instance)
         instance.read_conf(runs.own.view)
-        local = json.loads(os.environ.get("DAG_CHECKOUT", "null"))
-        checkout = Checkout(Path.cwd(), local or os.environ["QUORATE_NAMESPACE"], log.write)
-        checkout.update()
-        left = LeftFiles(checkout, None if local else cluster, instance.dag_id)
-        attempt = Attempt(Api(runs, sdk.models.DagRun.model_fields, limit), log, checkout, left)
+        checkout, left = _open_checkout(runs, log)
+        attempt = Attempt(Api(runs, sdk.models.DagRun.model_fields, limit), log, checkout)
         with mounts.shown(checkout, left, log.write):
             if check is not None:
                 code = attempt.rehearse(check)
@@ -63,14 +60,28 @@ def main(task: str, check: str | None = None) -> None:
     os._exit(code)
 
 
+def _open_checkout(runs: Runs, log: Log) -> tuple[Checkout, LeftFiles]:
+    repository = json.loads(os.environ.get("DAG_CHECKOUT", '""'))
+    is_local = repository.startswith(contract.LOCAL_CHECKOUT)
+
+    def applied_at() -> str:
+        stored = {} if is_local else runs.cluster.workflow(runs.instance.dag_id) or {}
+        is_current = stored and stored["version"] == runs.own.view["version"]
+        return str(stored["created_at"]) if is_current else ""
+
+    name = ".".join(filter(None, [os.environ["QUORATE_NAMESPACE"], repository]))
+    checkout = Checkout(Path.cwd(), name, log.write)
+    checkout.update(applied_at)
+    return checkout, LeftFiles(checkout, None if is_local else runs.cluster, repository or "main")
+
+
 def _fail(notes: Json, log: Log) -> int:
     log.cause(notes["cause"])
     return contract.FAILED_FINALLY if notes.get("final") else contract.FAILED
 
 
 class Attempt:
-    def __init__(self, api: Api, log: Log, checkout: Checkout, left: LeftFiles) -> None:
-        self.left = left
+    def __init__(self, api: Api, log: Log, checkout: Checkout) -> None:
         self.api = api
         self.log = log
         self.me = api.instance
@@ -121,7 +132,7 @@ class Attempt:
             return self._reschedule(seconds, reschedules=me.saved.get("reschedules", 0) + 1)
         if state in ("failed", "up_for_retry"):
             cause = notes.get("cause") or self.log.last_error or "Airflow failed the task"
-            notes = {"cause": cause + self.left.advice(cause), "final": state == "failed"}
+            notes = {"cause": cause, "final": state == "failed"}
         elif state is not None:
             raise Refused(f"the task ended in Airflow's state {state}, which is not supported")
         return _fail(notes, self.log)
@@ -131,12 +142,12 @@ class Attempt:
         checkout = self.supervisor.checkout
         if check:
             checkout.adopt()
-            seen = {"stdout": subprocess.check_output(["bash"], input=check, text=True)}
+            seen: Json = {"stdout": subprocess.check_output(["bash"], input=check, text=True)}
         else:
             self.me.is_rehearsal = True
             if "seen" not in (notes := self.supervisor.run()):
                 return _fail({"cause": self._cause(notes), "final": True}, self.log)
-            seen = {**notes["seen"], "checkout": checkout.id}
+            seen = {**notes["seen"], "checkout": [checkout.id, str(checkout.shared)]}
         self.output.write_text(json.dumps(seen))
         return 0
 

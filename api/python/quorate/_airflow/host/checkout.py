@@ -1,11 +1,10 @@
 """The worker's lasting copy of the applied files, in which tasks run as in Airflow's checkout.
 
 A task first brings the checkout to its own version, as `git checkout` would. Files that tasks have
-made or changed stay, unless a version has other contents for them. Those are put aside, and return
-with the contents that they were changed from.
+made or changed stay, unless a newer version has other contents for them.
 
-While a task of another version runs, no applied file may change. The newcomer then mounts its own
-files over those that differ. If it cannot, it runs in its private copy.
+A task of an older version changes no applied file, and neither does one that finds another version
+running. It mounts its own files over those that differ. If it cannot, it runs in its private copy.
 """
 
 from __future__ import annotations
@@ -60,6 +59,11 @@ def _digest(path: Path) -> str:
     return digest.hexdigest()[:32]
 
 
+def _has_contents(path: Path) -> bool:
+    """The placeholder of a mount has no permissions."""
+    return path.is_file() and bool(path.stat().st_mode & 0o777)
+
+
 def _named(text: str) -> str:
     return hashlib.sha256(os.fsencode(text)).hexdigest()[:32]
 
@@ -69,10 +73,11 @@ class Checkout:
         self.root, self._log = root, log
         # Where the task runs. This stays its private copy until `enter` has succeeded.
         self.folder = root
-        self.shared = Path(os.path.expanduser("~/.local/state/quorate/airflow"), name)
+        top = os.environ.get(layout.CHECKOUTS) or "~/.local/state/quorate/airflow"
+        self.shared = Path(os.path.expanduser(top), name).resolve()
         self._state = self.shared / ".checkout"
         self.id = ""
-        # The files of the private copy that the task sees, and whose changes therefore cannot last.
+        # The files that the checkout has in another version. `None` if it cannot be used.
         self._private: set[str] | None = None
 
     @contextmanager
@@ -81,7 +86,8 @@ class Checkout:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
 
-    def update(self) -> None:
+    def update(self, applied_at: Callable[[], str]) -> None:
+        """`applied_at` gives the time of the task's version, or nothing if that has been replaced."""
         applied = {path: _digest(self.root / path) for path in files(self.root)}
         for path in (it for it in applied if it.endswith(".py") and applied[it]):
             # Python takes bytecode for current if its source has the same size and second.
@@ -90,7 +96,7 @@ class Checkout:
             for folder in (self.shared, self._state / "versions", self._state / "aside"):
                 folder.mkdir(parents=True, exist_ok=True, mode=0o700)
             with self.locked():
-                self._private = self._update(applied)
+                self._private = self._update(applied, applied_at)
         except OSError as error:
             self._log(f"WARNING This task cannot leave files in {self.shared}: {error}")
 
@@ -98,18 +104,21 @@ class Checkout:
     def needs_mounts(self) -> bool:
         return bool(self._private)
 
-    def enter(self, may_mount: bool) -> None:
-        if self._private is not None and (may_mount or not self._private):
+    def enter(self, may_mount: bool, is_shared: bool) -> None:
+        """Choose the task's folder. A private copy gets links to what the checkout has besides."""
+        if is_shared and self._private is not None and (may_mount or not self._private):
             for path in self._private:
                 namespace.bind(self.root / path, self.shared / path)
             self.folder = self.shared
             return
-        for path in files(self.shared).keys() - files(self.root).keys():
+        found = list(files(self.shared))
+        for path in set(found) - self.as_applied(found):
             with suppress(OSError):
                 (self.root / path).parent.mkdir(parents=True, exist_ok=True)
+                (self.root / path).unlink(missing_ok=True)
                 (self.root / path).symlink_to(self.shared / path)
 
-    def _update(self, applied: dict[str, str]) -> set[str]:
+    def _update(self, applied: dict[str, str], applied_at: Callable[[], str]) -> set[str]:
         """Return the files that must stay as another version has them."""
         manifest, saved = self._state / "applied.json", self._saved()
         self.id, known = saved.get("id") or uuid.uuid4().hex[:12], dict(saved.get("files", {}))
@@ -118,13 +127,18 @@ class Checkout:
             for path in known.keys() - applied.keys():
                 self._drop(path, known)
         differing = {path for path in applied if known.get(path) != applied[path]}
+        newest = saved.get("newest", "")
+        time = applied_at() if differing else newest
+        kept = {it for it in differing if is_busy and it in known or time < newest}
+        kept = {it for it in kept if (self.shared / it).is_file()}
         # A task may consume a file, but no task would start again without its code.
         differing |= {it for it in applied if it.endswith(".py") and not (self.shared / it).exists()}
-        kept = {it for it in differing if is_busy and it in known and (self.shared / it).is_file()}
         for path in differing - kept:
-            self._lay(path, known.get(path, ""), applied[path])
+            # A new checkout holds only the state that a user has copied from Airflow.
+            if saved or path.endswith(".py") or not _has_contents(self.shared / path):
+                self._lay(path, known.get(path, ""), applied[path])
             known[path] = applied[path]
-        if saved != (now := {"id": self.id, "files": known}):
+        if saved != (now := {"id": self.id, "files": known, "newest": max(time, newest)}):
             with open(manifest.with_suffix(".new"), "w") as file:
                 json.dump(now, file)
                 file.flush()
@@ -154,19 +168,18 @@ class Checkout:
             del known[path]
 
     def _lay(self, path: str, old: str, new: str) -> None:
-        target, aside = self.shared / path, self._state / "aside" / _named(path)
+        target = self.shared / path
         if (found := _digest(target)) == new:
             return
         if os.path.lexists(target) and not (old and found == old):
-            kept = target.replace(f"{aside}-{old or uuid.uuid4().hex}")
+            kept = target.replace(self._state / "aside" / uuid.uuid4().hex)
             self._log(f"WARNING The applied {path} replaces what tasks wrote, which is now {kept}")
         target.parent.mkdir(parents=True, exist_ok=True)
-        if not os.path.lexists(source := Path(f"{aside}-{new}")):
-            copy = shutil.copy2 if path.endswith(".py") else shutil.copy
-            copy(self.root / path, source := self._state / "new")
-            # After a power failure, an empty file would count as a task's change.
-            with source.open() as file:
-                os.fsync(file)
+        copy = shutil.copy2 if path.endswith(".py") else shutil.copy
+        copy(self.root / path, source := self._state / "new")
+        # After a power failure, an empty file would count as a task's change.
+        with source.open() as file:
+            os.fsync(file)
         os.replace(source, target)
 
     def as_applied(self, paths: list[str]) -> set[str]:
@@ -174,6 +187,9 @@ class Checkout:
         known = self._saved().get("files", {})
         same = {it for it in paths if it in known and known[it] == _digest(self.shared / it)}
         return same | (self._private or set()).intersection(paths)
+
+    def was_applied(self, path: str) -> bool:
+        return path in self._saved().get("files", {})
 
     def _saved(self) -> Json:
         manifest = self._state / "applied.json"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Union
@@ -31,6 +30,9 @@ ASSET_FACTS = "airflow"
 ALIAS_PREFIX = "alias:"
 # Stands in a task's environment for parameters that are too long for it.
 IN_RUN = "in-run"
+
+# Starts the name of the checkout for the local runs of a folder.
+LOCAL_CHECKOUT = "local-"
 
 SCHEMAS_BYTES_MAX = 8 * 1024
 
@@ -73,11 +75,9 @@ def workflow_env(dag: Any, file: str, schedule: str, uris: Json | None) -> dict[
     return {"DAG_SPEC": _PER_ATTEMPT + _literal(spec)}
 
 
-def files_env(mounts: Json, scratch: list[str], root: object, is_local: bool) -> dict[str, str]:
-    """Return the part of `env` that places the files. Each folder of local runs has its checkout."""
-    local = is_local and f"local-{hashlib.sha256(os.fsencode(str(root))).hexdigest()[:12]}"
-    values = {"DAG_MOUNTS": mounts, "DAG_SCRATCH": scratch, "DAG_CHECKOUT": local}
-    return {name: _PER_ATTEMPT + _literal(it) for name, it in values.items() if it}
+def files_env(**values: object) -> dict[str, str]:
+    """Return the part of `env` that has the `mounts`, the `scratch` files or the `checkout`."""
+    return {f"DAG_{name.upper()}": _PER_ATTEMPT + _literal(it) for name, it in values.items() if it}
 
 
 def _schemas(dag: Any) -> Json:

@@ -1,7 +1,10 @@
 """Keeps a task from missing the files that earlier tasks have left in the repository.
 
-Each checkout lists those files in a variable. On a worker that lacks one, the DAG that wrote it
-fails before any work. For other DAGs, a socket takes its place, which no program can open.
+Each checkout has a variable, which says when it was last used and which files tasks have changed.
+
+- While it is the only one, tasks share it.
+- Beside other checkouts, a task runs in its private copy, and fails if it leaves a file there.
+- If another checkout has changes from a time when it was alone, no task starts without them.
 """
 
 from __future__ import annotations
@@ -9,13 +12,13 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import socket
-import stat
-from contextlib import suppress
+import time
 from fnmatch import fnmatch
 from pathlib import Path, PurePosixPath
 
-from .. import namespace, settings
+from .. import layout, settings
 from ..cluster import Cluster
 from .checkout import Checkout, files
 from .contract import Json
@@ -24,8 +27,15 @@ from .instance import Refused
 NAMES_SHOWN = 5
 # A variable holds 64 KiB.
 LIST_BYTES_MAX = 56 * 1024
-# A folder that each dbt command writes, and its key in `dbt_project.yml`.
-DBT_FOLDERS = {"target": "target-path", "logs": "log-path"}
+# A checkout renews its time of use after an hour, and counts for two days.
+RENEW_SECONDS, USED_SECONDS = 3600, 2 * 86400
+# The folders that dbt writes, and their keys in `dbt_project.yml`.
+DBT_FOLDERS = {"target": "target-path", "logs": "log-path", "dbt_packages": "packages-install-path"}
+
+_ADVICE = (
+    f"Give all workers one shared folder in {layout.CHECKOUTS}. If no task on another worker reads "
+    "a file, apply with `--scratch PATTERN`"
+)
 
 _Stamps = dict[str, tuple[int, int]]
 
@@ -34,15 +44,27 @@ def _listed(paths: list[str]) -> str:
     return ", ".join(sorted(paths)[:NAMES_SHOWN]) + (", ..." if len(paths) > NAMES_SHOWN else "")
 
 
-def _is_marker(found: os.stat_result) -> bool:
-    return found.st_mode == stat.S_IFSOCK
+def _matches(path: str, patterns: list[str]) -> bool:
+    whole = PurePosixPath(path)
+    names = [*whole.parts, *map(str, [whole, *whole.parents])]
+    return any(fnmatch(name, it.strip("/")) for it in patterns for name in names)
 
 
-def _dbt_folders(top: Path, paths: list[str]) -> list[str]:
+def _stamps(top: Path, skipped: list[str]) -> _Stamps:
+    found = files(top, lambda path: bool(skipped) and _matches(path, skipped)).items()
+    # The placeholders of other tasks' mounts come and go, and have no permissions.
+    return {path: (it.st_mtime_ns, it.st_size) for path, it in found if it.st_mode & 0o777}
+
+
+def _changes(before: _Stamps, now: _Stamps) -> list[str]:
+    return [it for it in now | before if now.get(it) != before.get(it)]
+
+
+def _dbt_folders(top: Path) -> list[str]:
     found = []
-    for project in (Path(it) for it in paths if Path(it).name == "dbt_project.yml"):
+    for project in (Path(it) for it in files(top) if it.rpartition("/")[2] == "dbt_project.yml"):
         text = (top / project).read_text(errors="replace")
-        found.append(str(project.with_name(".user.yml")))
+        found += [str(project.with_name(it)) for it in (".user.yml", "package-lock.yml")]
         for default, key in DBT_FOLDERS.items():
             given = re.search(rf"^{key}:\s*['\"]?([^'\"\s]+)", text, re.MULTILINE)
             found.append(os.path.normpath(project.parent / (given[1] if given else default)))
@@ -50,123 +72,94 @@ def _dbt_folders(top: Path, paths: list[str]) -> list[str]:
 
 
 class LeftFiles:
-    def __init__(self, checkout: Checkout, cluster: Cluster | None, dag_id: str) -> None:
+    def __init__(self, checkout: Checkout, cluster: Cluster | None, repository: str) -> None:
         """A local run has no other worker, and so no `cluster`."""
-        self._checkout, self._cluster, self._dag = checkout, cluster, dag_id
-        self._patterns = list(json.loads(os.environ.get("DAG_SCRATCH", "[]")))
-        self._patterns += _dbt_folders(checkout.root, list(files(checkout.root)))
-        self._name = settings.FILES_PREFIX + checkout.id
-        self._others = cluster.variables(settings.FILES_PREFIX) if cluster else {}
-        self._others.pop(self._name, None)
-        self._markers: list[str] = []
+        self._checkout, self._cluster = checkout, cluster if checkout.id else None
+        self._scratch = list(json.loads(os.environ.get("DAG_SCRATCH", "[]")))
+        self._dbt = _dbt_folders(checkout.root)
+        prefix = f"{settings.FILES_PREFIX}{repository}_"
+        self._name = prefix + checkout.id
+        self._others = cluster.variables(prefix) if cluster else {}
+        own = self._others.pop(self._name, {})
+        used = [name for name, it in self._others.items() if it["used"] > time.time() - USED_SECONDS]
+        self._rivals = sorted(used)
+        self.is_shared = not used or bool(self._kept(own))
+        # Two entries show every worker that it is not alone, however many come and go.
+        if self._cluster and own.get("used", 0) < time.time() - RENEW_SECONDS and len(used) < 2:
+            self._record(self._cluster, {})
+            for name in self._others.keys() - used:
+                if not self._others[name]["files"]:
+                    self._cluster.delete_variable(name)
+        # This path does not show the mounts that follow.
+        self._copy = Path(f"/proc/self/fd/{os.open(checkout.root, os.O_RDONLY)}")
         self._private: _Stamps = {}
-        self._before: _Stamps = {}
+        self._shared: _Stamps = {}
 
-    @property
-    def needs_mounts(self) -> bool:
-        return bool(self._others)
+    def _kept(self, record: Json) -> list[str]:
+        return [it for it in record.get("files", {}) if not _matches(it, self._scratch + self._dbt)]
 
-    def begin(self, may_mount: bool) -> None:
-        checkout, cluster = self._checkout, self._cluster
-        if cluster:
-            self._mark(self._elsewhere(), may_mount)
-        self._private = self._stamps(checkout.root)
-        self._before = self._stamps(checkout.shared) if cluster else {}
-
-    def _is_scratch(self, path: str) -> bool:
-        whole = PurePosixPath(path)
-        names = [whole.name, *map(str, [whole, *list(whole.parents)[:-1]])]
-        return any(fnmatch(name, it.strip("/")) for it in self._patterns for name in names)
-
-    def _stamps(self, top: Path) -> _Stamps:
-        found = files(top, self._is_scratch).items()
-        # Mounts and markers of other tasks come and go, and have no permissions.
-        return {path: (it.st_mtime_ns, it.st_size) for path, it in found if it.st_mode & 0o777}
-
-    def _has(self, path: str, time: int | None) -> bool:
-        """Whether a change has reached this worker, through a shared folder or as a copy."""
-        try:
-            found = (self._checkout.folder / path).lstat()
-        except OSError:
-            return time is None
-        return time is not None and not _is_marker(found) and int(found.st_mtime) >= time
-
-    def _elsewhere(self) -> list[str]:
-        lacking = []
+    def begin(self) -> None:
+        checkout = self._checkout
         for name, other in self._others.items():
-            entries = other["files"]
+            paths = self._kept(other)
             # An applied file is as new as the first task on this worker.
-            applied = self._checkout.as_applied(list(entries))
-            paths = [it for it in entries if it in applied or not self._has(it, entries[it][0])]
-            paths = [it for it in paths if not self._is_scratch(it) and ".." not in Path(it).parts]
-            if own := [it for it in paths if self._dag in entries[it][1]]:
+            applied = checkout.as_applied(paths)
+            if lacking := [it for it in paths if it in applied or not self._has(it, other)]:
                 raise Refused(
-                    f"an earlier task changed {_listed(own)} in {other['folder']}, which this worker "
-                    f"does not share. Mount that folder at {self._checkout.shared} on all workers. "
-                    "If no task on another worker reads a file, apply with `--scratch PATTERN`. "
-                    f"To go on without the files, run `quorate variable rm {name}`"
+                    f"earlier tasks changed {_listed(lacking)} in {other['folder']}, which this "
+                    f"worker does not share. {_ADVICE}. To go on without the files, run "
+                    f"`quorate variable rm {name}`"
                 )
-            lacking += [it for it in paths if not os.path.isabs(it)]
-        return lacking
+        self._private = _stamps(self._copy, self._dbt)
+        self._shared = _stamps(checkout.shared, self._scratch + self._dbt) if self._cluster else {}
 
-    def _mark(self, lacking: list[str], may_mount: bool) -> None:
-        top = self._checkout.folder
-        for path in (it for it, found in files(top, self._is_scratch).items() if _is_marker(found)):
-            if path not in lacking:
-                with suppress(OSError):
-                    (top / path).unlink()
-        marker = self._checkout.root / ".airflow/elsewhere"
-        for target in (top / it for it in lacking):
-            made = marker if os.path.lexists(target) else target
-            try:
-                made.parent.mkdir(parents=True, exist_ok=True)
-                with suppress(FileExistsError):
-                    os.mknod(made, stat.S_IFSOCK)
-                if not _is_marker(target.lstat()):
-                    if not may_mount:
-                        raise OSError("this worker's file is older")
-                    namespace.bind(marker, target)
-            except OSError as error:
-                raise Refused(f"a task on another worker has changed {target}: {error}") from None
-        self._markers = lacking
-
-    def advice(self, cause: str) -> str:
-        named = [it for it in self._markers if it in cause or Path(it).name in cause]
-        return f"; a task on another worker has changed {_listed(named)}" if named else ""
+    def _has(self, path: str, record: Json) -> bool:
+        """Whether a change has reached this worker, through a shared mount or as a copy."""
+        changed, own = record["files"][path], self._checkout.folder / path
+        return bool(changed and int(own.stat().st_mtime) >= changed) if own.exists() else not changed
 
     def finish(self) -> None:
-        """List what the task has left. Fail if that ends with its private copy."""
+        """List what the task has changed. Fail if that ends with its private copy."""
         checkout = self._checkout
-        if self._cluster and checkout.id:
-            with checkout.locked():
-                self._publish(self._cluster, self._stamps(checkout.shared))
-        now = self._stamps(checkout.root)
-        if lost := [it for it in now | self._private if now.get(it) != self._private.get(it)]:
-            raise Refused(
-                f"the task changed {_listed(lost)} in a copy of the repository that ends with it, "
-                f"because it could not use {checkout.shared}, or another version was running "
-                "there. If no later task reads a file, apply with `--scratch PATTERN`"
-            )
+        if self._cluster:
+            now = _stamps(checkout.shared, self._scratch + self._dbt)
+            if changed := _changes(self._shared, now):
+                self._record(self._cluster, {it: now.get(it, (0,))[0] // 10**9 for it in changed})
+        lost = []
+        for path in _changes(self._private, _stamps(self._copy, self._dbt)):
+            if not _matches(path, self._scratch):
+                lost.append(path)
+            elif checkout.id and checkout.folder == checkout.root:
+                self._keep(path)
+        if lost:
+            cause = f"it could not use {checkout.shared}, where another version may be running"
+            if not self.is_shared:
+                other = self._others[self._rivals[0]]["folder"]
+                cause = f"other tasks run in {other}, which this worker does not share. {_ADVICE}"
+                cause += f". If that worker is gone, run `quorate variable rm {self._rivals[0]}`"
+            raise Refused(f"later tasks would miss the changes to {_listed(lost)}, because {cause}")
 
-    def _publish(self, cluster: Cluster, now: _Stamps) -> None:
-        changed = [it for it in now | self._before if now.get(it) != self._before.get(it)]
-        if not changed:
-            return
-        saved = cluster.variables(self._name).get(self._name, {})
-        entries: Json = dict(saved.get("files", {}))
-        applied = self._checkout.as_applied(changed)
-        for path in changed:
-            time = now[path][0] // 10**9 if path in now else None
-            earlier, dags = entries.pop(path, (None, []))
-            if path not in applied and (time or (self._checkout.root / path).exists()):
-                # Tasks that ran at the same time have seen the same change.
-                entries[path] = time, sorted({self._dag, *(dags if earlier == time else [])})
-        # The newest entries come last.
-        kept = sorted(entries.items(), key=lambda it: it[1][0] or 1 << 62)
-        while len(json.dumps(kept)) > LIST_BYTES_MAX:
-            kept = kept[len(kept) // 4 + 1 :]
-        if not kept:
-            cluster.delete_variable(self._name)
-            return
-        folder = f"{socket.gethostname()}:{self._checkout.shared}"
-        cluster.put_variable(self._name, {"folder": folder, "files": dict(kept)})
+    def _keep(self, path: str) -> None:
+        own, shared = self._copy / path, self._checkout.shared / path
+        if not os.path.lexists(own):
+            shared.unlink(missing_ok=True)
+        elif own.is_file() and not (shared.exists() and shared.samefile(own)):
+            shared.parent.mkdir(parents=True, exist_ok=True)
+            os.replace(shutil.copy2(own, f"{shared}.{os.urandom(4).hex()}"), shared)
+
+    def _record(self, cluster: Cluster, changed: dict[str, int]) -> None:
+        """`changed` has the time of each change, or 0 for a removal."""
+        checkout = self._checkout
+        with checkout.locked():
+            entries = cluster.variables(self._name).get(self._name, {}).get("files", {}) | changed
+            applied = checkout.as_applied(list(changed))
+            for path, at in changed.items():
+                if path in applied or not at and not checkout.was_applied(path):
+                    del entries[path]
+            # One file is enough to stop a task on another worker.
+            kept = sorted(entries.items(), key=lambda it: it[1])
+            while len(json.dumps(kept)) > LIST_BYTES_MAX:
+                kept = kept[len(kept) // 4 + 1 :]
+            folder = f"{socket.gethostname()}:{checkout.shared}"
+            record = {"folder": folder, "used": int(time.time()), "files": dict(kept)}
+            cluster.put_variable(self._name, record)

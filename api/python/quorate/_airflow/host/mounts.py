@@ -43,21 +43,21 @@ def shown(checkout: Checkout, left: LeftFiles, log: Callable[[str], None]) -> It
         done: list[str] = []
         is_entered = False
         try:
-            if mounts or checkout.needs_mounts or left.needs_mounts:
+            if mounts or checkout.needs_mounts:
                 namespace.enter()
                 is_entered = True
-            checkout.enter(is_entered)
+            checkout.enter(is_entered, left.is_shared)
             for mount, _ in mounts:
                 mount.show(checkout.folder)
                 done.append(str(mount.target))
         except OSError as error:
             if not is_entered:
-                checkout.enter(False)
+                checkout.enter(False, left.is_shared)
             for mount, is_needed in mounts[len(done) :]:
                 mount.check(is_needed, error)
         if done:
             log(f"INFO The applied files are also at {', '.join(done)}")
-        left.begin(is_entered)
+        left.begin()
         if is_entered:
             namespace.drop_capabilities()
         # Python has remembered the folders of PYTHONPATH that did not exist before the mounts.
@@ -159,8 +159,9 @@ class Mount:
             namespace.bind(applied, self.target)
             return
         self._share(_entries(applied) if is_folder else {self.target.name: applied})
-        # The private copy keeps its own folders, and a read-only folder would stop every write.
-        if is_folder and checkout / self._part != self.source and os.access(self.target, os.W_OK):
+        # The top of the private copy has the attempt's own files. A read-only folder stops all writes.
+        is_top = self._part == "." and checkout == self.source
+        if is_folder and not is_top and os.access(self.target, os.W_OK):
             namespace.bind(self.target, checkout / self._part)
 
     def _share(self, applied: dict[str, Path]) -> None:

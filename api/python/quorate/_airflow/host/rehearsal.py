@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ast
 import json
+import os
+import re
 import socket
 import textwrap
 from collections.abc import Iterator
@@ -22,6 +24,10 @@ BYTES_MAX = 24 * 1024
 # Operators with one of these run their callable in another Python.
 _OTHER_PYTHON = ("requirements", "python", "image")
 
+# A template that is nothing but a variable or a field of a connection.
+_IN_TEMPLATE = re.compile(r"{{\s*(var\.value|var\.json|conn)\.(\w+)[\w.]*\s*}}")
+_KINDS = {"var.value": "variable", "var.json": "variable", "conn": "connection"}
+
 _Need = tuple[str, str]
 
 
@@ -33,6 +39,10 @@ def inspect(dag: Any) -> Json:
     for task in dag.tasks:
         given = task.partial_kwargs if task.is_mapped else task._BaseOperator__init_kwargs
         needs |= {("connection", it) for key, it in given.items() if _is_connection(key, it)}
+        for text in (it for it in given.values() if isinstance(it, str) and "{%" not in it):
+            needs |= {(_KINDS[it[0]], it[1]) for it in _IN_TEMPLATE.findall(text)}
+        if isinstance(given.get("cwd"), str) and "{{" not in given["cwd"]:
+            needs.add(("folder", given["cwd"]))
         function = getattr(task, "python_callable", None) or given.get("python_callable")
         if function and not any(hasattr(task, it) or it in given for it in _OTHER_PYTHON):
             with suppress(OSError, SyntaxError, TypeError):
@@ -40,6 +50,8 @@ def inspect(dag: Any) -> Json:
         script = given.get("bash_command") if task.is_mapped else getattr(task, "bash_command", 0)
         if isinstance(script, str) and not given.get("env"):
             scripts.add(f"cd {given.get('cwd') or '/tmp'}\n{script}")
+    needs -= {("variable", name) for kind, name in needs if kind == "set"}
+    needs = {it for it in needs if it[0] != "set"}
     found = filter(None, (_CHECKS[kind](name) for kind, name in sorted(needs)))
     return {"stdout": "\n".join(_fitting(found)), "scripts": list(_fitting(sorted(scripts)))}
 
@@ -68,6 +80,8 @@ def _of_code(node: ast.AST) -> Iterator[_Need]:
         is_plain = len(values) == len(texts) == 1 and isinstance(texts[0], str)
         if is_plain and name.endswith(("Variable.get", "Connection.get", ".get_connection")):
             yield "variable" if name.endswith("Variable.get") else "connection", str(texts[0])
+        if name.endswith("Variable.set") and texts:
+            yield "set", str(texts[0])
         for it in node.keywords:
             if isinstance(it.value, ast.Constant) and _is_connection(it.arg, it.value.value):
                 yield "connection", str(it.value.value)
@@ -113,4 +127,8 @@ def _unreachable(host: str, port: int) -> str | None:
     return None
 
 
-_CHECKS = {"module": _module, "variable": _variable, "connection": _connection}
+def _folder(path: str) -> str | None:
+    return None if os.path.isdir(path) else f"the folder {path} is missing"
+
+
+_CHECKS = {"folder": _folder, "module": _module, "variable": _variable, "connection": _connection}

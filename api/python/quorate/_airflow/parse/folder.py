@@ -24,7 +24,7 @@ from typing import Any
 from ..._compiler.templates import escape
 from .. import layout
 from ..host import contract
-from . import config, deployment, file, installation, links, lookups, mounts, shell
+from . import checkout, config, deployment, file, installation, links, lookups, mounts, shell
 from .report import Dag, Fatal, Problem, Report
 from .request import Request
 from .secrets import DECOY, Secrets
@@ -55,7 +55,7 @@ def parse(request: Request) -> dict[str, Any]:
     problems += installation.check_tested()
     problems += config.check_bundles(request, others) + deployment.check(request, given)
     shared["env"] = {name: escape(text) for name, text in options.items()}
-    shared["env"] |= contract.files_env(mounted, request.unshared, request.root, request.command == "run")
+    shared["env"] |= contract.files_env(mounts=mounted, scratch=request.unshared)
     whole = Report(local_env=installation.local_env(request) if request.command == "run" else {})
     folder = layout.dags_folder(request.root)
     found = installation.dag_files(folder)
@@ -74,6 +74,7 @@ def parse(request: Request) -> dict[str, Any]:
     if not whole.dags and all(problem.name for problem in whole.problems):
         whole.problems.append(Problem("", None, "found no DAG", "see the warnings above"))
     refuse_duplicates(whole)
+    whole.problems += checkout.choose(request, whole.dags)
     links.note_uses(whole.dags)
     whole.problems += links.check_sensors(whole.dags) + links.check_triggers(whole.dags)
     if not request.omits_links:

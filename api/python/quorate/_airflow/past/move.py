@@ -75,6 +75,42 @@ def check_writable(site: Site) -> None:
         raise Failed("the API of Airflow 2 cannot take the XComs of the runs here", advice)
 
 
+def beside(site: Site, moving: list[str], known: list[str], here: list[str] | None) -> list[str]:
+    """Fail if a move parts the DAGs of an asset. Return the active DAGs that it does not know.
+
+    `here` has the DAGs that stay in the cluster if the move goes back.
+    """
+    running = set(active(site))
+    staying = running - {*moving} if here is None else {*here}
+    for asset in site.assets():
+        readers = {it["dag_id"] for it in asset.get("scheduled_dags") or asset.get("consuming_dags", [])}
+        writers = {it["dag_id"] for it in asset.get("producing_tasks", [])}
+        for own, other in (readers, writers), (writers, readers):
+            if own & {*moving} and (apart := sorted(other & staying)):
+                raise Failed(
+                    f"{min(own & {*moving})} would move without {', '.join(apart)}, and the events "
+                    f"of the asset {asset['name']} do not pass between the schedulers",
+                    "apply and move these DAGs together, or pause one side",
+                )
+    return sorted(running - {*known}) if here is None else []
+
+
+def _mark(site: Site, base: str, states: dict[str, str]) -> None:
+    """Airflow would skip each task of a run that it ends, and `depends_on_past` passes a skip."""
+
+    def mark(task: str) -> bool:
+        route = f"{base}/{path('taskInstances', task)}"
+        return site.change("PATCH", route, {"new_state": states[task]}, harmless=409)
+
+    for task in states:
+        mark(task)
+    # Marking a task clears the failed tasks after it.
+    failed = [it for it in states if states[it] == "failed"]
+    for _ in failed[1:]:
+        if not sum(map(mark, failed)):
+            break
+
+
 def take(site: Site, dag: str, dates: list[Json], pending: list[str]) -> list[str]:
     """Give a paused DAG the runs of the cluster, so that it does not repeat them."""
     problems = []
@@ -90,11 +126,10 @@ def take(site: Site, dag: str, dates: list[Json], pending: list[str]) -> list[st
         base = path("dags", dag, "dagRuns", run["dag_run_id"])
         for task, index, text in date["instances"]:
             route = f"{base}/{path('taskInstances', task)}"
-            if not date["has_succeeded"] and index < 0:
-                site.change("PATCH", route, {"new_state": "success"}, harmless=409)
             for key, value in json.loads(text).items():
                 if index >= 0 or not _push(site, route, key, value):
                     problems.append(f"Airflow does not take the XCom {key} of {task}")
+        _mark(site, base, date["states"])
         site.change("PATCH", base, {"state": "success" if date["has_succeeded"] else "failed"})
         if facts.run_type == "asset_triggered":
             # This run has used the events that Airflow still counts.

@@ -23,8 +23,8 @@ from .skips import Skips
 __all__ = ["Problem", "Translation", "translate"]
 
 TASKS_MAX = 5000
-# A workflow has 16 labels, and two of them say that it is a DAG and how its dates work.
-TAGS_MAX = 14
+# A workflow has 16 labels, and three say that it is a DAG, how its dates work and where it runs.
+TAGS_MAX = 13
 DESCRIPTION_CHARS_MAX = 16_000
 
 
