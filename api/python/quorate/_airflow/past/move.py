@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from graphlib import TopologicalSorter
 from itertools import islice
 
 from .. import settings
 from ..dates.runs import IMPORTED_LABEL, RunDates, imported_labels, of_run
+from ..host.contract import stored_id
 from .site import RETURNED, Failed, Json, Site, path
 
 # How much of a differing value is shown.
@@ -95,25 +97,16 @@ def beside(site: Site, moving: list[str], known: list[str], here: list[str] | No
     return sorted(running - {*known}) if here is None else []
 
 
-def _mark(site: Site, base: str, states: dict[str, str]) -> None:
-    """Airflow would skip each task of a run that it ends, and `depends_on_past` passes a skip."""
-
-    def mark(task: str) -> bool:
-        route = f"{base}/{path('taskInstances', task)}"
-        return site.change("PATCH", route, {"new_state": states[task]}, harmless=409)
-
-    for task in states:
-        mark(task)
-    # Marking a task clears the failed tasks after it.
-    failed = [it for it in states if states[it] == "failed"]
-    for _ in failed[1:]:
-        if not sum(map(mark, failed)):
-            break
+def _in_order(site: Site, dag: str) -> list[str]:
+    """Return the tasks, upstream first. Marking a task clears the failed tasks after it."""
+    tasks = site.get(path("dags", dag, "tasks"))["tasks"]
+    graph = TopologicalSorter({it["task_id"]: it["downstream_task_ids"] for it in tasks})
+    return list(graph.static_order())[::-1]
 
 
 def take(site: Site, dag: str, dates: list[Json], pending: list[str]) -> list[str]:
     """Give a paused DAG the runs of the cluster, so that it does not repeat them."""
-    problems = []
+    problems, tasks = [], _in_order(site, dag)
     for date in (it for it in dates if it["runs"]):
         facts = _dates(date)
         run_id = RETURNED + facts.run_id
@@ -129,7 +122,10 @@ def take(site: Site, dag: str, dates: list[Json], pending: list[str]) -> list[st
             for key, value in json.loads(text).items():
                 if index >= 0 or not _push(site, route, key, value):
                     problems.append(f"Airflow does not take the XCom {key} of {task}")
-        _mark(site, base, date["states"])
+        # Airflow would skip each task of a run that it ends, and `depends_on_past` passes a skip.
+        for task in (it for it in tasks if stored_id(it) in date["states"]):
+            state = {"new_state": date["states"][stored_id(task)]}
+            site.change("PATCH", f"{base}/{path('taskInstances', task)}", state, harmless=409)
         site.change("PATCH", base, {"state": "success" if date["has_succeeded"] else "failed"})
         if facts.run_type == "asset_triggered":
             # This run has used the events that Airflow still counts.
