@@ -63,7 +63,8 @@ def test_a_fixed_path_and_the_dags_own_path_lead_to_the_same_files(
 with DAG("both"):
     @task
     def write():
-        Path("{old}/model").write_text("trained")
+        Path("{old}/new").write_text("trained")
+        os.replace("{old}/new", "{old}/model")
         Path("{old}/a").write_text("fixed")
         (TOP / "data/b").write_text("own")
     @task
@@ -74,7 +75,7 @@ with DAG("both"):
     user.dag("both", HEAD + source)
     user.cli("airflow", "run", "repo", "both", f"--mount=data:{old}")
     assert user.notes() == ["trained fixed own"]
-    assert (tmp_path / "repo/data/model").read_text() == "old"
+    assert (tmp_path / "repo/data/model").read_text() == "old" and not list(old.iterdir())
 
 
 @pytest.mark.parametrize("isolation", ["namespace", "landlock"])

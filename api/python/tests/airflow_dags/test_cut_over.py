@@ -255,9 +255,9 @@ def test_going_back_keeps_failures_and_repeats_no_interval(
         from datetime import datetime, timedelta
         from airflow.sdk import Asset
         with DAG("often", schedule=timedelta(seconds=40), start_date=datetime(2024, 1, 1)):
-            task(lambda: note(__import__("time").time()), task_id="a", outlets=[Asset("rows")])()
+            task(lambda: note("ran") or __import__("time").sleep(8), task_id="a", outlets=[Asset("rows")])()
         with DAG("reads", schedule=[Asset("rows")]):
-            task(lambda: 1, task_id="a")()
+            task(lambda: open(__file__ + ".events", "a").write("."), task_id="a")()
         with DAG("fails"):
             fine, late = (task(lambda: 1, task_id=it)() for it in ("fine", "a_late"))
             fine >> task(lambda: 1 / 0, task_id="broken")() >> late
@@ -274,7 +274,10 @@ def test_going_back_keeps_failures_and_repeats_no_interval(
         user.notes()
         eventually("Quorate has run", lambda: user.notes())
         ran = next(quorate.items("/v1/runs", workflow="often", skip_imported=True))["logical_time"]
-        assert "at its next scheduled time" in user.cli(*move, "--back")
+        assert "tasks have changed dags/site.py.events" in user.cli(*move, "--back", code=7)
+        runs = [it["workflow"].split("::")[1] for it in quorate.items("/v1/runs", skip_imported=True)]
+        assert [it for it in runs if it != "fails"][:2] == ["reads", "often"]
+        user.cli(*move, "--back")
         assert time.time() >= datetime.fromisoformat(ran).timestamp() + 40
         tasks = real.request("dags/fails/dagRuns/~/taskInstances")["task_instances"]
         states = {it["task_id"]: it["state"] for it in tasks}

@@ -71,6 +71,7 @@ def test_parallel_tasks_share_the_workers_folder(
 ) -> None:
     user, old = User(tmp_path, newest_airflow, quorate), tmp_path / "home/airflow/dags"
     user.add("repo/dags/data/seed", "applied")
+    old.mkdir(parents=True)
     user.dag("shared", SHARED.replace("OLD", str(old)))
     user.apply()
     user.cli("submit", "shared", "--wait")
@@ -83,6 +84,7 @@ def test_a_task_that_renames_over_an_applied_file_is_told_the_fix(
 ) -> None:
     user, path = User(tmp_path, newest_airflow, quorate), tmp_path / "home/airflow/dags/files/rows"
     user.add("repo/dags/files/rows", "applied")
+    path.parent.mkdir(parents=True)
     source = f"""
         import os
         with DAG("writes"):

@@ -161,7 +161,8 @@ impl Site {
         } else if !dry_run {
             values.store(client).await?;
         }
-        print(&[], &format!("variables copied: {}", list(&differing)), dry_run)
+        let verb = if dry_run { "to copy" } else { "copied" };
+        print(&[], &format!("variables {verb}: {}", list(&differing)), false)
     }
 }
 

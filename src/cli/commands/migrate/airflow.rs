@@ -9,18 +9,22 @@ use quorate_model::{DateState, Name, RunId};
 use quorate_runtime::escape;
 use quorate_wire::request::ImportDateRequest;
 use quorate_wire::view::TaskState;
-use quorate_wire::view::{DateView, ScheduleView, WorkflowView};
+use quorate_wire::view::{DateView, ScheduleView, Variable, WorkflowView};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::old::{Here, Names, Old, ran_here};
 use super::{CutoverArgs, OldArgs, progress};
 use crate::commands::airflow::past::{self, PastArgs, Site};
-use crate::render::stdio::eprint_line;
+use crate::render::stdio::{eprint_line, eprint_note};
 use crate::session::python;
 
 /// The artifact with a task's XComs.
 const XCOMS: &str = "_xcom/values.json";
+
+/// Starts the names of the variables that list the changed files of each checkout.
+const FILES_PREFIX: &str = "quorate_files_";
+const FILES_SHOWN: usize = 10;
 
 pub(super) struct Airflow<'a> {
     here: &'a Here,
@@ -184,8 +188,24 @@ impl Old for Airflow<'_> {
         }
         if is_back {
             self.call::<()>("check_writable", &json!([]))?;
+        } else {
+            eprint_note("no file moves; if tasks keep state in files, pass --hold and copy them");
         }
         self.settle(is_back, true)
+    }
+
+    fn state_files(&self) -> anyhow::Result<Vec<String>> {
+        let all = self.here.runtime.block_on(self.here.client.settings::<Variable>())?;
+        let lists = all.iter().filter(|it| it.name.local_str().starts_with(FILES_PREFIX));
+        let described = lists.filter_map(|it| {
+            let (files, folder) =
+                (it.content.value["files"].as_object()?, &it.content.value["folder"]);
+            let shown =
+                Vec::from_iter(files.keys().take(FILES_SHOWN).map(String::as_str)).join(", ");
+            let more = if files.len() > FILES_SHOWN { " and others" } else { "" };
+            (!files.is_empty()).then(|| format!("{shown}{more} in {folder}"))
+        });
+        Ok(described.collect())
     }
 
     fn take_back(&mut self, names: &Names) -> anyhow::Result<Vec<String>> {

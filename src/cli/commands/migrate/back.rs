@@ -80,3 +80,13 @@ fn check_blocked(here: &Here, name: &Name, dates: &[DateView]) -> anyhow::Result
 pub(super) fn is_due(here: &Here, name: &Name) -> anyhow::Result<bool> {
     Ok(here.dates(name)?.last().is_none_or(|it| !ran_here(it)))
 }
+
+/// Returns the workflows that have no schedule on assets.
+pub(super) fn without_assets(here: &Here, names: &Names) -> anyhow::Result<Names> {
+    let mut found = Names::new();
+    for name in names {
+        let workflow = here.runtime.block_on(here.owner(name).workflow(name.local_str()))?;
+        found.extend(workflow.schedules.iter().all(|it| it.assets.is_none()).then(|| name.clone()));
+    }
+    Ok(found)
+}

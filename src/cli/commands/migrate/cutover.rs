@@ -25,6 +25,7 @@ struct Move<'a> {
     old: &'a mut dyn Old,
     progress: Progress,
     names: Names,
+    holds: bool,
 }
 
 pub(super) fn cutover(
@@ -34,7 +35,7 @@ pub(super) fn cutover(
     args: &CutoverArgs,
 ) -> anyhow::Result<Exit> {
     let (progress, names, title) = (Progress::read(here)?, old.names(), old.title());
-    let mut this = Move { global, here, old, progress, names };
+    let mut this = Move { global, here, old, progress, names, holds: args.hold };
     let moving = if args.back { this.returning() } else { this.leaving()? };
     let (from, to) = if args.back { ("Quorate", title) } else { (title, "Quorate") };
     let exceptions = if args.back { this.exceptions(&moving)? } else { Exceptions::default() };
@@ -107,6 +108,7 @@ impl Move<'_> {
             wait(self.global, || self.old.stop(leaving))?;
             self.old.copy(true)?;
             self.progress.record(here, leaving, Stage::Copied)?;
+            self.hold("to the workers")?;
         }
         let mut options = ResumeScheduleRequest::default();
         options.catch_up = true;
@@ -117,6 +119,18 @@ impl Move<'_> {
             }
         }
         self.progress.record(here, moving, Stage::Moved)
+    }
+
+    /// Ends the command while neither side runs, if files need to be copied.
+    fn hold(&self, direction: &str) -> anyhow::Result<()> {
+        let files = self.old.state_files()?.join("; ");
+        if files.is_empty() && !self.holds {
+            return Ok(());
+        }
+        let cause = if files.is_empty() { "" } else { ", because tasks have changed " };
+        let message = format!("the move is on hold, and neither side runs{cause}{files}");
+        let hint = format!("copy the files that hold state {direction}, and repeat the command");
+        Err(Failure::new(Exit::Conflict, message).hint(hint).into())
     }
 
     fn exceptions(&self, moving: &Names) -> anyhow::Result<Exceptions> {
@@ -136,10 +150,18 @@ impl Move<'_> {
             && !untold.is_empty()
         {
             self.progress.record(here, untold, Stage::Returning)?;
+            // A schedule on assets stays on for the events of the runs that are still active.
+            pause(here, &back::without_assets(here, untold)?)?;
+            wait(self.global, || {
+                let found = at_work(here, untold)?;
+                std::thread::sleep(if found.is_empty() { POLL_EVERY } else { Duration::ZERO });
+                if found.is_empty() { at_work(here, untold) } else { Ok(found) }
+            })?;
             pause(here, untold)?;
             wait(self.global, || at_work(here, untold))?;
             problems = self.old.take_back(untold)?;
             self.progress.record(here, untold, Stage::Told)?;
+            self.hold("from the workers")?;
         }
         let mut left = moving.clone();
         wait(self.global, || {

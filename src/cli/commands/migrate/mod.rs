@@ -90,6 +90,9 @@ pub struct CutoverArgs {
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Stop when neither side runs, so that you can copy state files; repeat the command to finish
+    #[arg(long)]
+    hold: bool,
     /// Where a variable differs, take the value of the scheduler that stops
     #[arg(long, conflicts_with = "dolphinscheduler")]
     overwrite: bool,

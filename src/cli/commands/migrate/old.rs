@@ -45,6 +45,11 @@ pub(super) trait Old {
         Ok(())
     }
 
+    /// Names the files that tasks have changed on the cluster's workers, and that no move copies.
+    fn state_files(&self) -> anyhow::Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// Tells it what has run in the cluster. Returns what it could not take.
     fn take_back(&mut self, _: &Names) -> anyhow::Result<Vec<String>> {
         Ok(Vec::new())

@@ -90,8 +90,6 @@ class LeftFiles:
             for name in self._others.keys() - used:
                 if not self._others[name]["files"]:
                     self._cluster.delete_variable(name)
-        # This path does not show the mounts that follow.
-        self._copy = Path(f"/proc/self/fd/{os.open(checkout.root, os.O_RDONLY)}")
         self._private: _Stamps = {}
         self._shared: _Stamps = {}
 
@@ -106,15 +104,15 @@ class LeftFiles:
             applied = checkout.as_applied(paths)
             if lacking := [it for it in paths if it in applied or not self._has(it, other)]:
                 raise Refused(
-                    f"earlier tasks changed {_listed(lacking)} in {other['folder']}, which this "
-                    f"worker does not share. {_ADVICE}. To go on without the files, run "
-                    f"`quorate variable rm {name}`"
+                    f"earlier tasks changed {_listed(lacking)} in another checkout. Copy all of "
+                    f"it, with its hidden files, or go on without it: `quorate variable rm {name}`. "
+                    f"It is {other['folder']}, and this one is {checkout.shared}. {_ADVICE}"
                 )
-        self._private = _stamps(self._copy, self._dbt)
+        self._private = _stamps(checkout.root, self._dbt)
         self._shared = _stamps(checkout.shared, self._scratch + self._dbt) if self._cluster else {}
 
     def _has(self, path: str, record: Json) -> bool:
-        """Whether a change has reached this worker, through a shared mount or as a copy."""
+        """Whether a change has reached this worker as a copy."""
         changed, own = record["files"][path], self._checkout.folder / path
         return bool(changed and int(own.stat().st_mtime) >= changed) if own.exists() else not changed
 
@@ -126,7 +124,7 @@ class LeftFiles:
             if changed := _changes(self._shared, now):
                 self._record(self._cluster, {it: now.get(it, (0,))[0] // 10**9 for it in changed})
         lost = []
-        for path in _changes(self._private, _stamps(self._copy, self._dbt)):
+        for path in _changes(self._private, _stamps(checkout.root, self._dbt)):
             if not _matches(path, self._scratch):
                 lost.append(path)
             elif checkout.id and checkout.folder == checkout.root:
@@ -140,7 +138,7 @@ class LeftFiles:
             raise Refused(f"later tasks would miss the changes to {_listed(lost)}, because {cause}")
 
     def _keep(self, path: str) -> None:
-        own, shared = self._copy / path, self._checkout.shared / path
+        own, shared = self._checkout.root / path, self._checkout.shared / path
         if not os.path.lexists(own):
             shared.unlink(missing_ok=True)
         elif own.is_file() and not (shared.exists() and shared.samefile(own)):

@@ -1,9 +1,10 @@
 """Shows a task the applied files at the absolute paths that they had under Airflow.
 
-Each file of the checkout is mounted in the worker's own folder. The rest of that folder is not
-copied, so tasks and other programs share it as they did under Airflow. Where the worker lacks an
-applied file, an empty placeholder carries the mount until no task needs it. The result is mounted
-back into the checkout, so that both paths lead to the same files.
+Where the worker has no such folder, the path leads to the checkout itself.
+
+Otherwise each file of the checkout is mounted in the worker's own folder. The rest of that folder is
+not copied, so tasks and other programs share it as they did under Airflow. Where the worker lacks an
+applied file, an empty placeholder carries the mount until no task needs it.
 """
 
 from __future__ import annotations
@@ -26,6 +27,9 @@ from .checkout import OWN, Checkout
 from .contract import Json
 from .instance import Refused
 from .left import LeftFiles
+
+# Marks a folder that exists only to carry a mount.
+_MOUNT_POINT = stat.S_ISVTX
 
 
 @contextmanager
@@ -153,16 +157,17 @@ class Mount:
         namespace.create(applied, is_folder)
         namespace.bind(checkout / self._part, applied)
         try:
+            if is_folder:
+                self.target.mkdir(_MOUNT_POINT | 0o755, parents=True, exist_ok=True)
             self._folder.mkdir(parents=True, exist_ok=True)
         except OSError:
             namespace.conjure(self.target, is_folder)
             namespace.bind(applied, self.target)
             return
-        self._share(_entries(applied) if is_folder else {self.target.name: applied})
-        # The top of the private copy has the attempt's own files. A read-only folder stops all writes.
-        is_top = self._part == "." and checkout == self.source
-        if is_folder and not is_top and os.access(self.target, os.W_OK):
-            namespace.bind(self.target, checkout / self._part)
+        if is_folder and self.target.stat().st_mode & _MOUNT_POINT and not os.listdir(self.target):
+            namespace.bind(applied, self.target)
+        else:
+            self._share(_entries(applied) if is_folder else {self.target.name: applied})
 
     def _share(self, applied: dict[str, Path]) -> None:
         self._lock = os.open(self._folder, os.O_RDONLY)
