@@ -3,13 +3,13 @@
 
 # A suite of `scripts/test`, its minutes on two 2.0 GHz cores, and the paths of its area.
 SHARDS='
-cli           5  tests/cli src/cli src/commands src/daemon api/client examples README.md docs
-console      10  tests/console api/ui api/src/console api/src/language
-engines      14  tests/engines src/worker api/spec/src/uses api/import
-kinds         6  tests/kinds src/sql src/worker/task src/worker/remote/sql.rs src/runtime/http api/import
+cli           7  tests/cli src/cli src/commands src/daemon api/client examples README.md docs
+console      15  tests/console api/ui api/src/console api/src/language
+engines      18  tests/engines src/worker api/spec/src/uses api/import
+kinds         9  tests/kinds src/sql src/worker/task src/worker/remote/sql.rs src/runtime/http api/import
 object_store  2  tests/object_store src/runtime/bucket src/server/object_store src/server/backups
-python        5  api/python src/worker/task/python src/worker/attempt docs
-airflow       5  api/python src/cli/commands/airflow src/commands/airflow.rs
+python        8  api/python src/worker/task/python src/worker/attempt docs
+airflow      10  api/python src/cli/commands/airflow src/commands/airflow.rs
 '
 # These belong to every area.
 shared_area=(Cargo.lock .ci/install .config/nextest.toml tests/support)

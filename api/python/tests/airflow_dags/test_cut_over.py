@@ -275,8 +275,8 @@ def test_going_back_keeps_failures_and_repeats_no_interval(
         eventually("Quorate has run", lambda: user.notes())
         ran = next(quorate.items("/v1/runs", workflow="often", skip_imported=True))["logical_time"]
         assert "tasks have changed dags/site.py.events" in user.cli(*move, "--back", code=7)
-        runs = [it["workflow"].split("::")[1] for it in quorate.items("/v1/runs", skip_imported=True)]
-        assert [it for it in runs if it != "fails"][:2] == ["reads", "often"]
+        often, reads = (next(quorate.items("/v1/runs", workflow=it)) for it in ("often", "reads"))
+        assert reads["state"] == "succeeded" and reads["ended_at"] > often["ended_at"]
         user.cli(*move, "--back")
         assert time.time() >= datetime.fromisoformat(ran).timestamp() + 40
         tasks = real.request("dags/fails/dagRuns/~/taskInstances")["task_instances"]

@@ -28,6 +28,7 @@ EXCLUDED = {
 
 # DAGs that must be accepted, but that `dag.test()` cannot finish.
 WITHOUT_ORACLE = {
+    "example_asset_sensor": "waits for events that no example sends",
     "example_external_task": "waits for the DAG that it triggers, which needs a scheduler",
     "example_external_task_marker_child": "waits ten minutes for a group that does not exist",
     "example_sensors": "needs parallel tasks, and a timeout on a deferred task",
@@ -59,7 +60,6 @@ REFUSED = {
             asset_alias_example_alias_consumer asset_alias_example_alias_consumer_with_no_taskflow
         """,
         "has a watcher": "example_asset_with_watchers",
-        "needs Airflow 3.": "dags/example_asset_sensor.py",
         "custom `weight_rule`": "example_custom_weight",
         "custom timetable": "example_workday_timetable",
     },
@@ -77,10 +77,17 @@ REFUSED = {
             live_region_player_stats multi_region_player_stats team_b_player_stats
             team_c_player_stats train_weekly_model
         """,
-        "human input": "example_hitl_operator example_hitl_request_input",
+        "human input": """
+            example_hitl_conditional_branch example_hitl_operator example_hitl_request_input
+        """,
+        "sets `deadline`": "example_deadline_alert",
+        "a loop of tasks": "fixed_task_loop mapped_task_loop partial_override_loop refine_estimate",
     },
     "3.0.6": {
-        "needs Airflow 3.": "dags/example_hitl_operator.py dags/example_hitl_request_input.py",
+        "needs Airflow 3.": """
+            dags/example_asset_sensor.py dags/example_hitl_operator.py
+            dags/example_hitl_request_input.py
+        """,
         "cannot import name": "dags/example_bash_decorator.py",
     },
 }
@@ -102,7 +109,7 @@ def copy_examples(airflow: Airflow, root: Path, only: list[str] | None = None) -
     for package in ("airflow/example_dags", "airflow/providers/standard/example_dags"):
         source = airflow.packages / package
         shutil.copytree(source / "sql", root / "dags/sql", dirs_exist_ok=True)
-        for file in source.glob("[!_]*.py"):
+        for file in [*source.glob("[!_]*.py"), *source.glob("*.ini")]:
             if file.name not in EXCLUDED and (only is None or file.name in only):
                 shutil.copy(file, root / "dags")
     return root

@@ -48,13 +48,17 @@ def files(top: Path, skips: Callable[[str], bool] = lambda _: False) -> dict[str
     return found
 
 
-def _digest(path: Path) -> str:
+def _digest(path: Path | str) -> str:
     """Identify the contents and the executable bit of a file. Anything else has no digest."""
-    if not path.is_file() or path.is_symlink():
+    try:
+        mode = os.lstat(path).st_mode
+    except OSError:
         return ""
-    digest = hashlib.sha256(b"x" if path.stat().st_mode & stat.S_IXUSR else b"-")
-    with path.open("rb") as file:
-        while block := file.read(1 << 20):
+    if not stat.S_ISREG(mode):
+        return ""
+    digest = hashlib.sha256(b"x" if mode & stat.S_IXUSR else b"-")
+    with open(path, "rb", buffering=0) as file:
+        while block := file.read(1 << 16):
             digest.update(block)
     return digest.hexdigest()[:32]
 
@@ -88,7 +92,7 @@ class Checkout:
 
     def update(self, applied_at: Callable[[], str]) -> None:
         """`applied_at` gives the time of the task's version, or nothing if that has been replaced."""
-        applied = {path: _digest(self.root / path) for path in files(self.root)}
+        applied = {path: _digest(f"{self.root}/{path}") for path in files(self.root)}
         for path in (it for it in applied if it.endswith(".py") and applied[it]):
             # Python takes bytecode for current if its source has the same size and second.
             os.utime(self.root / path, (int(applied[path][:7], 16) + 10**9,) * 2)

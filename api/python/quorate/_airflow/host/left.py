@@ -15,8 +15,10 @@ import re
 import shutil
 import socket
 import time
-from fnmatch import fnmatch
-from pathlib import Path, PurePosixPath
+from fnmatch import translate
+from functools import cache
+from itertools import accumulate
+from pathlib import Path
 
 from .. import layout, settings
 from ..cluster import Cluster
@@ -44,14 +46,20 @@ def _listed(paths: list[str]) -> str:
     return ", ".join(sorted(paths)[:NAMES_SHOWN]) + (", ..." if len(paths) > NAMES_SHOWN else "")
 
 
+@cache
+def _pattern(*patterns: str) -> re.Pattern[str]:
+    return re.compile("|".join(translate(it.strip("/")) for it in patterns) or "(?!)")
+
+
 def _matches(path: str, patterns: list[str]) -> bool:
-    whole = PurePosixPath(path)
-    names = [*whole.parts, *map(str, [whole, *whole.parents])]
-    return any(fnmatch(name, it.strip("/")) for it in patterns for name in names)
+    """Whether a pattern matches a file or one of its folders, by its name or by its path."""
+    names = path.split("/")
+    return any(map(_pattern(*patterns).match, [*names, *accumulate(names, "{}/{}".format)]))
 
 
 def _stamps(top: Path, skipped: list[str]) -> _Stamps:
-    found = files(top, lambda path: bool(skipped) and _matches(path, skipped)).items()
+    match = _pattern(*skipped).match
+    found = files(top, lambda path: bool(match(path) or match(path.rpartition("/")[2]))).items()
     # The placeholders of other tasks' mounts come and go, and have no permissions.
     return {path: (it.st_mtime_ns, it.st_size) for path, it in found if it.st_mode & 0o777}
 
