@@ -66,6 +66,7 @@ prepare_cache() {
     done
     cargo clean --locked --quiet --workspace --profile fuzz --target "$(rustc --print host-tuple)"
     cargo clean --locked --quiet --workspace --target-dir "$lint_target"
+    cargo clean --locked --quiet --workspace --target-dir "$target/lint-client"
     if [ "$(du -sm "$target" | cut -f1)" -gt "${QUORATE_CI_CACHE_MAX_MIB:-10240}" ]; then
         echo "emptying $target, which exceeds QUORATE_CI_CACHE_MAX_MIB"
         rm -rf "$target"

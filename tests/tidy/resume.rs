@@ -1,4 +1,4 @@
-//! Runs `.ci/full` in a small repository whose checks only write a ledger.
+//! Runs `.ci/soak` in a small repository whose checks only write a ledger.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,6 +15,8 @@ use super::root;
 const CHECK: &str =
     "#!/bin/sh\necho ${0##*/} >>target/ledger\n! grep -qsx ${0##*/} target/broken\n";
 
+const STEPS: &str = "\n)\nstep_api() { scripts/api; }\nsteps=(api fuzz mutants)\n";
+
 pub(super) fn write(folder: &Path, name: &str, text: &str) {
     let path = folder.join(name);
     fs::create_dir_all(path.parent().expect("it is in a folder")).expect("a folder can be created");
@@ -22,12 +24,12 @@ pub(super) fn write(folder: &Path, name: &str, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("the mode can be set");
 }
 
-/// Replaces the steps of `.ci/full` with three that call a script.
+/// Replaces the steps of `.ci/soak` with three that call a script.
 fn repository() -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a folder can be created");
-    for name in [".ci/full", ".ci/steps.sh", ".ci/env.sh", ".gitignore"] {
+    for name in [".ci/soak", ".ci/record.sh", ".ci/steps.sh", ".ci/env.sh", ".gitignore"] {
         let text = fs::read_to_string(root().join(name)).expect("the file can be read");
-        write(folder.path(), name, &text.replace("\n)\n", "\n)\nsteps=(api fuzz mutants)\n"));
+        write(folder.path(), name, &text.replace("\n)\n", STEPS));
     }
     write(folder.path(), ".ci/install", "#!/bin/sh\n");
     write(folder.path(), ".ci/passed", "");
@@ -46,7 +48,7 @@ fn full(folder: &Path, steps: &[&str]) -> (bool, String, String) {
     write(folder, "target/ledger", "");
     let mut command = Command::new("bash");
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    let output = command.arg(folder.join(".ci/full")).args(steps).output().expect("bash runs");
+    let output = command.arg(folder.join(".ci/soak")).args(steps).output().expect("bash runs");
     let ran = fs::read_to_string(folder.join("target/ledger")).expect("the ledger exists");
     let last = String::from_utf8_lossy(&output.stdout).lines().last().map(str::to_owned);
     (output.status.success(), ran.trim().replace('\n', " "), last.unwrap_or_default())

@@ -1,4 +1,4 @@
-"""The `long` marker, for tests that only `.ci/full` runs."""
+"""The `long` marker, for tests that only `.ci/soak` runs."""
 
 from __future__ import annotations
 
