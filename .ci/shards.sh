@@ -14,6 +14,9 @@ airflow      10  api/python src/cli/commands/airflow src/commands/airflow.rs
 # These belong to every area.
 shared_area=(Cargo.lock .ci/install .config/nextest.toml tests/support)
 
+# A run is cut at 90 minutes, and a shard can take longer than listed.
+RUNNER_SECONDS=$((80 * 60))
+
 shards=()
 declare -A shard_minutes=() shard_area=()
 while read -r shard minutes area; do
@@ -54,12 +57,13 @@ shards_in_turn() {
     done | LC_ALL=C sort -s -k1,1n -k2,2n | cut -d ' ' -f 3
 }
 
-# Runs the first shard in turn, and each later one that fits in the time.
+# Runs each shard in turn that fits in the time. The first may use all the time that a runner has.
 take_turns() {
-    local shard is_first=1 limit=$((${QUORATE_CI_MINUTES:-60} * 60))
+    local shard limit=$((${QUORATE_CI_MINUTES:-60} * 60)) room
+    room=$((limit > RUNNER_SECONDS ? limit : RUNNER_SECONDS))
     for shard in $(shards_in_turn); do
-        if [ -n "$is_first" ] || [ $((SECONDS + shard_minutes[$shard] * 60)) -le "$limit" ]; then
-            is_first=''
+        if [ $((SECONDS + shard_minutes[$shard] * 60)) -le "$room" ]; then
+            room=$limit
             selected+=("$shard")
             run "$shard"
         elif has_changed "$shard"; then

@@ -49,7 +49,6 @@ const FULL: Scale = Scale {
     rest: Duration::from_secs(10),
     sizes: &[20_000, 200_000, 1_000_000],
     waiting: 50_000,
-    workers: 1_000,
     jobs: 200,
 };
 
@@ -67,7 +66,6 @@ const SMOKE: Scale = Scale {
     rest: Duration::from_millis(500),
     sizes: &[500, 1_000],
     waiting: 1_000,
-    workers: 50,
     jobs: 10,
 };
 
@@ -146,14 +144,14 @@ async fn measure(id: &str, scale: Scale) -> Result<Vec<Figure>> {
         "A1" => airflow::against_airflow(scale).await,
         "N1" => peer::against_nomad(scale).await,
         _ => {
-            let setup = |nodes| Setup { nodes, scale, disk: None };
+            let setup = |nodes| Setup { nodes, scale };
             Ok([measure_on(id, setup(1)).await?, measure_on(id, setup(3)).await?].concat())
         }
     }
 }
 
 /// Measures a row that runs on both cluster sizes.
-async fn measure_on(id: &str, setup: Setup<'_>) -> Result<Vec<Figure>> {
+async fn measure_on(id: &str, setup: Setup) -> Result<Vec<Figure>> {
     match id {
         "W3" => Ok(vec![works::fan_out(setup).await?]),
         "W4" => Ok(vec![works::chain(setup).await?]),

@@ -15,7 +15,7 @@ use quorate_test_support::skip::lacks;
 use crate::compare::{Samples, alternate, binaries, merge, turns};
 use crate::report::{Figure, Goal, median};
 use crate::servers::{Launch, Servers, sibling_program};
-use crate::slow_disk::{self, SlowDisk};
+use crate::slow_disk;
 use crate::usage::{CpuTimer, Memory, shared_mib};
 
 /// Timeout for one run.
@@ -57,24 +57,21 @@ pub(crate) struct Scale {
     pub(crate) sizes: &'static [u64],
     /// Runs that wait for a worker.
     pub(crate) waiting: u64,
-    /// Connected workers.
-    pub(crate) workers: usize,
     /// Jobs in the comparison with Nomad.
     pub(crate) jobs: usize,
 }
 
 /// The clusters that a workload runs on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Setup<'a> {
+pub(crate) struct Setup {
     pub(crate) nodes: usize,
     pub(crate) scale: Scale,
-    pub(crate) disk: Option<&'a SlowDisk>,
 }
 
-impl Setup<'_> {
+impl Setup {
     /// Starts a cluster of the binary at position `side`.
     async fn start(self, side: usize, extra: &[&str]) -> Result<Servers> {
-        let launch = Launch { disk: self.disk.cloned(), ..Launch::of(&binaries()[side]) };
+        let launch = Launch::of(&binaries()[side]);
         Servers::launch(launch, self.nodes, extra).await
     }
 
@@ -95,8 +92,7 @@ impl Setup<'_> {
     ) -> Result<Samples> {
         let mut clusters = Vec::new();
         for binary in binaries() {
-            let launch =
-                Launch { disk: self.disk.cloned(), has_tokens: true, ..Launch::of(binary) };
+            let launch = Launch { has_tokens: true, ..Launch::of(binary) };
             clusters.push(Servers::launch(launch, self.nodes, &[]).await?);
         }
         // The first run also starts the sandboxes, so it does not count.
@@ -129,7 +125,7 @@ pub(crate) fn text(error: impl std::fmt::Display) -> String {
 }
 
 /// W3: one task, then many in parallel, then one that joins them, against `xargs`.
-pub(crate) async fn fan_out(setup: Setup<'_>) -> Result<Figure> {
+pub(crate) async fn fan_out(setup: Setup) -> Result<Figure> {
     let count = setup.scale.parallel;
     let xargs = format!("xargs -P2 -n1 {SHELL} -c true");
     let work = async |servers: &Servers| fan_out_seconds(servers, SHELL, count).await;
@@ -168,7 +164,7 @@ fn time_script(script: &str) -> Result<Duration> {
 }
 
 /// W4: a chain of no-op processes. Measures the mean time from one start to the next.
-pub(crate) async fn chain(setup: Setup<'_>) -> Result<Figure> {
+pub(crate) async fn chain(setup: Setup) -> Result<Figure> {
     let count = setup.scale.chain;
     // A worker resolves its shell once, so a bare start does not search `PATH` either.
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -215,7 +211,7 @@ pub(crate) fn now() -> f64 {
 }
 
 /// W6: the startup time, and the memory and CPU use of an idle node.
-pub(crate) async fn idle(setup: Setup<'_>) -> Result<Vec<Figure>> {
+pub(crate) async fn idle(setup: Setup) -> Result<Vec<Figure>> {
     let clusters = setup.start_all().await?;
     tokio::time::sleep(setup.scale.rest / 5).await;
     let start = |servers: &Servers| -> Result<Vec<CpuTimer>> {
@@ -262,7 +258,7 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
 pub(crate) async fn failover_gaps(scale: Scale) -> Result<Samples> {
     let mut gaps = Samples::new();
     for round in 0..scale.failovers {
-        let mut clusters = Setup { nodes: 3, scale, disk: None }.start_all().await?;
+        let mut clusters = Setup { nodes: 3, scale }.start_all().await?;
         tokio::time::sleep(scale.rest / 10).await;
         for side in turns(round) {
             gaps.sides[side].push(one_failover(&mut clusters[side]).await?);
@@ -285,8 +281,8 @@ async fn one_failover(servers: &mut Servers) -> Result<f64> {
 
 /// T1: committed transitions through the session protocol, compared with etcd puts. Each round has
 /// new clusters.
-pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
-    let Setup { nodes, scale, disk } = setup;
+pub(crate) async fn transitions(setup: Setup) -> Result<Vec<Figure>> {
+    let Setup { nodes, scale } = setup;
     let (mut fsyncs, mut etcd_fsyncs) = (Samples::new(), Vec::new());
     let rate = async |side: usize| {
         let (rate, fsync_ms) = transition_round(setup, side).await?;
@@ -299,10 +295,6 @@ pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
         Ok(measured.map(|(puts, _)| puts))
     };
     let mut rates = alternate(scale.rounds, rate, puts).await?;
-    if let Some(disk) = disk {
-        fsyncs.sides.iter().flatten().try_for_each(|&ms| disk.check_delay("Quorate", ms))?;
-        etcd_fsyncs.iter().try_for_each(|&ms| disk.check_delay("etcd", ms))?;
-    }
     let rate = rates.figure("T1", nodes, "committed transitions, 512 in flight", "1/s");
     let fsync = fsyncs.figure("T1", nodes, "mean fsync of the log", "ms");
     Ok(vec![
@@ -312,7 +304,7 @@ pub(crate) async fn transitions(setup: Setup<'_>) -> Result<Vec<Figure>> {
 }
 
 /// The transitions per second of a new cluster, and its mean fsync in milliseconds.
-async fn transition_round(setup: Setup<'_>, side: usize) -> Result<(f64, f64)> {
+async fn transition_round(setup: Setup, side: usize) -> Result<(f64, f64)> {
     let mut repeats = 0;
     loop {
         let servers = setup.start(side, &["--no-worker"]).await?;
@@ -352,11 +344,11 @@ pub(crate) async fn transition_rate(
 }
 
 /// etcd's puts per second and its mean fsync in milliseconds, or `None` if it is not installed.
-fn puts_into_etcd(Setup { nodes, scale, disk }: Setup<'_>) -> Option<(f64, f64)> {
+fn puts_into_etcd(Setup { nodes, scale }: Setup) -> Option<(f64, f64)> {
     if lacks(Need::Program("etcd")) {
         return None;
     }
-    let mut yardstick = slow_disk::command(disk, &sibling_program("quorate-etcd").ok()?);
+    let mut yardstick = Command::new(sibling_program("quorate-etcd").ok()?);
     let seconds = scale.watch.as_secs().min(2);
     yardstick.args([nodes.to_string(), IN_FLIGHT.to_string(), seconds.to_string()]);
     let result = yardstick.output().ok().filter(|output| output.status.success())?;
