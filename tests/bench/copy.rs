@@ -158,7 +158,8 @@ pub(crate) async fn between_databases(scale: Scale) -> Result<Vec<Figure>> {
     let copy = async |query: &str| -> Result<f64> {
         let from = json!({"connection": postgres.url("postgres"), "query": query});
         let to = json!({"connection": postgres.url("target"), "table": "orders"});
-        let source = json!({"tasks": [{"id": "copy", "copy": {"from": from, "to": to}}]});
+        let task = json!({"id": "copy", "copy": {"from": from, "to": to}});
+        let source = json!({"timezone": "UTC", "tasks": [task]});
         let client = servers.client()?;
         let took = tokio::select! {
             took = run(&client, "copy", source.to_string()) => took?,
